@@ -39,7 +39,7 @@ from aggregator.statement.table_name import TableName
 from aggregator.subscriptions.service import Resources, Subscriptions
 from alder.auth.model import Right
 from alder.common_errors import invalid
-from alder.conversion.arrow_ipc import SMALL_BYTES, to_bytes
+from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
@@ -192,7 +192,7 @@ class Aggregator:
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             log_missing_shards(trailer)
-            if answer.rows.nbytes <= SMALL_BYTES:
+            if not exceeds(answer.rows, SMALL_BYTES) or answer.rows.nbytes <= SMALL_BYTES:
                 whole = to_bytes(answer.rows)
                 del answer  # The rows may be a slice of a large table.
                 yield query_pb2.ExecuteResponse(arrow=whole, trailer=trailer)

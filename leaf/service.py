@@ -8,7 +8,7 @@ does not delay pushes.
 
 import asyncio
 import shutil
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -284,6 +284,10 @@ class Leaf:
     ) -> leaf_pb2.ApplyResponse:
         """Applies a push of rows. Each shard accepts or rejects its own rows independently."""
         return await self._pushes.apply(request)
+
+    def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
+        """Implements :meth:`alder_common.interfaces.tiers.LeafClient.stamp`."""
+        return self._fragments.stamp(collection_id, shards)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None

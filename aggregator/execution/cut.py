@@ -9,7 +9,7 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial, reduce
 from typing import Final
 
@@ -26,15 +26,19 @@ from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.common_errors import forbidden
 from alder.errors import AlderError
 from alder.v1 import log_pb2, query_pb2
 from alder_common.interfaces.tiers import LogClient
+from alder_common.lru import LruCache
 
 CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica to catch up with the cut of an earlier result."""
 LAG_S_MAX: Final = 1.0
+_CUTS_MAX: Final = 64
+_STRICT: Final = Policy()
 
 
 @dataclass(eq=False, repr=False)
@@ -50,6 +54,10 @@ class CutSelector:
     settings: AggregatorSettings
     wall_clock_us: Callable[[], int]
     lag_sources: Callable[[], LagSources]
+    _newest: LruCache[tuple[str, ...], tuple[list[object], Cut]] = field(
+        default_factory=partial(LruCache, _CUTS_MAX), init=False
+    )
+    """The last cut of some tables. It is selected again only if a leaf in this process changes."""
 
     async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
         """Selects the cut for a query. ``collections`` is keyed by the statement's table names.
@@ -60,13 +68,26 @@ class CutSelector:
         :func:`aggregator.execution.as_of.as_of_cut`.
         """
         begin = time.monotonic()
-        found = None
+        names, stamps = tuple(collections), self._stamps(run, collections)
+        known = self._newest.get(names) if stamps else None
+        found = known[1] if known and known[0] == stamps else None
         while found is None:
             found = await self._try_select(run, collections)
+            if found and stamps and len(found.followed_tables()) == len(names):
+                self._newest.put(names, (stamps, found))
         run.scatter_us += since_us(begin)
         run.progress.begin_attempt()
         run.progress.lag_us = partial(self._lag_us, found)
         return found
+
+    def _stamps(self, run: Run, collections: Mapping[str, Collection]) -> list[object] | None:
+        """All that the cut depends on, if that is the newest one and needs no call to be known."""
+        request, coverage = run.request, run.coverage
+        is_asked = request.as_of or request.min_positions or request.min_lsn or run.writes_to
+        if is_asked or coverage.policy != _STRICT or coverage.failed or coverage.suspects:
+            return None
+        stamps: list[object] = [*map(self.scatter.stamp, collections.values())]
+        return None if None in stamps else [*stamps, *collections.values()]
 
     async def _lag_us(self, cut: Cut) -> int | None:
         """The current lag of a cut behind its sources, in microseconds; None if unknown."""
@@ -144,7 +165,8 @@ class CutSelector:
             for name in chosen_by_user
             if positions[name] != newest[covered[name].collection_id]
         )
-        return Cut(covered, routes, states, positions, missing, lags_us, own_end, earlier)
+        shares = all(map(self.scatter.shares_memory, covered.values()))
+        return Cut(covered, routes, states, positions, missing, lags_us, own_end, earlier, shares)
 
     async def _log_ends(
         self, run: Run, collections: Mapping[str, Collection], as_of_cuts: Mapping[str, AsOfCut]

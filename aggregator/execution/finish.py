@@ -11,7 +11,7 @@ import pyarrow as pa
 from aggregator.engine.engine import Engine, Input, Session, run
 from aggregator.gather.answers import Gathered
 from aggregator.protection.query_quotas import memory_quota_bytes
-from aggregator.reads.direct_finish import finish_result
+from aggregator.reads.direct_finish import DirectFinish, finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
 from alder.rpc.plan_classes import PlanClass
@@ -104,7 +104,9 @@ async def combine(
     return await workers.run(lambda: watched(workers.threads, finished_rows, runs.interrupt))
 
 
-def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | None:
+def finished_directly(
+    plan: Plan, answers: Sequence[Gathered], shares_memory: bool
+) -> pa.Table | None:
     """Builds the result without DuckDB if rows need only sorting and a limit; else returns None."""
     if plan.direct is None or len(answers) != 1 or answers[0].pending:
         return None
@@ -112,7 +114,17 @@ def finished_directly(plan: Plan, answers: Sequence[Gathered]) -> pa.Table | Non
         plan.reads[0], answers[0]
     ):
         return None
-    return finish_result(*plan.direct, answers[0].rows)
+    # A leaf of another release need not sort its rows.
+    is_sorted = shares_memory and _is_sorted(plan.direct[0], plan.reads[0], answers[0])
+    return finish_result(*plan.direct, answers[0].rows, is_sorted)
+
+
+def _is_sorted(end: DirectFinish, read: Read, answer: Gathered) -> bool:
+    """True if one leaf's direct lookup has sorted all rows in the order of the result."""
+    if not end.orders or end.nulls_first or len(answer.leaves) > 1:
+        return False
+    orders = [(one.column, one.descending) for one in read.fragment.selection.orders]
+    return answer.scans[0].engine == leaf_pb2.FRAGMENT_ENGINE_DIRECT and orders == [*end.orders]
 
 
 def _has_finished_groups(read: Read, answer: Gathered) -> bool:

@@ -3,6 +3,8 @@
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
+from typing import Final
 
 import pyarrow as pa
 
@@ -26,6 +28,8 @@ from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax.nodes import Query
+
+_SHARD: Final = attrgetter("shard")
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,7 +153,8 @@ class Cut:
     lists only the shards that are read; ``missing`` has the other shards, by shard number.
     ``lags_us``: how far the cut is behind the end of the log; set only if the query's policy limits
     the lag. ``log_end``: set if a statement reads the collection that it writes to. ``earlier``:
-    the tables that a query reads AS OF an earlier position than the newest.
+    the tables that a query reads AS OF an earlier position than the newest. ``shares_memory``: all
+    leaves are in this process.
     """
 
     collections: Mapping[str, Collection]
@@ -160,6 +165,7 @@ class Cut:
     lags_us: Mapping[int, float] = field(default_factory=dict)
     log_end: LogEnd | None = None
     earlier: frozenset[str] = frozenset()
+    shares_memory: bool = False
 
     def of(self, names: Sequence[str]) -> "Cut":
         """Returns the same cut, restricted to the given collections."""
@@ -217,6 +223,8 @@ class Answered:
         A schema does not say when each type arrived. No field is named, as a view may hide it.
         """
         plan, at = self.prepared.plan, self.prepared.at
+        if not at.earlier:
+            return plan.warnings
         reads = (read for read in plan.reads if read.collection in at.earlier)
         columns = (column for read in reads for column in read.fragment.columns)
         if not any(len(column.types) + len(column.other_types) > 1 for column in columns):
@@ -254,10 +262,10 @@ class Answered:
             query_pb2.ReferenceRead(
                 collection=self.prepared.at.collections[read.collection].name,
                 read_class=read.read_class,
-                rows=sum(leaf.rows for leaf in answer.leaves),
-                size_bytes=sum(leaf.size_bytes for leaf in answer.leaves),
+                rows=sum(map(attrgetter("rows"), answer.leaves)),
+                size_bytes=sum(map(attrgetter("size_bytes"), answer.leaves)),
                 input_bytes=answer.input_bytes,
-                slowest_leaf_us=max((leaf.elapsed_us for leaf in answer.leaves), default=0),
+                slowest_leaf_us=max(map(attrgetter("elapsed_us"), answer.leaves), default=0),
             )
             for read, answer in zip(self.prepared.plan.reads, self.answers, strict=True)
         ]
@@ -291,8 +299,8 @@ def _collection_read(
         collection=collection.name,
         as_of="" if as_of is None else str(as_of),
         positions=prepared.at.positions[name].to_proto(),
-        shards_asked=sorted([*missing, *(entry.shard for entry in collection.shards)]),
-        shards_answered=sorted({scan.shard for scan in scans}),
+        shards_asked=sorted([*missing, *map(_SHARD, collection.shards)]),
+        shards_answered=sorted({*map(_SHARD, scans)}),
         scans=scans,
         shards_missing=[
             query_pb2.MissingShard(shard=one.shard, leaf=one.leaf, reason=one.why)

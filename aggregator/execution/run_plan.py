@@ -111,7 +111,7 @@ class PlanRunner:
                 prepared.at.rows_stored(),
                 self._settings.joins,
                 run.request.join_strategy,
-                all(map(self._scatter.shares_memory, prepared.at.collections.values())),
+                prepared.at.shares_memory,
             )
         except LeafError:
             raise
@@ -123,7 +123,8 @@ class PlanRunner:
         run.scatter_us += since_us(begin)
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
-        prepared = replace(prepared, plan=gathered.plan)
+        if gathered.plan is not plan:
+            prepared = replace(prepared, plan=gathered.plan)
         result = await self._finished(run, prepared, gathered.answers)
         run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
@@ -151,7 +152,9 @@ class PlanRunner:
             if kept is not None:
                 return kept
         direct = not run.request.no_direct_lookup
-        result: pa.Table = finished_directly(plan, answers) if direct else None
+        result: pa.Table = (
+            finished_directly(plan, answers, prepared.at.shares_memory) if direct else None
+        )
         if result is None:
             result = await finish(
                 self._engine, self._finishing, plan, answers, run.zone, prepared.tables

@@ -116,15 +116,13 @@ class Subqueries:
         self, run: Run, statement: ParsedStatement, at: Cut, texts: Statistics
     ) -> Plan | Missing:
         begin = time.monotonic()
-        collections = at.collections
-        shares = all(map(self._scatter.shares_memory, collections.values()))
         plan = await self._plans.plan(
             statement,
             run.request,
-            collections,
+            at.collections,
             at.states,
             texts,
-            shares,
+            at.shares_memory,
             run.incremental,
             run.now_us,
         )

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 
 import pyarrow as pa
 
@@ -92,23 +93,30 @@ def leaf_answer(
 
 def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
     """Combines the responses of leaves to the fragment ``sql``."""
-    finished = _alike([one.rows for one, _ in answers if not one.projection])
+    finished, pending = [], []
+    scans: list[leaf_pb2.ShardScan] = []
+    joined: list[leaf_pb2.ShardScan] = []
+    for one, _ in answers:
+        if one.projection:
+            pending.append(Pending(one.rows, one.projection, sql, one.fixed, one.stream))
+        else:
+            finished.append(one.rows)
+        scans += one.trailer.shards
+        joined += one.trailer.joined
+    if len(finished) > 1:
+        finished = [pa.concat_tables(_alike(finished))]
     return Gathered(
-        pa.concat_tables(finished) if finished else None,
-        tuple(scan for answer, _ in answers for scan in answer.trailer.shards),
-        tuple(figures for _, figures in answers),
-        pending=tuple(
-            Pending(one.rows, one.projection, sql, one.fixed, one.stream)
-            for one, _ in answers
-            if one.projection
-        ),
-        joined=tuple(scan for answer, _ in answers for scan in answer.trailer.joined),
+        finished[0] if finished else None,
+        tuple(scans),
+        tuple(map(itemgetter(1), answers)),
+        pending=tuple(pending),
+        joined=tuple(joined),
     )
 
 
 def _alike(tables: Sequence[pa.Table]) -> Sequence[pa.Table]:
     """Drops each column that is missing from at least one of the tables."""
-    names = tables[0].column_names if tables else []
+    names = tables[0].column_names
     if all(table.column_names == names for table in tables):
         return tables
     common = [name for name in names if all(name in table.column_names for table in tables)]

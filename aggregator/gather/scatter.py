@@ -11,6 +11,8 @@ from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Se
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 from aggregator.gather import decisions
@@ -44,6 +46,8 @@ LATE_SHARE: Final = 1 / 3
 """After this fraction of its timeout, a fragment request counts as late and can be hedged."""
 _LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
 _KIND_CHARACTERS_MAX: Final = 1_000
+_SHARD: Final = attrgetter("shard")
+_ROWS_SCANNED: Final = attrgetter("rows_scanned")
 _SEVERITY: Final = {
     leaf_pb2.INDEX_VERDICT_UNFINISHED: 1,
     leaf_pb2.INDEX_VERDICT_DIFFERENT: 2,
@@ -223,6 +227,20 @@ class Scatter:
             return False
         return all(leaf.shares_memory for leaf in leaves)
 
+    def stamp(self, collection: Collection) -> Hashable | None:
+        """A value that changes whenever :meth:`state` might; None if only a call can tell."""
+        key, by_leaf = collection.collection_id, collection.shards_by_leaf()
+        spellings = self.spellings.of(key)
+        found: list[Hashable | None] = [spellings.version, len(spellings.paths)]
+        try:
+            for name, shards in by_leaf.items():
+                leaf = self._directory.leaf(name)
+                found.append(leaf.stamp(key, shards) if leaf.shares_memory else None)
+        except AlderError:
+            return None
+        is_replicated = sum(map(len, by_leaf.values())) > len(collection.shards)
+        return None if is_replicated or None in found else tuple(found)
+
     async def run(
         self,
         route: Route,
@@ -294,8 +312,8 @@ class Scatter:
                 await hedged(leaf, shards) if route.replicas else [await send(leaf, leaf, shards)]
             )
             budget.progress.shards_done += len(shards)
-            scans = (scan for answer, _ in answers for scan in answer.trailer.shards)
-            budget.progress.rows_read += sum(scan.rows_scanned for scan in scans)
+            for answer, _ in answers:
+                budget.progress.rows_read += sum(map(_ROWS_SCANNED, answer.trailer.shards))
             return answers
 
         async def hedged(leaf: str, shards: list[int]) -> list[Answer]:
@@ -306,9 +324,9 @@ class Scatter:
             return answers
 
         found = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
-        result = gathered([one for answers in found for one in answers], request.fragment.sql)
-        decisions.check_answers(_shards(by_leaf), [scan.shard for scan in result.scans])
-        decisions.check_answers(_shards(joined_shards), [scan.shard for scan in result.joined])
+        result = gathered([*chain(*found)], request.fragment.sql)
+        decisions.check_answers(chain(*by_leaf.values()), map(_SHARD, result.scans))
+        decisions.check_answers(chain(*joined_shards.values()), map(_SHARD, result.joined))
         return result
 
     async def check_index(
@@ -401,7 +419,3 @@ def _can_replace(
     # A leaf that has all shards returns final groups, and the top-N search keeps its bounds per
     # leaf. In both cases only a single leaf can replace the original leaf.
     return len(others) == 1 or not (sole or request.fragment.aggregation.HasField("top"))
-
-
-def _shards(by_leaf: Mapping[str, Sequence[int]]) -> list[int]:
-    return [shard for shards in by_leaf.values() for shard in shards]

@@ -71,6 +71,8 @@ async def gathered_in_stages(
     join_strategy.check_strategy(forced)
     costs = join_order.SHARED_MEMORY if shares_memory else join_order.NETWORK
     costs = costs if forced in join_strategy.AUTO else join_order.FORCED
+    if len(plan.reads) == 1:
+        return StagedAnswers(plan, (await call(plan.reads[0], None, True),))
     large = {one.table for one in plan.reads if bounds[one.collection] > costs.stage_rows}
     narrowed = {one.target for one in plan.reductions} & large
     pays = any(

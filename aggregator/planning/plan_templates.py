@@ -50,14 +50,10 @@ def _compile_text(text: str) -> _Fill | None:
         return None
     is_sql = SQL_MARK.search(text) is not None
     pieces = (SQL_MARK if is_sql else JSON_MARK).split(text)
-    numbers, form = [*map(int, pieces[1::2])], Filling._fields.index("sql" if is_sql else "json")
-
-    def fill(values: Fillings) -> str:
-        filled = pieces.copy()
-        filled[1::2] = [values[number][form] for number in numbers]
-        return "".join(filled)
-
-    return fill
+    form = "sql" if is_sql else "json"
+    pieces[::2] = [one.replace("{", "{{").replace("}", "}}") for one in pieces[::2]]
+    pieces[1::2] = [f"{{0[{number}].{form}}}" for number in pieces[1::2]]
+    return "".join(pieces).format
 
 
 def _compile_message(message: Message) -> _Fill | None:

@@ -8,6 +8,8 @@ that sort value, sorting and limiting the groups gives the result.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
+from operator import attrgetter, itemgetter
 from typing import Final
 
 import pyarrow as pa
@@ -188,16 +190,18 @@ def describe_select(query: Select) -> leaf_pb2.Selection | None:
     return selection
 
 
-def finish_result(plan: DirectFinish, types: Sequence[str], groups: pa.Table) -> pa.Table | None:
+def finish_result(
+    plan: DirectFinish, types: Sequence[str], groups: pa.Table, is_sorted: bool = False
+) -> pa.Table | None:
     """Builds the result from the gathered rows or groups. ``types`` are its SQL column types.
 
     Returns None if a column is missing, or if Arrow would sort differently from DuckDB. DuckDB
     sorts NaN above every number, and Arrow can't sort intervals.
     """
     there = {*groups.column_names, *plan.constants}
-    if not all(name in there for name, _ in (*plan.columns, *plan.orders)):
+    if not there.issuperset(map(itemgetter(0), plan.columns + plan.orders)):
         return None
-    if plan.orders:
+    if plan.orders and not is_sorted:
         for name, _ in plan.orders:
             column = groups.column(name)
             if pa.types.is_nested(column.type) or (column.null_count and name in plan.nulls_first):
@@ -208,15 +212,23 @@ def finish_result(plan: DirectFinish, types: Sequence[str], groups: pa.Table) ->
                 return None
         keys = [(name, "descending" if down else "ascending") for name, down in plan.orders]
         groups = groups.take(pc.sort_indices(groups, sort_keys=keys))
-    groups = groups.slice(plan.offset, plan.limit)
+    if plan.offset or (plan.limit is not None and plan.limit < len(groups)):
+        groups = groups.slice(plan.offset, plan.limit)
     for name, constant in plan.constants.items():
         groups = groups.append_column(name, pa.repeat(constant.value, groups.num_rows))
-    fields = [
-        pa.field(name, groups.schema.field(column).type, metadata={SQL_TYPE_KEY: sql_type.encode()})
-        for (column, name), sql_type in zip(plan.columns, types, strict=True)
-    ]
     arrays = [groups.column(column) for column, _ in plan.columns]
-    return pa.Table.from_arrays(arrays, schema=pa.schema(fields))
+    schema = _schema(plan.columns, tuple(types), *map(attrgetter("type"), arrays))
+    return pa.Table.from_arrays(arrays, schema=schema)
+
+
+@lru_cache(256)
+def _schema(
+    columns: Sequence[tuple[str, str]], types: Sequence[str], *kinds: pa.DataType
+) -> pa.Schema:
+    return pa.schema(
+        pa.field(name, kind, metadata={SQL_TYPE_KEY: sql_type.encode()})
+        for (_, name), sql_type, kind in zip(columns, types, kinds, strict=True)
+    )
 
 
 def _group_column(node: Expression, groups: str) -> str | None:

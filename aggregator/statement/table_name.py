@@ -7,6 +7,7 @@ collections and views never contain ``@``, so the encoding is unambiguous.
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Final
 
 from alder_common.sql.postgres_dialect import DATABASE
@@ -67,6 +68,7 @@ class TableName:
     as_of: AsOf | None = None
 
     @classmethod
+    @lru_cache(64)
     def decode(cls, text: str) -> "TableName":
         """Decodes the output of :meth:`encode`. Any other string is taken as a plain name."""
         found = _ENCODED.fullmatch(text)

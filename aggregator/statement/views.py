@@ -49,7 +49,7 @@ def pin_views(names: Iterable[str], snapshot: Snapshot) -> dict[str, Pinned]:
     Raises AlderError(UNKNOWN_COLLECTION) for a name that is neither a collection nor a view.
     """
     found: dict[str, Pinned] = {}
-    waiting = [bare(TableName.decode(name)) for name in names]
+    waiting = [bare(TableName.decode(name)) for name in names if name not in snapshot.collections]
     while waiting:
         name = waiting.pop()
         view = view_of(TableName.decode(name).name, snapshot) if name not in found else None

@@ -36,12 +36,10 @@ class PositionVector:
 
     def to_proto(self) -> common_pb2.PositionVector:
         """The vector as a message, sorted so that equal vectors have equal bytes."""
-        return common_pb2.PositionVector(
-            positions=[
-                common_pb2.Position(source=source, partition=partition, next_offset=offset)
-                for (source, partition), offset in sorted(self.offsets.items())
-            ]
-        )
+        message = common_pb2.PositionVector()
+        for (source, partition), offset in sorted(self.offsets.items()):
+            message.positions.add(source=source, partition=partition, next_offset=offset)
+        return message
 
     @classmethod
     def from_text(cls, text: str) -> "PositionVector":
@@ -82,7 +80,8 @@ class PositionVector:
 
     def reaches(self, other: "PositionVector") -> bool:
         """True if this vector is at or beyond ``other`` in every partition."""
-        return all(self[key] >= offset for key, offset in other.offsets.items())
+        wanted = other.offsets
+        return self.offsets == wanted or all(self[key] >= one for key, one in wanted.items())
 
     def merged(self, other: "PositionVector") -> "PositionVector":
         """Merges two position vectors by taking the larger offset for each partition."""

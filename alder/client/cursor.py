@@ -125,7 +125,8 @@ class Cursor:
         settings = script.changed(self.connection.settings)
         request = request_of(settings, params, consistency, plan_class, as_of, policy, min_lsn)
         request.sql = script.rest
-        request.min_positions.extend(merged_token(min_positions).to_proto())
+        if min_positions is not None:
+            request.min_positions.extend(merged_token(min_positions).to_proto())
         deadline_s = settings.timeout_s if timeout_s is None else timeout_s
         self.connection.change(script.changes)
         self._forget()
@@ -319,9 +320,10 @@ def request_of(
 ) -> query_pb2.ExecuteRequest:
     """Builds the request for a query. Explicit arguments override ``settings``."""
     planned = plan_class_of(plan_class) if plan_class else settings.plan_class
+    moment = settings.as_of if as_of is None else as_of
     return query_pb2.ExecuteRequest(
         parameters=parameters.to_proto(params),
-        as_of=_moment(settings.as_of if as_of is None else as_of).to_proto(),
+        as_of=_moment(moment).to_proto() if moment else (),
         consistency=_CONSISTENCIES[consistency or settings.consistency],
         plan_class="" if planned == "auto" else plan_classes.CODES.get(planned, planned),
         min_lsn=lsn_of(settings.min_lsn if min_lsn is None else min_lsn),

@@ -91,7 +91,7 @@ def leading(sql: str) -> Script:
     Raises ProgrammingError for an invalid SET or RESET.
     """
     changes: list[Change] = []
-    while is_setting(sql):
+    while not sql.startswith(("SELECT ", "select ")) and is_setting(sql):
         words: list[Token] = []
         end = len(sql)
         for token in tokens(sql):

@@ -38,7 +38,7 @@ def is_json(data_type: pa.DataType) -> bool:
 def marked(field: pa.Field) -> pa.Field:
     """Sets a field's type to Arrow's JSON type if the SQL type is JSON or a list of JSON."""
     sql_type = (field.metadata or {}).get(SQL_TYPE_KEY, b"").decode()
-    return field.with_type(_json_type(field.type, sql_type))
+    return field.with_type(_json_type(field.type, sql_type)) if "JSON" in sql_type else field
 
 
 def with_schema(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
@@ -47,6 +47,8 @@ def with_schema(batch: pa.RecordBatch, schema: pa.Schema) -> pa.RecordBatch:
     ``batch.cast`` can't be used: it casts all columns, and pyarrow crashes on some casts of a
     nested type to the same type.
     """
+    if batch.schema.equals(schema, check_metadata=True):
+        return batch
     columns = [
         column if column.type == kind else column.cast(kind)
         for column, kind in zip(batch.columns, schema.types, strict=True)

@@ -11,7 +11,7 @@ result as Arrow.
 
 import json
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import pyarrow as pa
 
@@ -20,13 +20,15 @@ from alder.conversion.times import has_other_times, in_microseconds, innermost, 
 
 Row = tuple[Any, ...]
 _HUGEINT: Final = pa.decimal128(38, 0)
+_TIMESTAMP: Final = pa.timestamp("us")
+_PLAIN_TYPES: Final = {one.id for one in (pa.string(), pa.int64(), pa.float64(), pa.bool_())}
 
 
 def rows(batch: pa.RecordBatch) -> Iterator[Row]:
     """The rows of a batch as tuples of Python values."""
     if batch.num_columns == 0:
         return iter([()] * batch.num_rows)
-    return zip(*(_values(column) for column in batch.columns), strict=True)
+    return zip(*map(_values, batch.columns), strict=True)
 
 
 def plain_type(data_type: pa.DataType) -> pa.DataType:
@@ -57,6 +59,13 @@ def unique_names(names: Iterable[str]) -> list[str]:
 
 def _values(column: pa.Array) -> list[Any]:
     data_type = column.type
+    if data_type.id in _PLAIN_TYPES:
+        return cast(list[Any], column.to_pylist())
+    if data_type == _TIMESTAMP:
+        # numpy is much faster here. It returns a number for a time that Python can't represent.
+        times: list[Any] = column.to_numpy(zero_copy_only=False).tolist()
+        if int not in map(type, times) and times.count(None) == column.null_count:
+            return times
     nested = data_type.num_fields > 0
     values: list[Any]
     if has_other_times(column) or (

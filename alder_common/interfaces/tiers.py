@@ -6,7 +6,7 @@ responses are protobuf messages. Every method raises only AlderError. ``timeout_
 limit of a call in seconds; None for no limit.
 """
 
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Hashable, Iterable, Sequence
 from typing import Final, Protocol
 
 import numpy as np
@@ -229,6 +229,10 @@ class LeafClient(PushClient, Protocol):
     @property
     def shares_memory(self) -> bool:
         """True for a leaf in this process, which passes tables without copying them."""
+        ...
+
+    def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
+        """A value that changes whenever :meth:`positions` might; None if only a call can tell."""
         ...
 
     def execute(

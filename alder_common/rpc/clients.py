@@ -97,7 +97,8 @@ def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
         """
         return await joined(client.execute(request, timeout_s), take)
 
-    return cast(LeafClient, SimpleNamespace(**vars(client), answer=answer, shares_memory=False))
+    own = {"answer": answer, "shares_memory": False, "stamp": lambda *_: None}
+    return cast(LeafClient, SimpleNamespace(**vars(client), **own))
 
 
 def verify_client(channel: grpc.aio.Channel) -> VerifyClient:

@@ -102,8 +102,11 @@ def key_of(text: str) -> str | None:
         return None
     if not _IS_TIME(text):
         return _zoned_key(text) if _IS_ZONED(text) else None
-    if len(text.encode()) > BYTES_MAX:
-        return None
+    return _time_key(text) if len(text.encode()) <= BYTES_MAX else None
+
+
+@lru_cache(1024)
+def _time_key(text: str) -> str | None:
     text = text.upper()
     for pattern, replacement in _REORDERINGS:
         text = re.sub(pattern, replacement, text)

@@ -304,8 +304,15 @@ class Store:
         """Returns the values of several keys, in the order of the given keys."""
         if not keys:
             return []
-        with self._reading():
+        # This is `_reading`, written out, because its context managers cost as much as the read.
+        self._check_open()
+        self._suspension.begin_use(self._reopen)
+        try:
             found = self._families[family][list(keys)]
+        except Exception as error:
+            raise store_failure(self.path, "read", error) from error
+        finally:
+            self._suspension.end_use()
         return list(found) if found is not None else []
 
     def scan(

@@ -160,6 +160,10 @@ class Watchdog:
         self._relief: asyncio.Task[None] | None = None
         self._restart: asyncio.Task[None] | None = None
 
+    def has_owner(self) -> bool:
+        """True inside :meth:`owned_by`."""
+        return _OWNER.get() is not None
+
     @contextmanager
     def owned_by(self, owner: Owner) -> Iterator[None]:
         """Attributes the jobs of the ``with`` block to a query, unless an outer block does.

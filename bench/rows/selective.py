@@ -91,16 +91,13 @@ def _fixed_cost(row: Row, servers: Mapping[str, Alder]) -> None:
     def run(server: Alder, sql: str, number: int) -> None:
         server.plain.execute(sql, [f"kind {number}"] if sql == EXCLUDED else []).fetchall()
 
-    each = {
-        (name, sql): partial(run, server, sql)
-        for name, server in servers.items()
-        for sql in (EXCLUDED, "SELECT 1")
-    }
-    runs = figures.interleaved(each, range(10 * RUNS), float("inf"), warm_up=True)
-    ours, constant = runs[OURS, EXCLUDED].p50_ms, runs[OURS, "SELECT 1"].p50_ms
-    peers = {"SELECT 1": constant}
-    if OTHER in servers:
-        peers[OTHER] = runs[OTHER, EXCLUDED].p50_ms
+    ms = {}
+    for name, server in servers.items():
+        each = {sql: partial(run, server, sql) for sql in (EXCLUDED, "SELECT 1")}
+        runs = figures.interleaved(each, range(10 * RUNS), float("inf"), warm_up=True)
+        ms[name] = runs[EXCLUDED].p50_ms, runs["SELECT 1"].p50_ms
+    ours, constant = ms.pop(OURS)
+    peers = {"SELECT 1": constant} | {name: excluded for name, (excluded, _) in ms.items()}
     verdict = at_most("<= 1.6 x SELECT 1", ours, constant, 1.6)
     row.compare("a count that excludes every segment", "ms", ours, peers, [verdict])
 

@@ -11,7 +11,7 @@ rows would be wrong (I5). A shard that turns out to be damaged is reported for r
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -31,13 +31,14 @@ from alder_common.tasks.watchdog import WATCHDOG, Owner
 from alder_common.telemetry.latency import LATENCIES, Timed
 from alder_common.traces import server_span
 from leaf.calls.activity import Activity
+from leaf.calls.brief_runs import BriefRuns
 from leaf.calls.input_builds import InputBuilds
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.calls.result_cache import CachedResult, CachedTables
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.kernels.runner import Kernels
-from leaf.kernels.top_groups import RequestedGroups
+from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.node.open_shards import ShardKey
 from leaf.node.repair import check_complete
 from leaf.node.served import ServedShard, ServedShards
@@ -52,6 +53,7 @@ from leaf.snapshot.view import ShardView
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
+_AS_IS: Final = nullcontext()
 _TABLES_SHARE: Final = 8
 """Cached tables share memory with the page cache, and keep at most 1/N of its size alive."""
 
@@ -79,7 +81,7 @@ class FragmentCalls:
     """Serves the position requests and fragment requests that aggregators send to a leaf.
 
     If a fragment fails, ``on_error`` is called with the error and the keys of the fragment's
-    shards. It returns the error to raise.
+    shards. It returns the error to raise. For ``brief_s``, see :class:`BriefRuns`.
     """
 
     shards: ServedShards
@@ -89,15 +91,27 @@ class FragmentCalls:
     tools: FragmentTools
     activity: Activity
     settings: LeafSettings
+    brief_s: float = 0.0
     _spellings: StoredSpellings = field(default_factory=StoredSpellings, init=False)
 
     def __post_init__(self) -> None:
         self._builds = InputBuilds(self.shards)
+        self._runs = BriefRuns(self.workers, self.brief_s)
         self._tables = CachedTables(self.settings.cache_bytes // _TABLES_SHARE)
 
     async def close(self) -> None:
         """Ends the work that fragments have started in the background."""
         await self._builds.close()
+
+    def stamp(self, collection_id: int, numbers: Sequence[int]) -> Hashable | None:
+        """Implements :meth:`alder_common.interfaces.tiers.LeafClient.stamp`."""
+        found = []
+        for number in numbers:
+            shard = self.shards.get((collection_id, number))
+            if shard is None or shard.missing:
+                return None
+            found.append((shard.opening, shard.view.number))
+        return tuple(found)
 
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None
@@ -183,15 +197,19 @@ class FragmentCalls:
         # If the query id is already set, an aggregator in this process logs the query.
         with (
             server_span("alder.fragment", request.traceparent, request.query_id) as span,
-            nullcontext() if QUERY_ID.get() == request.query_id else _logged(request),
-            LATENCIES.timing(Timed.FRAGMENT_TOTAL),
-            WATCHDOG.owned_by(Owner(request.user, request.fragment.sql, request.query_id)),
-            ExitStack() as own,
+            _AS_IS if QUERY_ID.get() == request.query_id else _logged(request),
+            _AS_IS if WATCHDOG.has_owner() else WATCHDOG.owned_by(_owner(request)),
+            nullcontext(held) if held else ExitStack() as stack,
         ):
             if span is not None:
                 span.set_attribute("db.collection.name", request.collection)
                 span.set_attribute("alder.shards", list(request.shards))
-            return await self._run_when_ready(request, timeout_s, unfinished, respond, held or own)
+            started_s = time.monotonic()
+            found = await self._run_when_ready(
+                request, timeout_s, unfinished, respond, stack, started_s
+            )
+            LATENCIES.observe(Timed.FRAGMENT_TOTAL, time.monotonic() - started_s)
+            return found
 
     async def _run_when_ready(
         self,
@@ -200,15 +218,16 @@ class FragmentCalls:
         unfinished: bool,
         respond: Callable[[FragmentResult, float], T],
         held: ExitStack,
+        started_s: float,
     ) -> T:
         self.readiness.check_open()
-        started_s = time.monotonic()
         has_except = request.HasField("except_at")
         except_at = PositionVector.from_proto(request.except_at) if has_except else None
         parts = [await self._wait_for_collection(request, except_at, timeout_s)]
+        keys = parts[0].keys
         if request.HasField("joined"):
             parts.append(await self._wait_for_collection(request.joined, None, timeout_s))
-        keys = list(dict.fromkeys(key for part in parts for key in part.keys))
+            keys = list(dict.fromkeys(keys + parts[1].keys))
         shards = held.enter_context(self.shards.using(keys))
         if len(shards) < len(keys):
             raise self.readiness.refusal(request.collection, keys)
@@ -229,6 +248,11 @@ class FragmentCalls:
         """Waits until the shards of one collection are open and have reached the cut."""
         readiness = self.readiness
         cut = None if requested.latest else PositionVector.from_proto(requested.at)
+        both = cut if cut is None or except_at is None else cut.merged(except_at)
+        collection = readiness.collection(requested.collection, requested.collection_id)
+        keys = [(requested.collection_id, number) for number in requested.shards]
+        if collection is not None and keys and readiness.are_ready(keys, both):
+            return _CollectionRead(collection, keys, cut, requested.all_stored)
         keys = await readiness.wait_for_shards(requested.collection_id, requested.shards)
         named = partial(readiness.collection, requested.collection, requested.collection_id)
         await readiness.wait_for(lambda: named() is not None, self.settings.follow_wait_s)
@@ -238,8 +262,7 @@ class FragmentCalls:
             raise readiness.not_owner(requested.collection)
         # Check before waiting, so that the caller can switch to another replica at once.
         check_complete({key: shard for key in keys if (shard := self.shards.get(key))})
-        if cut is not None:
-            both = cut if except_at is None else cut.merged(except_at)
+        if both is not None:
             await readiness.wait_for_cut(keys, both, timeout_s)
         return _CollectionRead(collection, keys, cut, requested.all_stored)
 
@@ -256,22 +279,24 @@ class FragmentCalls:
     ) -> T:
         own, fragment = parts[0], request.fragment
         stored = {key[1]: one for key in own.keys if (one := shards[key].partial_store)}
-        views, *others = (part.views(shards) for part in parts)
+        views = own.views(shards)
         self.activity.note(request)
         cached = CachedResult(self.tools.partials, request, views.values())
         known = cached.get() or (self._tables.get(request, views.values()) if unfinished else None)
         if known is not None:
             return respond(known, started_s)
         joined = None
-        if others:
-            other = parts[1]
-            joined = JoinedCollection(request.joined, others[0], other.cut, other.collection.keyed)
+        for other in parts[1:]:
+            keyed = other.collection.keyed
+            joined = JoinedCollection(request.joined, other.views(shards), other.cut, keyed)
         mode = FragmentMode.of(request, unfinished)
         if request.HasField("explained"):
             fragment, mode = request.explained, replace(mode, explains=True)
 
         def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:
-            requested = RequestedGroups.from_proto(request.groups)
+            requested = NONE_REQUESTED
+            if request.HasField("groups"):
+                requested = RequestedGroups.from_proto(request.groups)
             with self.activity.working_on(shards):
                 self._spellings.check(views.values(), fragment.columns)
                 if joined is not None:
@@ -291,7 +316,7 @@ class FragmentCalls:
                 )
                 return respond(result, started_s), result
 
-        response, result = await in_turn(self.workers, answer, timeout_s)
+        response, result = await self._runs.run(answer, fragment, views.values(), timeout_s)
         cached.offer(result)
         self._tables.offer(request, list(views.values()), result)
         if result.build is not None:
@@ -299,6 +324,10 @@ class FragmentCalls:
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build
             )
         return response
+
+
+def _owner(request: leaf_pb2.FragmentRequest) -> Owner:
+    return Owner(request.user, request.fragment.sql, request.query_id)
 
 
 @contextmanager

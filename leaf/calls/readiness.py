@@ -72,6 +72,17 @@ class Readiness:
         shards = [self._shards.get(key) for key in keys]
         return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
 
+    def are_ready(self, keys: Sequence[ShardKey], cut: PositionVector | None) -> bool:
+        """True if all shards are open and complete, and have reached the cut."""
+        for shard in map(self._shards.get, keys):
+            if (
+                shard is None
+                or shard.missing
+                or not (cut is None or shard.view.positions.reaches(cut))
+            ):
+                return False
+        return True
+
     def have_passed(self, keys: Sequence[ShardKey], cut: PositionVector) -> bool:
         """True if each open shard is beyond the cut in some partition."""
         shards = [self._shards.get(key) for key in keys]

@@ -4,6 +4,7 @@ import time
 from collections.abc import Mapping
 from dataclasses import replace
 from functools import reduce
+from typing import Final
 
 from alder.catalog.positions import PositionVector
 from alder.conversion.arrow_ipc import chunks, to_bytes
@@ -20,6 +21,8 @@ from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import cut_ends
 from leaf.shard.shard import Shard
 from leaf.snapshot.view import ShardView
+
+_TINY_BYTES: Final = 8 << 10
 
 
 def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb2.FragmentResponse]:
@@ -38,7 +41,9 @@ def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     trailer, table = _trailer(result, started_s), result.table
     # Exact sizes cost a call for each chunk, and whole columns have nothing else in their buffers.
     is_whole = result.fixed and sum(one.rows for one in result.fixed) == len(table)
-    size_bytes = table.get_total_buffer_size() if is_whole else table.nbytes
+    size_bytes = table.get_total_buffer_size()
+    if size_bytes > _TINY_BYTES and not is_whole:
+        size_bytes = table.nbytes
     answer = FragmentAnswer(table, trailer, size_bytes, result.projection, result.fixed)
     final_scans = result.final_scans
     if result.stream is None or final_scans is None:

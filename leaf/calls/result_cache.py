@@ -12,6 +12,7 @@ the fragment's input, so it is cached with partials off too.
 
 from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, replace
+from operator import attrgetter
 from typing import Any
 
 import pyarrow as pa
@@ -40,11 +41,11 @@ class CachedResult:
         self._cache = cache
         is_cached = request.fragment.HasField("aggregation") and not request.no_memoised_partials
         self._key = _key(request) if is_cached else b""
-        self._rows_read = _rows_read(request, views)
+        self._rows_read = _rows_read(request, views) if self._key else ()
 
     def get(self) -> FragmentResult | None:
         """The result of the same request over the same snapshots, if it is cached."""
-        entry = self._cache.peek(self._key)
+        entry = self._key and self._cache.peek(self._key)
         if not isinstance(entry, _Entry) or entry.rows_read != self._rows_read:
             return None
         self._cache.get(self._key)  # Counts the hit, and postpones the eviction.
@@ -71,6 +72,8 @@ class CachedTables:
         self, request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]
     ) -> FragmentResult | None:
         """The table for the same request over the same snapshots, if it is cached."""
+        if not self._cache.size:
+            return None
         entry: _Entry | None = self._cache.get(_key(request))
         if entry is None or entry.rows_read != _rows_read(request, views):
             return None
@@ -106,7 +109,7 @@ def _column_keys(result: FragmentResult) -> list[Hashable]:
 
 def _rows_read(request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]) -> tuple[object, ...]:
     # A cut is not enough: a redrive adds rows at positions that the shard has already passed.
-    return request.at.SerializeToString(), *(view.number for view in views)
+    return request.at.SerializeToString(), *map(attrgetter("number"), views)
 
 
 def _key(request: leaf_pb2.FragmentRequest) -> bytes:

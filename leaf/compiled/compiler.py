@@ -11,16 +11,20 @@ from pathlib import Path
 
 import llvmlite.binding as llvm
 import numba
+from numba.extending import register_jitable
 
-from leaf.compiled import library, source
+from leaf.compiled import library, page_source, source
 
 
 def object_code() -> bytes:
     """The machine code of all loops, for this machine's processor."""
     module, machine = llvm.parse_assembly(""), library.target_machine()
+    for helper in page_source.HELPERS:
+        register_jitable(error_model="numpy")(helper)
+    elements = vars(numba) | {page_source.PAGES: numba.types.CPointer(numba.uint8)}
     for loop, signatures in source.POINTER_TYPES.items():
         for names in signatures:
-            types = [numba.types.CPointer(getattr(numba, name)) for name in names]
+            types = [numba.types.CPointer(elements[name]) for name in names]
             integers = [numba.int64] * (loop.__code__.co_argcount - len(types))
             compiled = numba.cfunc(numba.int64(*types, *integers), error_model="numpy")(loop)
             own = llvm.parse_assembly(compiled.inspect_llvm())

@@ -10,6 +10,8 @@ from typing import Any, Final
 
 import numpy as np
 
+from leaf.compiled import page_source
+
 Pointer = Any
 PREFIX: Final = "alder"
 BLOCK_BYTES: Final = 64
@@ -283,6 +285,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     hash_words: [("uint64", "uint8", "int32", "uint8")],
     set_word_bits: [("uint8", "int32", "uint64")],
     take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
+    **{loop: [types] for loop, types in page_source.POINTER_TYPES.items()},
 }
 """The element types of the pointers for which each loop is compiled."""
 

@@ -30,10 +30,16 @@ ROWS: Final = "rows"
 _BATCH_ROWS: Final = 1 << 16
 
 
+class NeedsThread(Exception):
+    """A query that runs on the event loop has come to work that may take long."""
+
+
 class Cancellation:
     """Lets another thread cancel a query, whether or not the query has started yet."""
 
-    def __init__(self) -> None:
+    def __init__(self, brief: bool = False) -> None:
+        """``brief``: the query runs on the event loop, where nothing can cancel it."""
+        self._brief, self.is_long = brief, False
         self._lock = threading.Lock()
         self._running: list[duckdb.DuckDBPyConnection] = []
         self._cancelled = False
@@ -58,9 +64,16 @@ class Cancellation:
         if self._cancelled:
             raise AlderError(Reason.DEADLINE, "the query was cancelled or its deadline passed")
 
+    def may_take_long(self) -> None:
+        """Call this before work that may block, or read many rows. Raises NeedsThread."""
+        if self._brief:
+            raise NeedsThread
+        self.is_long = True
+
     @contextmanager
     def running(self, connection: duckdb.DuckDBPyConnection) -> Iterator[None]:
         """Registers a connection during a statement, so that :meth:`cancel` can interrupt it."""
+        self.may_take_long()
         self.check()
         with self._lock:
             self._running.append(connection)

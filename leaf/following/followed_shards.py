@@ -7,9 +7,10 @@ everything again.
 """
 
 import logging
-from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Iterable, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from itertools import repeat
 
 from alder.errors import AlderError
 from alder_common.store.links import StoreFiles
@@ -92,8 +93,8 @@ class FollowedShards:
         The catalog arrives separately. If updates stall, it may report a rebuild as finished while
         the copies here still lack most rows.
         """
-        is_finished = collection_id not in self._unfinished
-        return is_finished and all((collection_id, number) in self._shards for number in numbers)
+        keys = zip(repeat(collection_id), numbers)
+        return collection_id not in self._unfinished and all(map(self._shards.__contains__, keys))
 
     def all(self) -> Mapping[ShardKey, FollowedShard]:
         """Every shard that this process has."""
@@ -103,14 +104,13 @@ class FollowedShards:
         """The numbers of the shards of a collection, ascending."""
         return sorted(shard for owner, shard in self._shards if owner == collection_id)
 
-    @contextmanager
-    def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, FollowedShard]]:
-        """Yields the requested shards, omitting any shard that this process does not have.
+    def using(self, keys: list[ShardKey]) -> nullcontext[dict[ShardKey, FollowedShard]]:
+        """Provides the requested shards, omitting any shard that this process does not have.
 
         No locking is needed: a shard's files stay open as long as the shard is referenced.
         """
         shards = self._shards
-        yield {key: shards[key] for key in keys if key in shards}
+        return nullcontext({key: shards[key] for key in keys if key in shards})
 
     def refusal(self, keys: Iterable[ShardKey]) -> None:
         """Always None: only the writer process knows why a shard is unavailable."""

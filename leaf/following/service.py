@@ -7,6 +7,7 @@ cause and repair the shard.
 """
 
 import asyncio
+from collections.abc import Hashable, Sequence
 from pathlib import Path
 from typing import Any, cast
 
@@ -19,6 +20,7 @@ from alder_common.tasks.lanes import Workers
 from alder_common.tasks.supervisor import Supervisor
 from alder_common.telemetry.metrics import Sample
 from leaf.calls.activity import Activity
+from leaf.calls.brief_runs import BRIEF_S
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import describe_caches
@@ -28,7 +30,7 @@ from leaf.following.linked_segments import LinkedSegments
 from leaf.following.subscriber import Subscriber
 from leaf.node.open_shards import Follower
 from leaf.node.purger import release_snapshots_forever
-from leaf.node.warmup import warm_up
+from leaf.node.warmup import load_loops_for, warm_up
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 
@@ -65,6 +67,7 @@ class FollowingLeaves:
             self._tools,
             Activity(),
             settings,
+            BRIEF_S,
         )
 
     async def start(self) -> None:
@@ -76,6 +79,7 @@ class FollowingLeaves:
         )
         await asyncio.wrap_future(self._workers.threads.submit(warm_up, self._tools))
         await self.subscriber.reach(0)
+        load_loops_for(shard.view for shard in self.shards.all().values())
 
     async def close(self) -> None:
         """Waits for running work to finish, and closes the DuckDB connections."""
@@ -112,6 +116,10 @@ class _FollowingLeaf:
     def __getattr__(self, method: str) -> Any:
         return getattr(self._writer_leaf, method)
 
+    def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
+        is_served = self._here.shards.can_serve(collection_id, shards)
+        return self._here.calls.stamp(collection_id, shards) if is_served else None
+
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
@@ -130,10 +138,9 @@ class _FollowingLeaf:
         timeout_s: float | None = None,
         unfinished: bool = False,
     ) -> FragmentAnswer:
-        here, reads = self._here, (request, request.joined)
-        if request.shards and all(
-            here.shards.can_serve(one.collection_id, one.shards) for one in reads
-        ):
+        here, joined = self._here, request.joined
+        is_served = request.shards and here.shards.can_serve(request.collection_id, request.shards)
+        if is_served and here.shards.can_serve(joined.collection_id, joined.shards):
             try:
                 return await here.calls.answer(request, take, timeout_s, unfinished)
             except AlderError as error:

@@ -28,7 +28,7 @@ from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
 
 _SMALL: Final = {one.name for one in fields(ShardView)} - {
-    "segments", "tail", "tombstones", "replica", "number",
+    "segments", "tail", "tombstones", "replica", "number", "derived",
 }  # fmt: skip
 """The fields of a view that are sent in full when they change."""
 

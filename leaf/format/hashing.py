@@ -32,6 +32,21 @@ def hash_values(values: pa.Array) -> NDArray[np.uint32]:
     return hashes
 
 
+def hash_value(value: str | int) -> int:
+    """Like :func:`hash_values` for one value, for which numpy would take ten times as long."""
+    factor, every = int(_MULTIPLIER), (1 << 64) - 1
+    if isinstance(value, int):
+        state = value * factor & every
+        return ((state ^ state >> 29) * factor & every) >> 32
+    data = value.encode()
+    state = len(data) * factor & every
+    for at in range(0, min(len(data), _WORDS_MAX * _WORD_BYTES), _WORD_BYTES):
+        state = (state ^ int.from_bytes(data[at : at + _WORD_BYTES], "little")) * factor & every
+        state ^= state >> 29
+    state = state * factor & every
+    return (state ^ state >> 29) >> 32
+
+
 def hash_strings(values: pa.Array) -> NDArray[np.uint32]:
     """Computes a 32-bit hash of each string in an array, which must have no nulls."""
     hashes: NDArray[np.uint32] = (hash_strings_wide(values) >> np.uint64(32)).astype(np.uint32)

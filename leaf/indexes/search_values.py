@@ -29,10 +29,18 @@ class SearchValues(tuple[Scalar, ...]):
         self, key: Hashable, convert: Callable[[], Sequence[Scalar] | None]
     ) -> "SearchValues | None":
         """Returns the result of ``convert``, which is called only once for each ``key``."""
-        if key not in self._converted:
+        known: dict[Hashable, SearchValues | None] = vars(self).setdefault("_converted", {})
+        if key not in known:
             values = convert()
-            self._converted[key] = None if values is None else SearchValues(values)
-        return self._converted[key]
+            known[key] = None if values is None else SearchValues(values)
+        return known[key]
+
+    def extremes(self) -> tuple[Any, Any]:
+        """The first and the last of the :attr:`truncated` values."""
+        if len(self) > 1:
+            return self.truncated.item(0), self.truncated.item(-1)
+        only = self[0][:STRING_CHARACTERS] if isinstance(self[0], str) else self[0]
+        return only, only
 
     @cached_property
     def ordered(self) -> NDArray[Any]:
@@ -66,7 +74,3 @@ class SearchValues(tuple[Scalar, ...]):
         """The distinct hashes of the values as a hash index computes them, ascending."""
         values = self.strings if isinstance(self[0], str) else pa.array(self.integers)
         return np.unique(hash_values(values)).astype(np.int64)
-
-    @cached_property
-    def _converted(self) -> dict[Hashable, "SearchValues | None"]:
-        return {}

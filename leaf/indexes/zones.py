@@ -19,7 +19,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from leaf.format.segment_meta import ColumnMeta
-from leaf.format.zonemap import STRING_CHARACTERS, Zones, joined_zone, may_hold, zone_of
+from leaf.format.zonemap import STRING_CHARACTERS, Zone, Zones, joined_zone, may_hold, zone_of
 from leaf.indexes.base import Candidates, Scalar
 from leaf.indexes.entries import Checked
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_ranges
@@ -53,24 +53,15 @@ class ZoneMap:
         if operator not in OPERATORS:
             return None
         wanted, bounds = SearchValues.of(values), self._meta.bounds
-        low: Any = bounds.low
         if not bounds.nulls and operator in (_NULL, _NOT_NULL):
             return _NOTHING if operator == _NULL else self._all_matching
-        if low is not None and wanted and isinstance(low, str) == isinstance(wanted[0], str):
-            # Most segments are decided here: by the bounds if the column follows the order of the
-            # rows, and by the range that all zones have in common if it is random.
-            least, greatest = wanted.truncated.item(0), wanted.truncated.item(-1)
-            common = self._meta.common
-            if operator in _EQUALITIES:
-                if greatest < low or least > bounds.high:
-                    return _NOTHING
-                if common and common[0] <= least <= common[1]:
-                    return self._all_with_values
-            elif operator in _RANGES and not low <= least <= bounds.high:
-                if (least < low) != (operator[0] == ">"):
-                    return _NOTHING
-                if not bounds.nulls:
-                    return self._all_matching
+        possible_in_all = outcome(bounds, self._meta.common, operator, wanted)
+        if possible_in_all is False:
+            return _NOTHING
+        if possible_in_all and operator in _EQUALITIES:
+            return self._all_with_values
+        if possible_in_all and not bounds.nulls:
+            return self._all_matching
         possible, sure = matches(self._zones(), operator, wanted)
         return self._chosen(possible, bool(sure[possible].all()))
 
@@ -113,6 +104,28 @@ class ZoneMap:
 
         count = int(np.count_nonzero(zones)) * zone_rows - (-total % zone_rows if zones[-1] else 0)
         return Candidates(PATH, count, exact, 0, rows)
+
+
+def outcome(
+    bounds: Zone, common: tuple[Any, Any] | None, operator: str, wanted: SearchValues
+) -> bool | None:
+    """False if no zone has a match, True if all zones with values may; None if they differ.
+
+    Most conditions are decided here: by the ``bounds`` of all zones if the column follows the order
+    of the rows, and by the range that they have in ``common`` if it is random. For a range, True
+    means that all values match.
+    """
+    low: Any = bounds.low
+    if low is None or not wanted or isinstance(low, str) != isinstance(wanted[0], str):
+        return None
+    least, greatest = wanted.extremes()
+    if operator in _EQUALITIES:
+        if greatest < low or least > bounds.high:
+            return False
+        return True if common and common[0] <= least <= common[1] else None
+    if operator in _RANGES and not low <= least <= bounds.high:
+        return bool(least < low) == (operator[0] == ">")
+    return None
 
 
 def matches(zones: Zones, operator: str, values: Sequence[Scalar]) -> tuple[Pages, Pages]:

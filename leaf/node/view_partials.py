@@ -151,7 +151,7 @@ def _needed(
 ) -> list[tuple[bytes, SelectedRows, bool]]:
     """The partials to build, each with whether it is missing, by descending rows to gain."""
     found = []
-    for place in shard.places.tolist():
+    for place in shard.places:
         segment, task = shard.view.segments[place], shard.task_at(place)
         for name in names:
             known = stored.find(name, segment)

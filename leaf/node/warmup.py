@@ -4,7 +4,7 @@ The first query of a process takes tens of milliseconds more: DuckDB opens a con
 its catalog of functions, and libraries import modules only when they need them.
 """
 
-from collections.abc import Generator
+from collections.abc import Generator, Iterable
 from typing import Final
 
 import pyarrow as pa
@@ -13,11 +13,13 @@ from alder.catalog.positions import PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.physical_plan import FragmentMode
+from leaf.compiled.library import LIBRARY
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import TABLE
 from leaf.format.keyspace import Counters
 from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentResult, FragmentTools
+from leaf.query.shard_filter import LARGE_ROWS_MIN
 from leaf.rollups.syntax import parse_grouping
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -71,6 +73,12 @@ def warm_up(tools: FragmentTools) -> list[FragmentResult]:
         run_fragment({0: view}, _fragment(), None, False, tools, Cancellation(), mode)
         for mode in _MODES
     ]
+
+
+def load_loops_for(views: Iterable[ShardView]) -> None:
+    """Starts to load the compiled loops if a shard is large enough to need them."""
+    if any(view.rows_stored >= LARGE_ROWS_MIN for view in views):
+        LIBRARY.load_in_background()
 
 
 def _fragment() -> leaf_pb2.Fragment:

@@ -42,14 +42,14 @@ class Changes:
     @classmethod
     def of(cls, at: Visibility, except_at: Visibility) -> "Changes":
         """The changes of a shard between two cuts. Raises AlderError(CORRUPT)."""
-        found = TombstoneBlock.merged(at.view.tombstones.between(at.ends, except_at.ends))
+        found = TombstoneBlock.merged(at.tombstones.between(at.ends, except_at.ends))
         order = np.lexsort((found.deleted_by, found.deleted))
         distinct = found.deleted_rows.row_ids
         return cls(at, except_at, found.deleted[order], found.deleted_by[order], distinct)
 
     def segments(self) -> Mask:
         """A mask of the segments that may have a changed row. Reads no block."""
-        segments, oldest_us = self.at.view.segments, self.except_at.oldest_us
+        segments, oldest_us = self.at.segments, self.except_at.oldest_us
         found = segments.any_after(self.except_at.ends) | segments.may_have(self.distinct)
         return found if oldest_us is None else found | (segments.bounds("_time").lows < oldest_us)
 
@@ -87,7 +87,7 @@ class Changes:
         return pa.ListArray.from_arrays(offsets, self._ids(by))
 
     def _ids(self, row_ids: RowIds) -> pa.Array:
-        streams = self.at.view.streams
+        streams = self.at.streams
         partitions = pa.array([f"{source}/{number}/" for source, number in streams])
         within = partitions.cast(pa.string()).take(pa.array(streams_of(row_ids)))
         offsets = pa.array(streams.offsets_of(row_ids)).cast(pa.string())

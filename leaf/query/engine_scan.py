@@ -11,6 +11,7 @@ fails and is planned again. Such values are never left out of a result (I5).
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
+from operator import attrgetter
 
 import pyarrow as pa
 
@@ -220,10 +221,9 @@ def run_over_rows(
 
 def check_overflow(views: Mapping[int, ShardView], fragment: leaf_pb2.Fragment) -> None:
     """Raises AlderError(SCHEMA_CHANGED) for values without a column that the plan ignores."""
-    unaware = any(
+    if any(map(attrgetter("schema.overflow"), views.values())) and any(
         (one.types and not one.overflow) or derived_column(one.path) for one in fragment.columns
-    )
-    if unaware and any(view.schema.overflow for view in views.values()):
+    ):
         raise AlderError(
             Reason.SCHEMA_CHANGED,
             "the leaf has values without a column, which the plan does not know; plan again",

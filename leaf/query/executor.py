@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Final
 
@@ -25,11 +26,13 @@ from alder_common.fragments.physical_plan import (
     physical_plan,
 )
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
+from leaf.kernels.aggregation import Aggregated
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask, later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
+from leaf.query.few_rows import job_over_few_rows
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
@@ -38,12 +41,12 @@ from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut
-from leaf.query.top_n import keep_first_rows
+from leaf.query.top_n import found_by_equality, keep_first_rows
 from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.scan.word_conditions import INDEX_KINDS
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
@@ -74,6 +77,8 @@ def run_fragment(
     check_overflow(views, fragment)
     ordered = sorted(views.items())
     schemas = [view.schema for _, view in ordered]
+    if except_at is not None or joined is not None:
+        cancellation.may_take_long()
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
     if except_at is not None:
         mode, stored = replace(mode, memoise=False), {}
@@ -91,7 +96,7 @@ def run_fragment(
     )
     filtering = Filtering(prepared.terms, reader, mode.excluded_indexes, prepared.terms_decide)
     others: list[ShardAtCut] = []
-    with counting_reads() as counts:
+    with ReadCounts() as counts:
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in ordered
@@ -102,16 +107,17 @@ def run_fragment(
         result = run.result()
     for shard in shards:
         shard.note_reads(counts)
-    scans = partial(_scans, shards, run.notes)
-    return replace(
-        result, scans=scans(), joined=_scans(others), final_scans=scans, zone=fragment.time_zone
-    )
+    result.final_scans = partial(_scans, shards, run.notes)
+    result.scans, result.zone = result.final_scans(), fragment.time_zone
+    if others:
+        result.joined = _scans(others)
+    return result
 
 
 def _scans(
     shards: Sequence[ShardAtCut], notes: Sequence[str] = ()
 ) -> tuple[leaf_pb2.ShardScan, ...]:
-    return tuple(shard.scan(notes) for shard in shards)
+    return tuple([shard.scan(notes) for shard in shards])
 
 
 @dataclass(slots=True)
@@ -131,7 +137,7 @@ class _Run:
     def result(self) -> FragmentResult:
         prepared, shards = self.prepared, self.shards
         statistics = Statistics(
-            sum(shard.rows_total for shard in shards),
+            sum(map(attrgetter("rows_total"), shards)),
             any(one.stored and one.stored.kept for one in shards),
             has_new_types=bool(prepared.columns.watched),
             is_joined=self.joined is not None,
@@ -143,6 +149,8 @@ class _Run:
             return FragmentResult(pa.table({}))
         for step in steps:
             self.notes.append(f"{step.operator}: {step.reason}")
+            if step.operator not in _BRIEF:
+                self.reader.cancellation.may_take_long()
             paths = [dict(shard.access_paths) for shard in shards]
             try:
                 if (result := _OPERATORS[step.operator](self, step)) is not None:
@@ -172,9 +180,10 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
 
 
 def _top_n(run: _Run, _: Step) -> None:
-    keep_first_rows(
-        run.shards, run.prepared.fragment, run.prepared.row_filter(run.reader), run.tools
-    )
+    prepared = run.prepared
+    if not (run.mode.point_lookup and found_by_equality(run.shards, prepared)):
+        run.reader.cancellation.may_take_long()
+        keep_first_rows(run.shards, prepared.fragment, prepared.row_filter(run.reader), run.tools)
 
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
@@ -233,6 +242,17 @@ def _name_rollup(run: _Run) -> None:
 
 
 def _kernels(run: _Run, _: Step) -> FragmentResult:
+    context = run.shards, run.prepared, run.reader, run.tools, run.mode.memoise
+    if run.mode.point_lookup and run.mode.defers_builds and (job := job_over_few_rows(*context)):
+        found = job.run(run.requested)
+    else:
+        found = _over_whole_columns(run)
+    for shard in run.shards:
+        shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
+    return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)
+
+
+def _over_whole_columns(run: _Run) -> Aggregated:
     job = run.kernel_job()
     if any(shard.changes for shard in run.shards):
         job = replace(job, tasks=_changed_tails(run))
@@ -242,9 +262,8 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
         raise Unsupported(run.choice.value)
     found = job.run(run.requested)
     for shard in run.shards:
-        shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
         shard.rows_scanned = shard.rows_candidate = sum(one.rows_matched for one in shard.tasks)
-    return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)
+    return found
 
 
 def _changed_tails(run: _Run) -> list[ScanTask]:
@@ -287,6 +306,8 @@ _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None
     Operator.ENGINE: _engine,
 }
 """An operator returns the result, or None after it has narrowed the rows for the next one."""
+_BRIEF: Final = Operator.TOP_N, Operator.LOOKUP
+"""These operators know themselves whether they may take long."""
 
 
 def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:

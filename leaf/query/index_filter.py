@@ -32,8 +32,8 @@ from leaf.scan.conditions import (
     NULL_TESTS,
     Condition,
     Scalar,
-    microseconds,
     stored_values,
+    values_for,
 )
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
@@ -203,14 +203,6 @@ def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | Non
     ((name, tag),) = columns.items()
     values = stored_values(condition, tag, False) if tag in {"string", "int", "bool"} else None
     return Comparison(name, "in" if len(values) > 1 else "=", values) if values else None
-
-
-def values_for(condition: Condition, tag: str, mixed: bool) -> SearchValues | None:
-    """A condition's values as a column of this type stores them. They are converted only once."""
-    given = SearchValues.of(condition.values)
-    if condition.path == "_time":
-        return given.converted("_time", partial(microseconds, given))
-    return given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
 
 
 def _match_condition(

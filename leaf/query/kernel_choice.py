@@ -28,7 +28,7 @@ _SCANNED_SHARE: Final = 4
 """With few groups, building beats a scan of 1/N of the rows."""
 _BUILT_FACTOR: Final = 64
 """Bounds the work that is lost if the kernels give up, as a multiple of BUILT_ROWS_MAX."""
-_SELECTIVE_SHARE: Final = 32
+SELECTIVE_SHARE: Final = 32
 _SEARCHED_ROWS_FEW: Final = 1 << 10
 _SEARCHED_SHARE: Final = 1 << 13
 """DuckDB reads a page of strings to test a candidate for words. For more than 1/N of the rows, that
@@ -62,7 +62,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
     saves_strings = has_words and (candidates or 0) > few and _reads_narrow_columns(job)
     if saves_strings:
         candidates = rows
-    if candidates is not None and candidates * _SELECTIVE_SHARE <= rows:
+    if candidates is not None and candidates * SELECTIVE_SHARE <= rows:
         raise Unsupported("indexes leave few rows")
     missing = job.missing()
     LIBRARY.load_in_background()
@@ -72,7 +72,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
         candidates = _candidates(shards)
         if any(task.pruned for task in job.tasks):
             missing = job.missing()
-    built_max = min(BUILT_ROWS_MAX, candidates * _SELECTIVE_SHARE)
+    built_max = min(BUILT_ROWS_MAX, candidates * SELECTIVE_SHARE)
     if missing.rows > built_max and job.fits(missing) and _is_cheap_to_build(job, saves_strings):
         built_max = min(candidates * _SCANNED_SHARE, BUILT_ROWS_MAX * _BUILT_FACTOR)
     if missing.rows <= max(built_max, candidates // _BUILT_SHARE):
@@ -83,7 +83,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
 def is_selective(shards: Sequence[ShardAtCut]) -> bool:
     """True if there are many rows, and indexes leave so few that no cache would save much."""
     rows = sum(shard.rows_total for shard in shards)
-    return rows > BUILT_ROWS_MAX and _candidates(shards) * _SELECTIVE_SHARE <= rows
+    return rows > BUILT_ROWS_MAX and _candidates(shards) * SELECTIVE_SHARE <= rows
 
 
 def _reads_narrow_columns(job: KernelJob) -> bool:

@@ -55,7 +55,7 @@ class FragmentTools:
         self.engine.close()
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class FragmentResult:
     """A fragment's result, with each shard's statistics and a bound for omitted groups.
 

@@ -15,9 +15,15 @@ from alder_common.arrays.buffers import single_array
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from leaf.engine.input_tables import engine_inputs
-from leaf.engine.projection import Projection, projection, watched_columns, with_members
-from leaf.scan.checks import Check, key_check, term_checks
-from leaf.scan.conditions import conditions
+from leaf.engine.projection import (
+    Projection,
+    projection,
+    unnested_path,
+    watched_columns,
+    with_members,
+)
+from leaf.scan.checks import Check, Comparison, TermChecks, key_check
+from leaf.scan.conditions import comparable_paths, conditions
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.row_filter import RowCondition, RowFilter
 from leaf.scan.row_values import ValueReader
@@ -27,6 +33,7 @@ from leaf.snapshot.partial_cache import fingerprint
 
 _CACHE_BYTES: Final = 16 << 20
 _ENTRY_BYTES: Final = 16 << 10
+_SHAPES_MAX: Final = 8
 _EXPANSION: Final = 8
 """A prepared fragment takes about this many times the memory of its message."""
 
@@ -47,12 +54,21 @@ class InputColumns:
             for path in paths
         }
         self.watched: Final = watched_columns(bindings, self.fields)
+        self.comparable: Final = comparable_paths(bindings)
+        self.unnests: Final = bool(unnested_path(bindings))
+        self.derived: Final = PageCache(_SHAPES_MAX)
+        """What operators have prepared for the fragments with these columns."""
         self._readers: dict[str, BoundColumn] = {}
 
     @cached_property
     def projection(self) -> Projection:
         """How DuckDB reads the columns. Raises AlderError(INVALID_ARGUMENT)."""
         return projection(self.bindings, self.fields, self.keyed)
+
+    @cached_property
+    def checks(self) -> TermChecks:
+        """Makes the checks of index terms."""
+        return TermChecks(list(with_members(self.bindings)), self.keyed)
 
     def reader(self, name: str) -> BoundColumn:
         """Reads a column without DuckDB. Raises Unsupported."""
@@ -72,15 +88,24 @@ class PreparedFragment:
     ) -> None:
         self.fragment: Final = fragment
         self.columns: Final = columns
-        self.inputs: Final = engine_inputs(fragment, input_bytes_max)
-        if not all(one.column in columns.by_name for one in fragment.key_filters):
+        has_tables = fragment.inputs or fragment.key_filters
+        self.inputs: Final = engine_inputs(fragment, input_bytes_max) if has_tables else []
+        self._keys = self._key_columns() if has_tables else []
+        self.terms: Final = conditions(fragment, columns.comparable)
+        self.runs = 0
+        is_exact = fragment.terms_exact and len(self.terms) == len(fragment.terms)
+        self.terms_decide: Final = self._terms_include_keys() if self._keys else is_exact
+        """True if a row that meets all index terms also passes the WHERE and the key filters."""
+
+    def _key_columns(self) -> list[tuple[leaf_pb2.ColumnBinding, pa.Array]]:
+        fragment, bindings = self.fragment, self.columns.by_name
+        if not all(one.column in bindings for one in fragment.key_filters):
             raise invalid("a key filter of the fragment names a column that the fragment lacks")
         filters = zip(fragment.key_filters, self.inputs[len(fragment.inputs) :], strict=True)
-        self._keys = [
-            (columns.by_name[one.column], single_array(cast(pa.Table, keys.physical).column(0)))
+        return [
+            (bindings[one.column], single_array(cast(pa.Table, keys.physical).column(0)))
             for one, keys in filters
         ]
-        self.terms: Final = conditions(fragment)
 
     @cached_property
     def name(self) -> bytes:
@@ -92,14 +117,16 @@ class PreparedFragment:
         """Checks of the index terms, if these are the whole WHERE and none needs DuckDB."""
         if self.fragment.key_filters or not self.terms_decide:
             return None
-        return term_checks(self.terms, with_members(self.columns.bindings), self.columns.keyed)
+        return self.columns.checks.of(self.terms)
 
-    @cached_property
-    def terms_decide(self) -> bool:
-        """True if a row that meets all index terms also passes the WHERE and the key filters."""
-        fragment = self.fragment
-        if not fragment.key_filters:
-            return fragment.terms_exact and len(self.terms) == len(fragment.terms)
+    @property
+    def comparisons(self) -> Sequence[Comparison]:
+        """The whole WHERE as comparisons of stored columns; empty if it has anything else."""
+        checks = self.term_checks or ()
+        is_simple = {*map(type, checks)} == {Comparison} and not self.columns.unnests
+        return cast(Sequence[Comparison], checks) if is_simple else ()
+
+    def _terms_include_keys(self) -> bool:
         listed = {one.path: list(one.values) for one in self.terms if one.operator == "in"}
         for binding, keys in self._keys:
             values = listed.get(binding.path, [])
@@ -147,20 +174,20 @@ class PreparedFragments:
     ) -> PreparedFragment:
         """Prepares a fragment for shards with these schemas. ``bytes_max`` limits its tables."""
         scope, data = (keyed, *map(id, schemas)), fragment.SerializeToString()
-
-        # Messages are copied, because a part of a request keeps the whole request in memory.
-        def prepare() -> PreparedFragment:
+        key, cache = (data, scope, bytes_max), self._cache
+        if (found := cast("PreparedFragment | None", cache.get(key))) is None:
+            # Messages are copied, because a part of a request keeps the whole request in memory.
             shape = leaf_pb2.Fragment(columns=fragment.columns)
-            columns = self._cache.get_or_load(
-                (shape.SerializeToString(), scope),
-                lambda: InputColumns(list(shape.columns), schemas, keyed),
-                lambda _: _size_bytes(shape),
-            )
-            return PreparedFragment(leaf_pb2.Fragment.FromString(data), columns, bytes_max)
+            described = shape.SerializeToString()
+            columns = cast("InputColumns | None", cache.get((described, scope)))
+            if columns is None:
+                columns = InputColumns(list(shape.columns), schemas, keyed)
+                cache.put((described, scope), columns, _size_bytes(described))
+            found = PreparedFragment(leaf_pb2.Fragment.FromString(data), columns, bytes_max)
+            cache.put(key, found, _size_bytes(data))
+        found.runs += 1
+        return found
 
-        key = data, scope, bytes_max
-        return self._cache.get_or_load(key, prepare, lambda _: _size_bytes(fragment))
 
-
-def _size_bytes(fragment: leaf_pb2.Fragment) -> int:
-    return _ENTRY_BYTES + _EXPANSION * fragment.ByteSize()
+def _size_bytes(message: bytes) -> int:
+    return _ENTRY_BYTES + _EXPANSION * len(message)

@@ -10,9 +10,9 @@ from functools import reduce
 import numpy as np
 
 from leaf.indexes import zones
-from leaf.query.index_filter import ABSENT, BIRTHS, IndexScope, columns_of, values_for
+from leaf.query.index_filter import ABSENT, BIRTHS, IndexScope, columns_of
 from leaf.rows.tombstones import Mask
-from leaf.scan.conditions import NULL_TESTS, Condition
+from leaf.scan.conditions import NULL_TESTS, Condition, values_for
 from leaf.segment.segment_list import Segments
 
 
@@ -20,9 +20,12 @@ def pruned(
     segments: Segments, within: Mask, wanted: Sequence[Condition], scope: IndexScope
 ) -> tuple[Mask, list[str]]:
     """Those segments ``within`` that may have a matching row, and the access paths that helped."""
-    paths = []
+    paths: list[str] = []
     for condition in wanted if segments else ():
-        if (found := _possible(segments, condition, scope)) and (within > found[0]).any():
+        found = _possible(segments, condition, scope)
+        if found and found[0] is segments.none:
+            return segments.none, paths + found[1]
+        if found and (within > found[0]).any():
             within = within & found[0]
             paths += found[1]
     return within, paths
@@ -31,7 +34,7 @@ def pruned(
 def _possible(
     segments: Segments, condition: Condition, scope: IndexScope
 ) -> tuple[Mask, list[str]] | None:
-    """None if summaries can't tell."""
+    """None if summaries exclude no segment."""
     path, operator = condition.path, condition.operator
     if (row_ids := scope.row_ids_of(condition)) is not None:
         return segments.may_have(row_ids), [f"{BIRTHS}({path})"]
@@ -46,13 +49,19 @@ def _possible(
     columns = {"_time": "timestamp"} if path == "_time" else columns_of(path, scope)
     if not columns or (operator in NULL_TESTS and (path == "_time" or len(columns) > 1)):
         return None
-    possible, present, mixed = np.zeros(len(segments), np.bool_), False, len(columns) > 1
+    possible, present, mixed = segments.none, False, len(columns) > 1
     for name, tag in columns.items():
         values = () if operator in NULL_TESTS else values_for(condition, tag, mixed)
         if values is None:
             return None
-        if values or operator in NULL_TESTS:
+        whole, common, is_filled = segments.extent(name)
+        outcome = zones.outcome(whole, common, operator, values) if values else None
+        if outcome and is_filled:
+            return None
+        if outcome is False:
+            present = True
+        elif values or operator in NULL_TESTS:
             bounds = segments.bounds(name)
-            possible |= (own := zones.matches(bounds, operator, values)[0])
+            possible = possible | (own := zones.matches(bounds, operator, values)[0])
             present = present or bool(((bounds.nulls < bounds.sizes) > own).any())
     return possible, [f"{zones.PATH if present else ABSENT}({path})"]

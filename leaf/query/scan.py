@@ -22,7 +22,7 @@ from leaf.scan import list_reads
 from leaf.scan.batches import Batch, Part, engine_schema, row_bytes
 from leaf.scan.checks import IntegerKeys
 from leaf.scan.row_filter import RowFilter
-from leaf.segment.read_counts import ReadCounts, counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
 
@@ -115,7 +115,7 @@ class Scan:
 
         def run(one: ScanPart, batch: Batch) -> tuple[ScanPart, T, ReadCounts]:
             self._cancellation.check()
-            with counting_reads(evicts) as counts:
+            with ReadCounts(evicts) as counts:
                 return one, call(one, batch), counts
 
         jobs = (partial(run, one, batch) for one in self._parts for batch in self._batches_of(one))

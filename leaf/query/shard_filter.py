@@ -49,15 +49,12 @@ class ShardFilter:
         self.scope: Final = IndexScope(
             view.schema.fields, self._reader.keyed, view.streams, filtering.excluded_indexes
         )
-        self._expected: Iterable[int] = ()
+        self.expected: Iterable[int] = ()
+        """The positions of the segments that may be searched ahead of need."""
         self._costly_lookups = 0
         self._equalities: dict[Condition, Comparison | None] = {}
         self._found: dict[Segment, CandidateRows] = {}
         self._compared: dict[tuple[MemtableChunk, Condition], Rows | None] = {}
-
-    def expect(self, places: Iterable[int]) -> None:
-        """Notes the positions of the segments that may be searched ahead of need."""
-        self._expected = places
 
     def of_segment(self, segment: Segment) -> CandidateRows:
         """The candidate rows of a segment. Its indexes are searched only once.
@@ -66,7 +63,7 @@ class ShardFilter:
         stops early, at a LIMIT, has made at most twice the lookups that it needed.
         """
         if segment not in self._found:
-            expected = map(self._segments.__getitem__, self._expected)
+            expected = map(self._segments.__getitem__, self.expected)
             others = (one for one in expected if one is not segment and one not in self._found)
             some = [segment, *islice(others, self._costly_lookups)]
             rows = sum(one.rows for one in some[1:])

@@ -7,15 +7,14 @@ because rows that were alive then may have been removed.
 
 from collections.abc import Container, Iterator, Sequence
 from itertools import chain
-from typing import Final
-
-import numpy as np
+from operator import attrgetter
+from typing import Final, cast
 
 from alder.catalog.periods import period_text
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.errors import AlderError, Reason
-from alder.v1 import leaf_pb2
+from alder.v1 import common_pb2, leaf_pb2
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
 from leaf.query.pruning import pruned
@@ -24,11 +23,13 @@ from leaf.rows.row_ids import cut_ends
 from leaf.scan.row_values import ShardPart
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
-from leaf.snapshot.memtable import MemtableChunk
+from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
+
+_BRIEF_TAIL_ROWS: Final = 1 << 17
 
 
 class ShardAtCut:
@@ -50,7 +51,10 @@ class ShardAtCut:
         filtering: Filtering,
         stored: PartialStore | None = None,
     ) -> None:
+        self.cancellation: Final = filtering.reader.cancellation
         self._visible = at = visibility_of(view, cut)
+        if not at.is_current or view.tail_rows > _BRIEF_TAIL_ROWS:
+            self.cancellation.may_take_long()
         self.number = number
         self.view = view
         self.stored = stored
@@ -58,22 +62,31 @@ class ShardAtCut:
         self.filter = ShardFilter(view, filtering)
         self.kept: list[ScanTask] = []
         self.rollup = ""
-        self.changes = None if except_at is None else Changes.of(at, visibility_of(view, except_at))
-        self._rows_max = at.rows_max * (1 if self.changes is None else self.changes.segments())
-        wanted, scope = self.filter.wanted, self.filter.scope
-        at.needed, paths = pruned(view.segments, self._rows_max > 0, wanted, scope)
-        self.places: Final = np.flatnonzero(at.needed)
+        self.found: SegmentRows | None = None
+        """If set, the only rows of segments that the result can have. They meet all conditions."""
+        self.changes, self._rows_max = None, at.rows_max
+        if except_at is None:
+            filled, places, tail, self.rows_total = at.summary
+        else:
+            self.changes = changes = Changes.of(at, visibility_of(view, except_at))
+            self._rows_max = at.rows_max * changes.segments()
+            filled, places = self._rows_max > 0, ()
+            tail = [one for one in map(changes.selected, view.tail) if one.rows_count]
+        needed, paths = pruned(view.segments, filled, filtering.wanted, self.filter.scope)
+        if needed is not filled or self.changes:
+            places = () if needed is view.segments.none else needed.nonzero()[0].tolist()
+        at.needed = None if at.is_current else needed
+        self.places: Final[Sequence[int]] = places
         """The positions in ``view.segments`` of the segments that may have a matching row."""
-        self.filter.expect(self.places)
+        self.filter.expected = places
         self._segment_tasks: dict[int, ScanTask] = {}
         self._tasks: list[ScanTask] | None = None
-        self.tail_tasks: Final = [task for task in map(self._task, view.tail) if self._counts(task)]
-        self.rows_total = sum(task.selected.rows_count for task in self.tail_tasks)
-        if self.changes is None:
-            self.rows_total += int(self._rows_max.sum())
-        else:
-            self.rows_total += int(self._rows_max[self.places].sum())
-            self._tasks = list(filter(self._counts, self.each_task()))
+        self.tail_tasks: Final = [*map(self._task, tail)]
+        if self.changes:
+            self.rows_total = sum(one.rows_count for one in tail) + int(
+                self._rows_max[needed].sum()
+            )
+            self._tasks = [task for task in self.each_task() if task.selected.rows_count]
         self.engine = leaf_pb2.FRAGMENT_ENGINE_UNSPECIFIED
         self.access_paths: dict[str, None] = dict.fromkeys(paths)
         self.rows_candidate = self.rows_scanned = self.segments_pruned = 0
@@ -94,15 +107,20 @@ class ShardAtCut:
 
     def each_task(self) -> Iterator[ScanTask]:
         """Like ``tasks``, for an operator that may stop early."""
+        if self._tasks is None and self.found is not None:
+            sealed = [self._task(SelectedRows(*one)) for one in self.found.by_segment()]
+            self._segments_excluded = len(self.view.segments) - len(sealed)
+            self._tasks, self.segments_pruned = [*sealed, *self.tail_tasks], 0
         if self._tasks is not None:
             return iter(self._tasks)
-        return chain(map(self.task_at, self.places.tolist()), self.tail_tasks)
+        return chain(map(self.task_at, self.places), self.tail_tasks)
 
     def task_at(self, place: int) -> ScanTask:
         """The task of the segment at one of the ``places``. Raises AlderError(CORRUPT)."""
         task = self._segment_tasks.get(place)
         if task is None:
-            task = self._segment_tasks[place] = self._task(self.view.segments[place])
+            select = self._visible.of if self.changes is None else self.changes.selected
+            task = self._segment_tasks[place] = self._task(select(self.view.segments[place]))
             self.rows_total -= self._rows_max.item(place) - task.selected.rows_count
         return task
 
@@ -112,13 +130,13 @@ class ShardAtCut:
         self._segments_excluded = len(self.view.segments) - len(sealed)
         self._tasks = [*sealed, *(task for task in self.tail_tasks if id(task) in needed)]
 
-    def _task(self, part: MemtableChunk | Segment) -> ScanTask:
-        selected = self._visible.of(part) if self.changes is None else self.changes.selected(part)
-        return ScanTask(ShardPart(part, self.view.streams, self.view.replica), selected)
+    @property
+    def partly_visible(self) -> frozenset[int]:
+        """The places of the segments of which the cut may have only some rows."""
+        return self._visible.partly_visible
 
-    def _counts(self, task: ScanTask) -> bool:
-        """False for a part without changes. In any other query, a tail needs all its chunks."""
-        return self.changes is None or bool(task.selected.rows_count)
+    def _task(self, selected: SelectedRows) -> ScanTask:
+        return ScanTask(ShardPart(selected.part, self.view.streams, self.view.replica), selected)
 
     def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:
         """The rows that indexes leave, and whether all of them surely meet the index conditions.
@@ -142,30 +160,33 @@ class ShardAtCut:
 
     def note_reads(self, counts: ReadCounts) -> None:
         """Adds the blocks that were read from this shard's segments to its statistics."""
-        self._pages_read += sum(n for scope, n in counts.read.items() if scope in self._scopes)
-        self._pages_cached += sum(n for scope, n in counts.cached.items() if scope in self._scopes)
-
-    @property
-    def _scopes(self) -> frozenset[int]:
-        return self.view.segments.scope_set
+        if counts.read or counts.cached:
+            own = self.view.segments.scope_set
+            self._pages_read += sum([n for scope, n in counts.read.items() if scope in own])
+            self._pages_cached += sum([n for scope, n in counts.cached.items() if scope in own])
 
     def scan(self, operators: Sequence[str] = ()) -> leaf_pb2.ShardScan:
         """The statistics of what has been read so far."""
-        of_words = {path: None for scope, path in self._word_paths.copy() if scope in self._scopes}
-        tasks = self._segment_tasks.values() if self._tasks is None else self._tasks
+        paths, hits, misses = self.access_paths, 0, 0
+        if self._word_paths:
+            own = self.view.segments.scope_set
+            paths = paths | {path: None for scope, path in self._word_paths.copy() if scope in own}
+        for task in self._segment_tasks.values() if self._tasks is None else self._tasks:
+            hits, misses = hits + task.cache_hit, misses + task.cache_missed
+        reused = sum(map(attrgetter("cache_hit"), self.kept))
         return leaf_pb2.ShardScan(
             shard=self.number,
             operators=operators,
-            positions=self.view.positions.to_proto(),
+            positions=_positions_of(self.view),
             rows_total=self.rows_total,
             rows_candidate=self.rows_candidate,
             rows_scanned=self.rows_scanned,
             segments_total=len(self.view.segments),
             segments_pruned=self._segments_excluded + self.segments_pruned,
-            partials_stored=sum(not task.cache_hit for task in self.kept),
-            partials_hits=sum(task.cache_hit for task in (*tasks, *self.kept)),
-            partials_misses=sum(task.cache_missed for task in tasks),
-            access_paths=list(self.access_paths | of_words),
+            partials_stored=len(self.kept) - reused,
+            partials_hits=hits + reused,
+            partials_misses=misses,
+            access_paths=list(paths),
             pages_read=self._pages_read,
             pages_cached=self._pages_cached,
             engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,
@@ -174,12 +195,22 @@ class ShardAtCut:
         )
 
 
+def _positions_of(view: ShardView) -> common_pb2.PositionVector:
+    if (known := view.derived.get("positions")) is None:
+        known = view.derived["positions"] = view.positions.to_proto()
+    return cast(common_pb2.PositionVector, known)
+
+
 def visibility_of(view: ShardView, cut: PositionVector | None) -> Visibility:
     """The rows of a shard at a cut; None stands for its newest rows.
 
     Raises AlderError(OUT_OF_RANGE) for a cut that lies further back than history reaches.
     """
-    ends = cut_ends(view.streams, view.positions if cut is None else cut)
+    cut = view.positions if cut is None else cut
+    known: tuple[PositionVector, Visibility] | None = view.derived.get("visibility")
+    if known is not None and known[0].offsets == cut.offsets:
+        return known[1]
+    ends = cut_ends(view.streams, cut)
     missing = view.log_time.missing(ends)
     if missing is not None:
         source, partition = view.streams[missing]
@@ -194,4 +225,7 @@ def visibility_of(view: ShardView, cut: PositionVector | None) -> Visibility:
             None,
             **{BEFORE_HISTORY_KEY: "true"},
         )
-    return Visibility(view, ends, view.log_time.oldest_us(ends))
+    found = Visibility(view, ends, view.log_time.oldest_us(ends))
+    if found.is_current:
+        view.derived["visibility"] = cut, found
+    return found

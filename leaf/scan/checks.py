@@ -21,7 +21,14 @@ from leaf.format.pages import is_integral
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import is_id, parse_ids
 from leaf.scan.batches import Batch
-from leaf.scan.conditions import EQUAL_OR_IN, NULL_TESTS, Condition, Scalar, stored_values
+from leaf.scan.conditions import (
+    EQUAL_OR_IN,
+    NULL_TESTS,
+    Condition,
+    Scalar,
+    stored_values,
+    values_for,
+)
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.row_values import plain_column
 from leaf.scan.unsupported import Unsupported
@@ -46,6 +53,7 @@ _STRING_TESTS: Final = {
     ">": pc.greater,
     ">=": pc.greater_equal,
 }
+_OF_ELEMENTS: Final = frozenset({"has", "has any"})
 _STRING_LIST: Final = "list<string>"
 _ELEMENTS_MAX: Final = 1 << 18
 _TERMS_PER_ROW_MAX: Final = 4
@@ -55,6 +63,8 @@ _SLOTS_PER_KEY: Final = 32
 _MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
 _COMPARISONS_MAX: Final = 6
 """Comparing a column with this many values or ranges is faster than a lookup for each row."""
+_STRINGS_FEW: Final = 16
+"""Python compares this many strings before Arrow has chosen its function."""
 _SEARCHED_ROWS_MAX: Final = 4096
 _STRING_KEYS_MAX: Final = 1024
 """Arrow hashes the keys again for every batch of strings, so it gets no more than these."""
@@ -89,6 +99,8 @@ class Comparison:
         if isinstance(first := self.values[0], str):
             if self.operator == "prefix":
                 return true_mask(pc.starts_with(column, first))
+            if self.operator in EQUAL_OR_IN and len(column) * len(self.values) <= _STRINGS_FEW:
+                return np.asarray([one in self.values for one in column.to_pylist()], np.bool_)
             if self.operator == "in":
                 return true_mask(pc.is_in(column, self._strings))
             return true_mask(_STRING_TESTS[self.operator](column, self._strings[0]))
@@ -304,47 +316,70 @@ def key_check(binding: leaf_pb2.ColumnBinding, keys: pa.Array) -> Check | None:
     return IntegerKeys(column, keys) if is_integral(keys.type) else None
 
 
-def term_checks(
-    terms: Sequence[Condition], bindings: Sequence[leaf_pb2.ColumnBinding], keyed: bool
-) -> list[Check] | None:
-    """One check for each term on these columns; None if any term needs DuckDB."""
-    by_path = {(one.path, tuple(one.types) * members.is_member(one.path)): one for one in bindings}
-    if not all((term.path, term.tags) in by_path for term in terms):
-        return None
-    try:
-        return [_term_check(term, by_path[term.path, term.tags], keyed) for term in terms]
-    except Unsupported:
-        return None
+class TermChecks:
+    """Makes the checks of terms on some columns."""
+
+    def __init__(self, bindings: Sequence[leaf_pb2.ColumnBinding], keyed: bool) -> None:
+        self._keyed = keyed
+        self._bindings = {
+            (one.path, tuple(one.types) * members.is_member(one.path)): one for one in bindings
+        }
+        self._plain: dict[tuple[str, tuple[str, ...]], tuple[str, str | None]] = {}
+        """The stored column and its tag, where values are compared as they are stored."""
+        for (path, tags), binding in self._bindings.items():
+            if not tags and (
+                column := "_key" if path == "_id" and keyed else plain_column(binding)
+            ):
+                self._plain[path, tags] = column, _tag_of(column_type(column))
+
+    def of(self, terms: Sequence[Condition]) -> list[Check] | None:
+        """One check for each term; None if any term needs DuckDB."""
+        try:
+            return [*map(self._check, terms)]
+        except Unsupported:
+            return None
+
+    def _check(self, term: Condition) -> Check:
+        key = term.path, term.tags
+        if key not in self._bindings:
+            raise Unsupported
+        if term.path == "_id" and not self._keyed and term.operator in EQUAL_OR_IN:
+            return IdCheck(term)
+        if key in self._plain and term.operator not in _OF_ELEMENTS:
+            return _comparison(term, *self._plain[key])
+        return _other_check(term, self._bindings[key], self._keyed)
 
 
-def _term_check(term: Condition, binding: leaf_pb2.ColumnBinding, keyed: bool) -> Check:
-    if term.path == "_id" and not keyed and term.operator in EQUAL_OR_IN:
-        return IdCheck(term)
-    if term.operator in {"has", "has any"}:
+def _other_check(term: Condition, binding: leaf_pb2.ColumnBinding, keyed: bool) -> Check:
+    if term.operator in _OF_ELEMENTS:
         strings = stored_values(term, _STRING_LIST, mixed=False)
         if not strings or binding.overflow or {*binding.types} - {EMPTY_LIST} != {_STRING_LIST}:
             raise Unsupported
         return _AnyString(Comparison(column_name(_STRING_LIST, term.path), "in", strings))
-    if not term.tags and (column := plain_column(binding)):
-        return _comparison(term, column, column_type(column))
     values = BoundColumn(binding, binding.types, keyed)
     if not term.tags:
-        return _ComputedColumn(_comparison(term, "", values.kind), values)
+        return _ComputedColumn(_comparison(term, "", _tag_of(values.kind)), values)
     if len(term.tags) > 1:
         raise Unsupported
     column = column_name(term.tags[0], term.path)
-    return AnyElement(_comparison(term, column, values.kind), term.path)
+    return AnyElement(_comparison(term, column, _tag_of(values.kind)), term.path)
 
 
-def _comparison(term: Condition, column: str, kind: pa.DataType) -> Comparison:
-    tag, operator = "bool" if kind == pa.bool_() else TAGS.get(kind), term.operator
+def _tag_of(kind: pa.DataType) -> str | None:
+    return "bool" if kind == pa.bool_() else TAGS.get(kind)
+
+
+def _comparison(term: Condition, column: str, tag: str | None) -> Comparison:
+    operator = term.operator
     if tag and operator in NULL_TESTS:
         return Comparison(column, operator, ())
-    is_known = operator in {"in", *_STRING_TESTS} or (operator, tag) == ("prefix", "string")
-    values = stored_values(term, tag, mixed=False) if tag and is_known else None
+    is_known = (
+        operator in _STRING_TESTS or operator == "in" or (operator, tag) == ("prefix", "string")
+    )
+    values = values_for(term, tag, False) if tag and is_known else None
     if not values:
         raise Unsupported
-    return Comparison(column, operator, tuple(values))
+    return Comparison(column, operator, values)
 
 
 def _without_nulls(mask: Mask, column: pa.Array) -> Mask:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from typing import Final
 
 import orjson
@@ -60,22 +61,28 @@ class Condition:
     branches: "tuple[tuple[Condition, ...], ...]" = ()
 
 
-def conditions(fragment: leaf_pb2.Fragment) -> tuple[Condition, ...]:
-    """The conditions of a fragment that indexes can use.
+def conditions(
+    fragment: leaf_pb2.Fragment, comparable: Set[str] | None = None
+) -> tuple[Condition, ...]:
+    """The conditions of a fragment that indexes can use. See :func:`comparable_paths`.
 
     Raises AlderError(INVALID_ARGUMENT) for values that are not JSON.
     """
-    comparable = {
+    comparable = comparable_paths(fragment.columns) if comparable is None else comparable
+    return _conditions(fragment, fragment.terms, comparable, comparable)
+
+
+def comparable_paths(bindings: Sequence[leaf_pb2.ColumnBinding]) -> Set[str]:
+    """The paths of those columns whose stored values compare as they do in SQL."""
+    return {
         binding.path
-        for binding in fragment.columns
+        for binding in bindings
         if binding.path in {"_id", "_time"} or binding.types or derived_column(binding.path)
-    }
-    comparable -= {
+    } - {
         binding.path
-        for binding in fragment.columns
+        for binding in bindings
         if binding.sql_type in {"VARIANT", "JSON"} or members.LIST in binding.types
     }
-    return _conditions(fragment, fragment.terms, comparable, comparable)
 
 
 def _conditions(
@@ -133,6 +140,14 @@ def _member_tags(
     return tuple(sorted(read)) if read <= members.SCALARS.keys() and term.operator != "null" else ()
 
 
+def values_for(condition: Condition, tag: str, mixed: bool) -> SearchValues | None:
+    """A condition's values as a column of this type stores them. They are converted only once."""
+    given = SearchValues.of(condition.values)
+    if condition.path == "_time":
+        return given.converted("_time", partial(microseconds, given))
+    return given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+
+
 def stored_values(
     condition: Condition, tag: str, mixed: bool
 ) -> tuple[str | int | float, ...] | None:
@@ -149,7 +164,9 @@ def stored_values(
     # A join may send thousands of keys. Of values of one type, the extremes stand for all.
     values = condition.values
     kinds = set(map(type, values))
-    tested = (min(values), max(values)) if len(kinds) == 1 else values
+    if tag == "string":
+        return values if kinds == {str} else None
+    tested = {min(values), max(values)} if len(kinds) == 1 else values
     if not all(_comparable(value, tag, mixed) for value in tested):
         return None
     if tag == "bool" and condition.operator not in _EQUALITY:

@@ -23,10 +23,13 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog.members import SCALARS
 from alder_common.fragments.derived_columns import derived_column
 from leaf.engine.projection import is_stored, reads_lists
+from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.scan import list_reads
 from leaf.scan.batches import engine_schema
 from leaf.scan.unsupported import Unsupported
+from leaf.segment.documents import DOCUMENTS
+from leaf.segment.raw_blocks import FORMS
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, stored_column
 
@@ -73,6 +76,11 @@ class BoundColumn:
             self.kind = _SYSTEM[path]
             name = "_key" if path == "_id" and keyed else path
             self._needs = _FROM_ROW_IDS.get(name) or ColumnNeeds((name,))
+        names = self._needs.stored
+        is_plain = len(names) == 1 and names[0] != DOCUMENTS and not names[0].startswith("json:")
+        is_plain = is_plain and column_type(names[0]) == self.kind and self.kind in FORMS
+        self.stored: Final = names[0] if is_plain and not derived_column(path) else None
+        """The stored column that has exactly these values, if the compiled loops can read it."""
 
     def of(self, selected: SelectedRows, streams: Streams) -> pa.ChunkedArray:
         """The values of the selected rows. Raises AlderError(CORRUPT)."""

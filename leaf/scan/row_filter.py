@@ -24,7 +24,7 @@ from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import true_mask
 from leaf.engine.projection import Projection, reads_lists
 from leaf.scan.batches import Batch, row_bytes
-from leaf.scan.checks import Check, Comparison, Mask, TermMatches, mask_by_terms, term_checks
+from leaf.scan.checks import Check, Comparison, Mask, TermChecks, TermMatches, mask_by_terms
 from leaf.scan.conditions import Condition, conditions
 from leaf.scan.list_reads import record_batch
 from leaf.scan.row_values import RowValue, ValueReader
@@ -70,7 +70,7 @@ class RowCondition:
         terms = conditions(leaf_pb2.Fragment(columns=value.bindings, terms=message.terms))
         if len(terms) < len(message.terms) or any(map(reads_lists, value.bindings)):
             return cls(value, ())
-        return cls(value, term_checks(terms, value.bindings, keyed) or (), terms)
+        return cls(value, TermChecks(value.bindings, keyed).of(terms) or (), terms)
 
     def cost(self) -> tuple[bool, ...]:
         """A sort key that puts the cheapest conditions first."""

@@ -20,7 +20,7 @@ from leaf.format.segment_meta import Index
 from leaf.indexes.elements import ElementIndex
 from leaf.indexes.words import holds
 from leaf.scan.batches import Batch
-from leaf.scan.checks import Check, Exclusion, Mask, term_checks
+from leaf.scan.checks import Check, Exclusion, Mask, TermChecks
 from leaf.scan.conditions import conditions
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -114,7 +114,7 @@ def _test(
     parsed = conditions(leaf_pb2.Fragment(columns=own, terms=[term]))
     if len(own) != 1 or not parsed:
         raise Unsupported
-    if checks := term.operator != text_search.OPERATOR and term_checks(parsed, own, keyed):
+    if checks := term.operator != text_search.OPERATOR and TermChecks(own, keyed).of(parsed):
         return _Comparison(checks[0])
     tag = _TAGS.get(own[0].sql_type, "")
     is_stored = {*own[0].types} - {EMPTY_LIST} == {tag} and not own[0].overflow

@@ -20,7 +20,15 @@ from leaf.format import keyspace
 from leaf.format.dictionary import StoredDictionary
 from leaf.format.directory import decode_directory
 from leaf.format.meta_block import legacy_zones
-from leaf.format.segment_meta import DIRECTORY_SUFFIX, META_SUFFIX, TERMS, ZONES, ColumnMeta, suffix
+from leaf.format.segment_meta import (
+    DIRECTORY_SUFFIX,
+    META_SUFFIX,
+    TERMS,
+    ZONES,
+    ColumnMeta,
+    family_of,
+    suffix,
+)
 from leaf.format.zonemap import Zones, decode_zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
@@ -46,19 +54,19 @@ class SegmentBlocks:
         """As in the segment's metadata. Whoever reads that sets it."""
         self._store = store
         self._name = name
-        self._cache = cache
+        self.cache: Final = cache
         # Cache keys are bytes, not tuples, which the garbage collector would have to traverse.
         self._names = _SCOPE.pack(self.scope)
 
     @property
     def cache_bytes(self) -> int:
         """The size limit of the cache."""
-        return self._cache.size_max
+        return self.cache.size_max
 
     @property
     def free_cache_bytes(self) -> int:
         """How much the cache can take without evicting anything."""
-        return self._cache.size_max - self._cache.size
+        return self.cache.size_max - self.cache.size
 
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
         """Creates a second reader of this segment's blocks, which uses the given cache."""
@@ -91,9 +99,14 @@ class SegmentBlocks:
     def optional(self, family: str, key: bytes) -> bytes | None:
         """Reads a block; None only if the segment never had it. Raises AlderError(CORRUPT)."""
         data = self.stored(family, key)
-        if data is None and not self.is_legacy and key in self._directory():
-            raise corrupt(f"{self.what('a block')} is missing")
+        if data is None:
+            self.check_absent(key, is_optional=True)
         return data
+
+    def check_absent(self, key: bytes, is_optional: bool) -> None:
+        """Raises AlderError(CORRUPT) unless the segment never had a block that the store lacks."""
+        if not is_optional or (not self.is_legacy and key in self._directory()):
+            raise corrupt(f"{self.what('a block')} is missing")
 
     def _directory(self) -> dict[bytes, int]:
         def load() -> dict[bytes, int]:
@@ -117,41 +130,41 @@ class SegmentBlocks:
 
     def get_cached(self, key: bytes) -> object | None:
         """The value cached for this segment under ``key``; None on a miss."""
-        found = self._cache.get(self._names + key)
+        found = self.cache.get(self._names + key)
         if found is not None:
             note_cached(self.scope)
         return found
 
     def peek_cached(self, key: bytes) -> object | None:
         """Like :meth:`get_cached`, for a value that stands for no block and is not counted."""
-        return self._cache.peek(self._names + key)
+        return self.cache.peek(self._names + key)
 
     def is_cached(self, key: bytes) -> bool:
         """True if a value is cached under ``key``. This does not count as a use."""
-        return self._names + key in self._cache
+        return self._names + key in self.cache
 
     def pop_cached(self, key: bytes) -> object | None:
         """Removes the value under ``key`` from the cache and returns it; None on a miss."""
         found = self.get_cached(key)
-        self._cache.remove(self._names + key)
+        self.cache.remove(self._names + key)
         return found
 
     def get_all_cached(self, keys: Sequence[bytes]) -> list[object | None]:
         """The values cached for this segment under each key, with None for each miss."""
         names = self._names
-        found = self._cache.get_all([names + key for key in keys])
+        found = self.cache.get_all([names + key for key in keys])
         note_cached(self.scope, len(found) - found.count(None))
         return found
 
     def keep(self, key: bytes, value: object, size_bytes: int) -> None:
         """Caches a value for this segment under ``key``."""
-        cache = self._cache
+        cache = self.cache
         if may_evict() or cache.size + size_bytes <= cache.size_max:
             cache.put(self._names + key, value, size_bytes, replace=False, owner=self)
 
     def replace_cached(self, key: bytes, value: object, size_bytes: int) -> None:
         """Caches a value in place of any other under ``key``, even during a large scan."""
-        self._cache.put(self._names + key, value, size_bytes, owner=self)
+        self.cache.put(self._names + key, value, size_bytes, owner=self)
 
     def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""
@@ -205,6 +218,25 @@ class SegmentBlocks:
         The error keeps its reason code, because a failed read does not always mean damaged data.
         """
         return AlderError(error.reason, f"{self.what('a block')} can't be read: {error.message}")
+
+
+def read_together(wanted: Sequence[tuple[SegmentBlocks, bytes]]) -> list[bytes | None]:
+    """Reads blocks of a shard's segments, in one call for each store and column family."""
+    groups: dict[tuple[Store, str], list[int]] = {}
+    for at, (blocks, key) in enumerate(wanted):
+        groups.setdefault((blocks._store, family_of(key)), []).append(at)
+    found: list[bytes | None] = [None] * len(wanted)
+    for (store, family), places in groups.items():
+        first = wanted[places[0]][0]
+        keys = [keyspace.number_key(wanted[at][0].number) + wanted[at][1] for at in places]
+        note_read(first.scope, len(keys))
+        try:
+            stored = store.get_many(family, keys)
+        except AlderError as error:
+            raise first._unread(error) from error
+        for at, data in zip(places, stored, strict=True):
+            found[at] = data
+    return found
 
 
 @dataclass(slots=True)

@@ -1,47 +1,40 @@
 """Per-thread counts of how many blocks of each segment a query reads."""
 
-from collections import Counter
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections import defaultdict
 from contextvars import ContextVar
-from dataclasses import dataclass, field, replace
 
 
-@dataclass(slots=True)
 class ReadCounts:
-    """For each segment, how many blocks were read from the store and how many were cache hits.
+    """For each segment, how many blocks this thread reads from the store, and from the cache.
 
-    The counters are keyed by ``Segment.scope``, a number that identifies an opened segment.
-    ``evicts``: the blocks that are read may push others out of the cache.
+    Blocks are counted inside a ``with`` block. The counters are keyed by ``Segment.scope``, which
+    identifies an opened segment. ``evicts``: the blocks may push others out of the cache.
     """
 
-    evicts: bool = True
-    read: Counter[int] = field(default_factory=Counter)
-    cached: Counter[int] = field(default_factory=Counter)
+    __slots__ = ("_token", "cached", "evicts", "read")
+
+    def __init__(self, evicts: bool = True) -> None:
+        self.evicts = evicts
+        self.read: dict[int, int] = defaultdict(int)
+        self.cached: dict[int, int] = defaultdict(int)
+
+    def __enter__(self) -> "ReadCounts":
+        self._token = _current.set(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _current.reset(self._token)
 
 
 _current: ContextVar[ReadCounts | None] = ContextVar("counts", default=None)
 
 
-@contextmanager
-def counting_reads(evicts: bool = True) -> Iterator[ReadCounts]:
-    """Counts the blocks that this thread reads inside the ``with`` block."""
-    counts = ReadCounts(evicts)
-    token = _current.set(counts)
-    try:
-        yield counts
-    finally:
-        _current.reset(token)
-
-
-@contextmanager
-def evicting(evicts: bool) -> Iterator[None]:
-    """Sets whether what this thread caches inside the ``with`` block may evict other entries."""
-    token = _current.set(replace(_current.get() or ReadCounts(), evicts=evicts))
-    try:
-        yield
-    finally:
-        _current.reset(token)
+def evicting(evicts: bool) -> ReadCounts:
+    """Sets whether what this thread caches inside a ``with`` block may evict other entries."""
+    own = ReadCounts(evicts)
+    if (outer := _current.get()) is not None:
+        own.read, own.cached = outer.read, outer.cached
+    return own
 
 
 def may_evict() -> bool:

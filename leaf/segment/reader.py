@@ -5,9 +5,10 @@ leaf's cache.
 """
 
 import weakref
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
+from types import MappingProxyType
 from typing import Final
 
 import numpy as np
@@ -33,6 +34,7 @@ from leaf.segment.columns import ColumnPages, span_rows
 from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
 from leaf.segment.page_cache import PageCache
+from leaf.segment.raw_blocks import RawColumn
 from leaf.segment.sparse_pages import SparseColumns, SparsePages
 from leaf.segment.stored_members import SegmentMembers
 from leaf.segment.summary import SegmentSummary
@@ -82,6 +84,7 @@ class _Lease:
     def __del__(self) -> None:
         if (segment := self._segment()) is not None:
             vars(segment).pop("_opened", None)
+            vars(segment).pop("raw_columns", None)
 
 
 class Segment(SegmentSummary):
@@ -91,6 +94,9 @@ class Segment(SegmentSummary):
 
     Methods that take a column name require that the segment has that column (see :meth:`has`).
     """
+
+    raw_columns: Mapping[str, RawColumn] = MappingProxyType({})
+    """The results of :meth:`raw_column` so far."""
 
     @cached_property
     def _opened(self) -> _Opened:
@@ -161,6 +167,15 @@ class Segment(SegmentSummary):
             else:
                 found = self.blocks.indexes(column, meta)
             opened.indexes[column] = found
+        return found
+
+    def raw_column(self, name: str) -> RawColumn:
+        """Opens any column for the compiled loops. Raises AlderError(CORRUPT)."""
+        opened = self._opened
+        found = RawColumn(self.blocks, name, opened.stored.columns.get(name))
+        if name == DOCUMENTS or (found.meta is None and name in opened.columns):
+            found.facts = b""  # Its values are made from other columns.
+        self.raw_columns = {**self.raw_columns, name: found}
         return found
 
     def zones(self, column: str) -> Zones:

@@ -5,6 +5,7 @@ when a query first needs it. After a seal or a merge, only the entries of new se
 """
 
 from collections.abc import Callable, Hashable, Iterable
+from dataclasses import replace
 from functools import cached_property
 from operator import attrgetter
 from typing import Any, Final, TypeVar, cast
@@ -13,7 +14,7 @@ import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 from alder_common.lru import LruCache
-from leaf.format.zonemap import Zones
+from leaf.format.zonemap import Zone, Zones
 from leaf.rows.row_ids import RowIds, streams_of
 from leaf.rows.tombstones import Mask
 from leaf.segment.reader import Segment
@@ -83,9 +84,35 @@ class Segments(tuple[Segment, ...]):
         """The stored rows of each segment."""
         return self.each("rows", attrgetter("rows"))
 
+    @cached_property
+    def rows_count(self) -> int:
+        """The stored rows of all segments."""
+        return int(self.rows.sum())
+
     def bounds(self, column: str) -> Zones:
         """A zone map of a column in which each segment is one zone. Reads no block."""
         return self.derived(("bounds", column), lambda: self._bounds(column))
+
+    def extent(self, column: str) -> tuple[Zone, tuple[Any, Any] | None, bool]:
+        """The joined :meth:`bounds`, the range that all have in common, and if all have values."""
+        return self.derived(("extent", column), lambda: self._extent(self.bounds(column)))
+
+    @staticmethod
+    def _extent(zones: Zones) -> tuple[Zone, tuple[Any, Any] | None, bool]:
+        filled, whole = (
+            zones.nulls < zones.sizes,
+            Zone(int(zones.sizes.sum()), int(zones.nulls.sum())),
+        )
+        if not filled.any() or not zones.known[filled].all():
+            return whole, None, False
+        lows, highs = zones.lows[filled].tolist(), zones.highs[filled].tolist()
+        whole = replace(whole, low=min(lows), high=max(highs))
+        return whole, (max(lows), min(highs)), bool(filled.all())
+
+    @cached_property
+    def none(self) -> Mask:
+        """The mask that selects no segment."""
+        return np.zeros(len(self), np.bool_)
 
     def _bounds(self, column: str) -> Zones:
         kind = _BOUND_TYPES.get(column.partition(":")[0], int)

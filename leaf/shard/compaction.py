@@ -94,7 +94,7 @@ class Compaction:
         if not self._expiry.due(view):
             return
         oldest, change = oldest_cut(view), None
-        gone, has_moved = self._expiry.scan(oldest)
+        gone, has_moved = self._expiry.scan(view, oldest)
         if has_moved and len(view.tombstones):
             is_obsolete = partial(are_obsolete, view, oldest.ends)
             change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.ends)

@@ -100,13 +100,12 @@ class ExpiryTracker:
         floor = tuple(view.log_time.floor().tolist())
         return any(floor) and (floor != self._floor or not view.segments.scope_set <= self._scopes)
 
-    def scan(self, oldest: Visibility) -> tuple[set[int], bool]:
+    def scan(self, view: ShardView, oldest: Visibility) -> tuple[set[int], bool]:
         """Counts the removable rows at the result of :func:`oldest_cut`. Raises CORRUPT.
 
         Returns the numbers of the segments that can be dropped whole, and whether the start of the
         retained history has moved.
         """
-        view = oldest.view
         floor = tuple(view.log_time.floor().tolist())
         has_moved = floor != self._floor
         known = {} if has_moved else self.droppable

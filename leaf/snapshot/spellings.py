@@ -4,7 +4,7 @@ The spellings are those of all stored rows, whatever the cut of a query, so they
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
-from functools import cache, partial, reduce
+from functools import partial, reduce
 from math import inf
 from typing import Final, NamedTuple
 
@@ -79,7 +79,15 @@ class StoredSpellings:
         self, views: Collection[ShardView], columns: Iterable[leaf_pb2.ColumnBinding]
     ) -> None:
         """Raises AlderError(SCHEMA_CHANGED) if a column has spellings that its plan excludes."""
-        check_assumptions(columns, cache(partial(self.of, views)))
+        if assuming := [one for one in columns if one.HasField("spellings")]:
+            known: dict[str, Spellings] = {}
+
+            def stored(key: str) -> Spellings:
+                if key not in known:
+                    known[key] = self.of(views, key)
+                return known[key]
+
+            check_assumptions(assuming, stored)
 
     def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
         for column in integer_widths.columns_of(key):

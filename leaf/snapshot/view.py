@@ -7,7 +7,8 @@ partly applied push.
 import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import Final
+from operator import attrgetter
+from typing import Any, Final
 
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder_common.catalog.schema import Schema
@@ -45,6 +46,8 @@ class ShardView:
     erasures: ErasureState = field(default_factory=ErasureState)
     rows_redriven: int = 0
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
+    derived: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
+    """What queries have computed from this snapshot. None of it may refer to the snapshot."""
 
     def with_all_stored(self) -> "ShardView":
         """A snapshot in which no row is deleted, replaced or expired."""
@@ -53,12 +56,12 @@ class ShardView:
     @property
     def tail_rows(self) -> int:
         """The number of rows in the live tail."""
-        return sum(chunk.rows for chunk in self.tail)
+        return sum(map(attrgetter("rows"), self.tail))
 
     @property
     def rows_stored(self) -> int:
         """The number of stored rows, including deleted and replaced ones."""
-        return self.tail_rows + int(self.segments.rows.sum())
+        return self.tail_rows + self.segments.rows_count
 
     @property
     def tail_bytes(self) -> int:

@@ -7,7 +7,7 @@ segment's bitmap as it is, and adds the rows of the recent tombstones. An earlie
 archive and builds bitmaps of its own.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Final, NamedTuple, cast
 
@@ -38,6 +38,18 @@ class _Last(NamedTuple):
     dead: DeadRows
 
 
+class Summary(NamedTuple):
+    """The segments that may have visible rows, as a mask and as positions, and those of the tail.
+
+    ``rows_max`` is an upper bound of all visible rows.
+    """
+
+    filled: Mask
+    places: Sequence[int]
+    tail: Sequence[SelectedRows]
+    rows_max: int
+
+
 class Visibility:
     """The rows of a snapshot at one cut. Methods may raise AlderError(CORRUPT).
 
@@ -46,21 +58,23 @@ class Visibility:
     """
 
     def __init__(self, view: ShardView, ends: RowIds, oldest_us: int | None) -> None:
-        self.view: Final = view
+        # A snapshot keeps the visibility of its newest cut, so a reference to it would be a cycle.
+        self.segments, self.streams, self.tombstones = view.segments, view.streams, view.tombstones
+        self._chunks, self._erased = view.tail, view.erasures.hidden
         self.ends: Final = ends
         self.oldest_us: Final = oldest_us
         self.needed: Mask | None = None
         """The segments that will be asked for, if known. An earlier cut reads only these."""
         self._archive = archive = view.tombstones.archive
-        self._is_current = not archive.runs or bool(before(archive.last_deleters, ends).all())
+        self.is_current = not archive.runs or bool(before(archive.last_deleters, ends).all())
         self._recent = [one for one in self._recent_rows() if len(one.row_ids)]
 
     @cached_property
     def rows_max(self) -> NDArray[np.int64]:
         """For each segment, an upper bound of its visible rows. Reads no block."""
-        segments, dead = self.view.segments, self._archive.dead
+        segments, dead = self.segments, self._archive.dead
         found = segments.rows
-        if dead and self._is_current:
+        if dead and self.is_current:
             counts = (len(dead.get(one.number, ())) for one in segments)
             found = found - segments.derived(
                 self._archive.identity, lambda: np.fromiter(counts, np.int64)
@@ -73,14 +87,31 @@ class Visibility:
 
     def rows_count(self) -> int:
         """The number of visible rows. Reads only the segments that are partly visible."""
-        segments, partly = self.view.segments, self.view.segments.any_after(self.ends)
+        unknown = self._unknown_counts()
+        parts: list[Segment | MemtableChunk] = [*self.segments.chosen(unknown), *self._chunks]
+        return int(self.rows_max[~unknown].sum()) + sum(self.of(one).rows_count for one in parts)
+
+    @cached_property
+    def summary(self) -> Summary:
+        """What every query needs to know first."""
+        tail, filled = [*map(self.of, self._chunks)], self.rows_max > 0
+        rows = int(self.rows_max.sum()) + sum([one.rows_count for one in tail])
+        return Summary(filled, np.flatnonzero(filled).tolist(), tail, rows)
+
+    @cached_property
+    def partly_visible(self) -> frozenset[int]:
+        """The positions of the segments that may have visible and invisible rows."""
+        partly = self._unknown_counts() | (self.rows_max < self.segments.rows)
+        return frozenset(np.flatnonzero(partly).tolist())
+
+    def _unknown_counts(self) -> Mask:
+        """The segments that may have fewer visible rows than ``rows_max``."""
+        segments, partly = self.segments, self.segments.any_after(self.ends)
         for one in self._recent:
             partly = partly | segments.may_have(one.row_ids)
         if self.oldest_us is not None:
             partly = partly | (segments.bounds("_time").lows < self.oldest_us)
-        partly = (partly | (not self._is_current)) & (self.rows_max > 0)
-        parts: list[Segment | MemtableChunk] = [*segments.chosen(partly), *self.view.tail]
-        return int(self.rows_max[~partly].sum()) + sum(self.of(one).rows_count for one in parts)
+        return (partly | (not self.is_current)) & (self.rows_max > 0)
 
     def of(self, part: MemtableChunk | Segment) -> SelectedRows:
         """Selects the visible rows of a segment or of a chunk of the live tail."""
@@ -102,7 +133,7 @@ class Visibility:
     def dead_in(self, segment: Segment) -> DeadRows | None:
         """The rows of a segment that are deleted at the cut; None if there are none."""
         archived = self._archive.dead.get(segment.number, NO_ROWS)
-        if archived and not self._is_current:
+        if archived and not self.is_current:
             archived = self._archived_earlier(segment)
         if not (archived or self._recent):
             return None
@@ -125,12 +156,12 @@ class Visibility:
 
     def _recent_rows(self) -> Iterator[DeletedRows]:
         """The rows that the tombstones in memory delete. Erased rows are deleted at every cut."""
-        for block in self.view.tombstones.recent:
+        for block in self.tombstones.recent:
             if before(block.last_deleters, self.ends).all():
                 yield block.deleted_rows
             else:
                 yield DeletedRows.of(block.deleted[before(block.deleted_by, self.ends)])
-        if len(erased := self.view.erasures.hidden):
+        if len(erased := self._erased):
             yield DeletedRows.of(erased)
 
     def _dead_in_tail(self, row_ids: RowIds) -> Mask:
@@ -158,7 +189,7 @@ class Visibility:
     def _read_archive(self, segment: Segment) -> None:
         """Builds the bitmaps of all needed segments in one pass."""
         needed = self.rows_max > 0 if self.needed is None else self.needed
-        others = self.view.segments.chosen(needed)
+        others = self.segments.chosen(needed)
         wanted = {one.number: one for one in [segment, *others] if one.number in self._archive.dead}
         segments, pages = Segments(wanted.values()), self._archive.pages
         low = min(one.row_id_floors[0] for one in segments)

@@ -173,6 +173,8 @@ def test_the_circuit_of_an_unresponsive_leaf_opens(monkeypatch: pytest.MonkeyPat
     asked = 0
 
     class Silent:
+        shares_memory = False
+
         async def positions(self, request: object, timeout_s: float | None = None) -> object:
             nonlocal asked
             asked += 1

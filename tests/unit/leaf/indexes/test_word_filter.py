@@ -24,7 +24,7 @@ from leaf.indexes.base import Column
 from leaf.indexes.word_filter import PATH, WordFilter
 from leaf.indexes.words import holds
 from leaf.segment import merge_job
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.snapshot.phrase_rows import PhraseRows
 
 AWKWARD = [
@@ -139,7 +139,7 @@ def test_seals_and_merges_of_large_columns_build_it(tmp_path, monkeypatch, kind,
     assert shard.view.segments[0].has_index("string:m", Index.WORDS) == has_filter
     assert merge_now(shard)
     (segment,) = shard.view.segments
-    with counting_reads() as counts:
+    with ReadCounts() as counts:
         search = PhraseRows(segment, "string:m", "b33333 c33333")
         assert np.flatnonzero(search.mask(range(40_000))).tolist() == [33_333]
     assert (search.lookup.path == PATH) == has_filter

@@ -10,7 +10,7 @@ from asked_shard import AskedShard, asked_shard, calls_of
 from kernels_model import documents
 from shard_model import merge_now
 
-from leaf.query import index_filter
+from leaf.scan import conditions
 from leaf.scan.row_values import ValueReader
 
 SEGMENTS = 5
@@ -99,7 +99,7 @@ def test_a_range_reads_nothing_of_segments_that_lie_within_it(ordered: AskedShar
 def test_values_are_converted_once_for_all_segments(
     ordered: AskedShard, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    converted = calls_of(monkeypatch, index_filter, "stored_values")
+    converted = calls_of(monkeypatch, conditions, "stored_values")
     assert count_and_reads(ordered, "few in (1, 11, 21, 31, 41) and word = 'w0'")[0] == 7
     assert len(converted) == 2
 

@@ -25,7 +25,7 @@ from leaf.format.segment_meta import (
 )
 from leaf.segment.builder import seal
 from leaf.segment.page_cache import PageCache
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.segment.row_lookup import rows_with_ids
 
 ROWS = 60_000
@@ -88,11 +88,13 @@ def test_a_paged_dictionary_finds_what_a_scan_finds_also_after_a_merge(segments)
 
 def test_an_equality_and_the_value_of_a_row_read_one_page_of_the_dictionary(segments):
     segment = segments.sealed([table_of(1)])
-    with counting_reads() as counts:
+    with ReadCounts() as counts:
         found = segment.indexes("string:s")[0].find("=", ["ü020000"])
-        assert counts.read.total() == 4, "the first terms, a page, and the same for the counts"
+        assert sum(counts.read.values()) == 4, (
+            "the first terms, a page, and the same for the counts"
+        )
         assert set(segment.column("string:s", found.rows().rows()[:1]).to_pylist()) == {"ü020000"}
-        assert counts.read.total() <= 7
+        assert sum(counts.read.values()) <= 7
     assert not segment.blocks.dictionary(
         "string:s", segment._opened.columns["string:s"]
     ).prefers_whole(1)
@@ -160,6 +162,6 @@ def test_a_segment_of_an_earlier_release_has_its_zone_maps_and_is_converted(segm
 def test_a_dictionary_in_demand_is_read_whole_if_there_is_room(segments, cache_bytes, later_reads):
     index = segments.sealed([table_of(1)]).reopened(PageCache(cache_bytes)).indexes("string:s")[0]
     for page in range(5):
-        with counting_reads() as counts:
+        with ReadCounts() as counts:
             assert index.find("=", [f"ü{page * 8400 + 100:06d}"]).count
-    assert counts.read.total() == later_reads
+    assert sum(counts.read.values()) == later_reads

@@ -28,7 +28,7 @@ from leaf.format.segment_meta import (
 )
 from leaf.format.zonemap import zone_of
 from leaf.segment import builder
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk, TailBlock, appended
 
@@ -143,7 +143,7 @@ def test_blocks_and_reads_do_not_grow_with_the_number_of_fields(segments):
         rows = [{"_birth": n, "_doc": f'{{"f{n % fields}":{n}}}'} for n in range(4000)]
         table = table_of([row | {f"int:f{n % fields}": n} for n, row in enumerate(rows)])
         segment = segments.sealed([table])
-        with counting_reads() as counts:
+        with ReadCounts() as counts:
             segment.column("_doc", np.arange(3800, 4000))
             segment.column("int:f7", None)
         costs.append((len(builder.seal([table]).blocks), counts.read[segment.scope]))

@@ -25,7 +25,7 @@ from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.shard import merge_choice
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
@@ -225,9 +225,9 @@ def test_a_few_long_lists_are_stored_and_a_few_short_ones_are_not():
 def test_a_lookup_of_a_rare_list_reads_no_members(segments):
     texts = [one for text in carts(20) for one in (text, *[None] * 19)]
     rare = segments.sealed(texts)
-    with counting_reads() as counts:
+    with ReadCounts() as counts:
         assert rare.column("json:f", np.array([40])).to_pylist() == [texts[40]]
-    assert counts.read.total() == 1
+    assert sum(counts.read.values()) == 1
     check_json(segments.merged([rare, segments.sealed(carts(30))]), texts + carts(30))
 
 

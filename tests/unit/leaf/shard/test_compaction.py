@@ -36,7 +36,7 @@ from leaf.segment.builder import seal
 from leaf.segment.files import SegmentFiles
 from leaf.segment.merge_job import MergePlan, merge_stored
 from leaf.segment.page_cache import PageCache
-from leaf.segment.read_counts import counting_reads
+from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
 from leaf.settings import LeafSettings
@@ -503,7 +503,7 @@ def test_row_ids_without_gaps_are_found_without_reading_a_page(tmp_path: Path, o
     assert seal_now(shard)
     (segment,) = shard.view.segments
     assert rows_with_ids(segment, np.array([2, 8])).rows().tolist() == []
-    with counting_reads() as counts:
+    with ReadCounts() as counts:
         rows = rows_with_ids(segment, np.array([2, 4, 5, 7, 8])).rows()
     assert {offsets[row] for row in rows} == {4, 5, 7} & set(offsets)
     assert bool(counts.read) == (5 not in offsets)

@@ -1,0 +1,66 @@
+"""Runs brief fragments on the event loop, because two thread switches take longer than they do.
+
+Operators announce all work that is not bounded by a few thousand rows
+(:meth:`Cancellation.may_take_long`). A kind of fragment runs on the loop if its last run was quick,
+announced nothing, and read the same segments, whose metadata is therefore cached. If it announces
+long work there, it starts again on a thread.
+"""
+
+import re
+import time
+from collections.abc import Callable, Hashable, Iterable
+from functools import partial
+from typing import Final, TypeVar
+
+from alder.v1 import leaf_pb2
+from alder_common.tasks.lanes import Workers
+from leaf.engine.duckdb_pool import Cancellation, NeedsThread
+from leaf.node.threads import in_turn
+from leaf.snapshot.view import ShardView
+
+T = TypeVar("T")
+
+BRIEF_S: Final = 0.01
+_KINDS_MAX: Final = 1 << 10
+_SQL_CHARACTERS_MAX: Final = 4_000
+_LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
+
+
+class BriefRuns:
+    """Chooses between the event loop and a thread. With a ``limit_s`` of 0, always a thread."""
+
+    def __init__(self, workers: Workers, limit_s: float) -> None:
+        self._workers, self._limit_s = workers, limit_s
+        self._brief: set[Hashable] = set()
+
+    async def run(
+        self,
+        call: Callable[[Cancellation], T],
+        fragment: leaf_pb2.Fragment,
+        views: Iterable[ShardView],
+        timeout_s: float | None,
+    ) -> T:
+        """Runs a read-only call for a fragment. Raises AlderError(DEADLINE), and its errors."""
+        sql = fragment.sql
+        if len(sql) > _SQL_CHARACTERS_MAX or fragment.inputs or fragment.key_filters:
+            return await in_turn(self._workers, call, timeout_s)
+        paths = [one.path for one in fragment.columns]
+        kind = _LITERAL.sub("", sql), *paths, *[id(one.segments) for one in views]
+        if kind in self._brief:
+            try:
+                return self._timed(kind, call, Cancellation(brief=True))
+            except (NeedsThread, MemoryError):
+                pass
+        return await in_turn(self._workers, partial(self._timed, kind, call), timeout_s)
+
+    def _timed(
+        self, kind: Hashable, call: Callable[[Cancellation], T], cancellation: Cancellation
+    ) -> T:
+        self._brief.discard(kind)
+        begun_s = time.monotonic()
+        found = call(cancellation)
+        if not cancellation.is_long and time.monotonic() - begun_s < self._limit_s:
+            if len(self._brief) >= _KINDS_MAX:
+                self._brief.clear()
+            self._brief.add(kind)
+        return found

@@ -1,0 +1,548 @@
+"""The loops that read single values and index entries from stored pages (:mod:`leaf.format`).
+
+They follow the rules of :mod:`leaf.compiled.source`. ``pages`` points to decompressed blocks, and
+``sizes`` has their lengths; an empty block stands for one that is not stored. A loop returns -1 for
+a block that is malformed.
+
+A *position* is the number of a segment, shifted by ROW_BITS, plus a row of it. An *address* is the
+number of a segment's column, shifted by BLOCK_BITS, plus the kind and the number of a block.
+"""
+
+from collections.abc import Callable, Mapping
+from typing import Any, Final
+
+import numpy as np
+
+Pointer = Any
+Number = Any
+
+ROW_BITS: Final = 32
+ROW_MASK: Final = (1 << ROW_BITS) - 1
+PAGE_BITS: Final = 26
+BLOCK_BITS: Final = PAGE_BITS + 4
+NO_BLOCK: Final = 15 << PAGE_BITS
+DICTIONARY: Final = 1 << PAGE_BITS
+COUNTS: Final = 2 << PAGE_BITS
+
+FACTS: Final = 4
+"""The facts of a column: its form, the rows of a page and of the segment, and those of a page of
+its dictionary, or 0 if that is one block."""
+ABSENT, INTEGERS, FLOATS, BOOLEANS, CODES, STRINGS = range(6)
+
+_POSTINGS_PER_PAGE: Final = 8192
+_TERMS_PER_PAGE: Final = 4096
+_PAGED, _OF_STRINGS, _OF_INTEGERS = b"psi"
+
+
+def _big_endian(data: Pointer, at: Number, width: int) -> Number:
+    value = np.int64(0)
+    for byte in range(width):
+        value = value << 8 | np.int64(data[at + byte])
+    return value
+
+
+def _bit_count(byte: Number) -> Number:
+    pairs = np.uint8(byte - (byte >> 1 & 0x55))
+    halves = np.uint8((pairs & 0x33) + (pairs >> 2 & 0x33))
+    return np.int64((halves + (halves >> 4)) & 0x0F)
+
+
+def _ones(data: Pointer, at: Number, bits: Number) -> Number:
+    """Counts the ones among the first bits of a bitmap, lowest bit first."""
+    total = np.int64(0)
+    for byte in range(at, at + (bits >> 3)):
+        total += _bit_count(data[byte])
+    if bits & 7:
+        total += _bit_count(np.uint8(data[at + (bits >> 3)] & (1 << (bits & 7)) - 1))
+    return total
+
+
+def _word_sum(data: Pointer, at: Number, width: Number, begin: Number, end: Number) -> Number:
+    """Sums a range of little-endian numbers. A range that runs backwards counts as negative."""
+    total, low, high = np.int64(0), min(begin, end), max(begin, end)
+    if width == 1:
+        for index in range(low, high):
+            total += np.int64(data[at + index])
+    elif width == 2:
+        for index in range(low, high):
+            total += np.int64(data[at + 2 * index]) | np.int64(data[at + 2 * index + 1]) << 8
+    else:
+        for byte in range(low * width, high * width):
+            total += np.int64(data[at + byte]) << 8 * (byte & 3)
+    return total if begin <= end else -total
+
+
+def _sum(
+    data: Pointer, at: Number, count: Number, width: Number, begin: Number, end: Number
+) -> Number:
+    """Like :func:`_word_sum`, for ``count`` numbers that may be stored in byte planes."""
+    if width <= 2:
+        return _word_sum(data, at, width, begin, end)
+    total = np.int64(0)
+    for plane in range(width):
+        total += _word_sum(data, at + plane * count, np.int64(1), begin, end) << 8 * plane
+    return total
+
+
+def _header(data: Pointer, size: Number, at: Number) -> tuple[Number, Number, Number]:
+    """The rows of a page, how many have a value (-1: malformed), and where the values begin."""
+    if size < at + 5 or data[at] > 2:
+        return np.int64(0), np.int64(-1), at
+    rows = _big_endian(data, at + 1, 4)
+    if data[at] != 1:
+        return rows, np.int64(0) if data[at] else rows, at + 5
+    begin = at + 5 + (rows + 7 >> 3)
+    return rows, _ones(data, at + 5, rows) if begin <= size else np.int64(-1), begin
+
+
+def _rank(data: Pointer, at: Number, row: Number) -> Number:
+    """The index of a row's value among those of a page; -1 for NULL."""
+    if data[at] == 0:
+        return row
+    if data[at] == 1 and data[at + 5 + (row >> 3)] >> (row & 7) & 1:
+        return _ones(data, at + 5, row)
+    return np.int64(-1)
+
+
+def _are_integers(data: Pointer, size: Number, at: Number, count: Number) -> Number:
+    if size < at + 18 or data[at] > 1 or data[at + 17] > 8:
+        return False
+    return size == at + 18 + (count - np.int64(data[at])) * np.int64(data[at + 17])
+
+
+def _integer(
+    data: Pointer, at: Number, count: Number, index: Number, last: Number, total: Number
+) -> tuple[Number, Number]:
+    """An integer, and the sum of the deltas before it. ``total`` is that before index ``last``."""
+    base, width = _big_endian(data, at + 1, 8), np.int64(data[at + 17])
+    if not data[at]:
+        return base + _sum(data, at + 18, count, width, index, index + 1), total
+    total += _sum(data, at + 18, count - 1, width, last, index)
+    return _big_endian(data, at + 9, 8) + base * index + total, total
+
+
+def _string(
+    text: Pointer,
+    begin: Number,
+    end: Number,
+    data: Pointer,
+    size: Number,
+    at: Number,
+    count: Number,
+    index: Number,
+    last: Number,
+    total: Number,
+) -> tuple[Number, Number]:
+    """Copies as much of a string as fits into ``text[begin:end]``.
+
+    Returns its length (-1: malformed), and the bytes before it; see :func:`_integer`.
+    """
+    if size < at + 3:
+        return np.int64(-1), total
+    width, length = np.int64(data[at]), _big_endian(data, at + 1, 2)
+    at += 3
+    if width:
+        if width > 4 or width == 3 or size < at + count * width:
+            return np.int64(-1), total
+        total += _word_sum(data, at, width, last, index)
+        length, own = _word_sum(data, at, width, index, index + 1), at + count * width + total
+        if own + length > size:
+            return np.int64(-1), total
+        for byte in range(min(length, end - begin)):
+            text[begin + byte] = data[own + byte]
+        return length, total
+    shared = at + (length + 7 >> 3)
+    if size < shared:
+        return np.int64(-1), total
+    varying = np.int64(0)
+    for byte in range(length):
+        varying += np.int64(data[at + (byte >> 3)] >> 7 - (byte & 7) & 1)
+    own = shared + length - varying + index * varying
+    if size != own + (count - index) * varying:
+        return np.int64(-1), total
+    for byte in range(min(length, end - begin)):
+        if data[at + (byte >> 3)] >> 7 - (byte & 7) & 1:
+            text[begin + byte] = data[own]
+            own += 1
+        else:
+            text[begin + byte] = data[shared]
+            shared += 1
+    return length, total
+
+
+def locate(
+    addresses: Pointer,
+    ends: Pointer,
+    places: Pointer,
+    facts: Pointer,
+    positions: Pointer,
+    codes: Pointer,
+    valid: Pointer,
+    count: int,
+    segments: int,
+    first: int,
+    columns: int,
+    for_strings: int,
+) -> int:
+    """Finds the block of each row in each column from ``first`` on, and the row's index there.
+
+    Neighbouring values in one block are a run. Notes each run's address and end, and counts them.
+    ``for_strings``: finds the strings of ``codes``, and those that have no code; else all others.
+    """
+    runs = 0
+    for column in range(first, columns):
+        for at in range(count):
+            cell, row = column * count + at, positions[at] & ROW_MASK
+            if not 0 <= positions[at] >> ROW_BITS < segments:
+                return -1
+            own = column * segments + (positions[at] >> ROW_BITS)
+            form, size = facts[own * FACTS], facts[own * FACTS + 3]
+            block, place = NO_BLOCK, -1
+            if for_strings and form == CODES and valid[cell]:
+                if not 0 <= codes[cell] < 1 << PAGE_BITS:
+                    return -1
+                block = DICTIONARY + (1 + codes[cell] // size if size else 0)
+                place = codes[cell] % size if size else codes[cell]
+            elif form != ABSENT and (form == STRINGS) == (for_strings != 0):
+                if row >= facts[own * FACTS + 2]:
+                    return -1
+                block, place = row // facts[own * FACTS + 1], row % facts[own * FACTS + 1]
+            places[cell] = place
+            if not runs or (place >= 0 and addresses[runs - 1] != own << BLOCK_BITS | block):
+                addresses[runs] = own << BLOCK_BITS | block
+                runs += 1
+            ends[runs - 1] = cell + 1
+    return runs
+
+
+def pick_numbers(
+    values: Pointer,
+    floats: Pointer,
+    valid: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    addresses: Pointer,
+    ends: Pointer,
+    places: Pointer,
+    facts: Pointer,
+    runs: int,
+) -> int:
+    """Reads the numbers that :func:`locate` has found. ``floats`` is the memory of ``values``."""
+    begin = 0
+    for run in range(runs):
+        data, size, form = pages[run], sizes[run], facts[(addresses[run] >> BLOCK_BITS) * FACTS]
+        rows, count, at = _header(data, size, np.int64(0))
+        scale, last, total = 0.0, np.int64(0), np.int64(0)
+        if form == FLOATS and count > 0 and size > at and size != at + 8 * count:
+            scale = 1.0
+            for _ in range(data[at]):
+                scale *= 10.0
+            at += 1
+        if form == BOOLEANS:
+            fits = size == at + (count + 7 >> 3)
+        elif form == FLOATS and not scale:
+            fits = size == at + 8 * count
+        else:
+            fits = _are_integers(data, size, at, count)
+        if size and count and (count < 0 or not fits):
+            return -1
+        for cell in range(begin, ends[run]):
+            index = np.int64(-1)
+            if size and places[cell] >= 0:
+                if places[cell] >= rows:
+                    return -1
+                index = _rank(data, np.int64(0), places[cell])
+            valid[cell] = index >= 0
+            if index < 0:
+                values[cell] = 0
+            elif form == BOOLEANS:
+                values[cell] = data[at + (index >> 3)] >> (index & 7) & 1
+            elif form == FLOATS and not scale:
+                values[cell] = _sum(data, at, count, np.int64(8), index, index + 1)
+            else:
+                value, total = _integer(data, at, count, index, last, total)
+                values[cell], last = value, index
+                if scale:
+                    floats[cell] = value / scale
+        begin = ends[run]
+    return 0
+
+
+def pick_strings(
+    text: Pointer,
+    offsets: Pointer,
+    valid: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    addresses: Pointer,
+    ends: Pointer,
+    places: Pointer,
+    first: int,
+    runs: int,
+    room: int,
+) -> int:
+    """Copies the strings that :func:`locate` has found, from value ``first`` on.
+
+    Returns their size. If that is more than ``room``, the text is incomplete.
+    """
+    begin, used = first, np.int64(0)
+    offsets[0] = 0
+    for run in range(runs):
+        data, size = pages[run], sizes[run]
+        start = addresses[run] >> PAGE_BITS & 1  # The block of a dictionary begins with its type.
+        rows, count, at = _header(data, size, start)
+        last, total = np.int64(0), np.int64(0)
+        for cell in range(begin, ends[run]):
+            index = np.int64(-1)
+            if size and places[cell] >= 0:
+                if count < 0 or places[cell] >= rows:
+                    return -1
+                index = _rank(data, start, places[cell])
+            valid[cell] = index >= 0
+            if index >= 0:
+                length, total = _string(text, used, room, data, size, at, count, index, last, total)
+                if length < 0:
+                    return -1
+                used, last = used + length, index
+            offsets[cell - first + 1] = min(used, room)
+        begin = ends[run]
+    return int(used)
+
+
+def _search(
+    data: Pointer, size: Number, start: Number, sought: Pointer, text: Pointer, value: Number
+) -> tuple[Number, Number, Number]:
+    """Searches the terms of a block for one of the values. See :func:`find_terms`.
+
+    Returns the number of smaller terms, whether the next is equal (-1: malformed), and all terms.
+    """
+    rows, count, at = _header(data, size, start + 1)
+    is_text, spare = sought[0] >= 0, sought[0]
+    low, high, equal = np.int64(0), count, np.int64(0)
+    if count != rows or data[start] != (_OF_STRINGS if is_text else _OF_INTEGERS):
+        return low, np.int64(-1), count
+    if count and not (is_text or _are_integers(data, size, at, count)):
+        return low, np.int64(-1), count
+    last, total = np.int64(0), np.int64(0)
+    while low < high:
+        middle = low + high >> 1
+        if is_text:
+            begin = sought[value] if value else np.int64(0)
+            own = sought[value + 1] - begin
+            length, total = _string(
+                text, spare, spare + own, data, size, at, count, middle, last, total
+            )
+            if length < 0:
+                return low, np.int64(-1), count
+            term, wanted = length, own
+            for byte in range(min(length, own)):
+                if text[spare + byte] != text[begin + byte]:
+                    term, wanted = np.int64(text[spare + byte]), np.int64(text[begin + byte])
+                    break
+        else:
+            term, total = _integer(data, at, count, middle, last, total)
+            wanted = sought[value + 1]
+        last = middle
+        if term < wanted:
+            low = middle + 1
+        else:
+            high, equal = middle, np.int64(term == wanted)
+    return low, equal, count
+
+
+def find_terms(
+    addresses: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    sought: Pointer,
+    text: Pointer,
+    segments: int,
+    values: int,
+) -> int:
+    """For each segment and value, the three blocks that :func:`count_terms` needs.
+
+    ``pages`` has block 0 of each dictionary. ``sought`` has -1 and the integers, or the size of all
+    strings and the end of each in ``text``, which has as many bytes again to spare.
+    """
+    for segment in range(segments):
+        data, size, own = pages[segment], sizes[segment], segment << BLOCK_BITS
+        for value in range(values):
+            block, probe = np.int64(0), 3 * (segment * values + value)
+            if size and data[0] == _PAGED:
+                below, equal, _ = _search(data, size, np.int64(5), sought, text, np.int64(value))
+                if equal < 0:
+                    return -1
+                block = max(below + equal, np.int64(1))
+            addresses[probe] = own | DICTIONARY | block
+            addresses[probe + 1] = own | COUNTS | block
+            addresses[probe + 2] = own | COUNTS
+    return 0
+
+
+def _counts(data: Pointer, size: Number) -> Number:
+    """The number of counts in a block; -1 if it is malformed."""
+    if size < 5 or data[4] > 4 or size != 5 + _big_endian(data, np.int64(0), 4) * np.int64(data[4]):
+        return np.int64(-1)
+    return _big_endian(data, np.int64(0), 4)
+
+
+def count_terms(
+    counts: Pointer,
+    begins: Pointer,
+    bitmaps: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    addresses: Pointer,
+    facts: Pointer,
+    sought: Pointer,
+    text: Pointer,
+    probes: int,
+    values: int,
+) -> int:
+    """For each segment and value: its rows, where its postings begin, and its bitmap or -1."""
+    zero, five = np.int64(0), np.int64(5)
+    for probe in range(probes):
+        at = 3 * probe
+        term, equal, terms = _search(
+            pages[at], sizes[at], zero, sought, text, np.int64(probe % values)
+        )
+        data, block = pages[at + 1], addresses[at] & (1 << PAGE_BITS) - 1
+        totals = _counts(pages[at + 2], sizes[at + 2])
+        if equal < 0 or _counts(data, sizes[at + 1]) != terms or totals < block:
+            return -1
+        counts[probe], begins[probe], bitmaps[probe] = 0, 0, -1
+        if not equal:
+            continue
+        width, top = np.int64(data[4]), pages[at + 2]
+        counts[probe] = _sum(data, five, terms, width, term, term + 1)
+        begins[probe] = _sum(data, five, terms, width, zero, term)
+        if block:
+            begins[probe] += _sum(top, five, totals, np.int64(top[4]), zero, block - 1)
+        dense = max(1024, facts[probe // values * FACTS + 2] + 31 >> 5)
+        if counts[probe] >= dense:
+            bitmaps[probe] = (block - 1) * _TERMS_PER_PAGE + term if block else 0
+            for other in range(0 if block else term):
+                bitmaps[probe] += _sum(data, five, terms, width, other, other + 1) >= dense
+    return 0
+
+
+def read_postings(
+    positions: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    counts: Pointer,
+    begins: Pointer,
+    facts: Pointer,
+    probes: int,
+    values: int,
+) -> int:
+    """Reads ranges of postings, whose pages follow each other."""
+    found, page = 0, 0
+    for probe in range(probes):
+        at, end = begins[probe], begins[probe] + counts[probe]
+        while at < end:
+            data, size, first = pages[page], sizes[page], at % _POSTINGS_PER_PAGE
+            if size < 1 or data[0] > 4:
+                return -1
+            width, row = np.int64(data[0]), np.int64(0)
+            stored = (size - 1) // width if width else np.int64(_POSTINGS_PER_PAGE)
+            last = min(first + end - at, _POSTINGS_PER_PAGE)
+            if last > stored:
+                return -1
+            for index in range(first, last):
+                row += _sum(data, np.int64(1), stored, width, index, index + 1)
+                positions[found] = probe // values << ROW_BITS | row
+                found += 1
+            if row >= facts[probe // values * FACTS + 2]:
+                return -1
+            at, page = at + last - first, page + 1
+    return found
+
+
+def read_hashes(
+    positions: Pointer,
+    counts: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    hashes: Pointer,
+    facts: Pointer,
+    probes: int,
+    values: int,
+    room: int,
+) -> int:
+    """Counts the rows with each hash, and lists the first ``room`` of them. Returns their number.
+
+    Each hash has 32 bits, shifted so that those which have selected its page are gone.
+    """
+    found = 0
+    for probe in range(probes):
+        data, size = pages[probe], sizes[probe]
+        counts[probe] = 0
+        if not size:
+            continue
+        if size < 6 or not 8 <= data[4] <= 32 or not 0 < data[5] <= 8:
+            return -1
+        count, kept, halves = (
+            _big_endian(data, np.int64(0), 4),
+            np.int64(data[4]),
+            np.int64(data[5]),
+        )
+        lows, whole = 6 + (count + (1 << kept - 8) + 7 >> 3), halves >> 1
+        if size != lows + count * (1 + whole) + (halves & 1) * (count + 1 >> 1):
+            return -1
+        # Entry i has bit i + h of the bitmap, so the entries with the high bits h follow h zeros.
+        sought = hashes[probe] >> 32 - kept
+        high, bit, zeros = sought >> 8, 48, np.int64(0)
+        while bit < 8 * lows and zeros + 8 <= high:
+            zeros += 8 - _bit_count(data[bit >> 3])
+            bit += 8
+        while bit < 8 * lows and zeros <= high:
+            entry = bit - 48 - zeros
+            if not data[bit >> 3] >> 7 - (bit & 7) & 1:
+                zeros += 1
+            elif zeros == high and entry < count and data[lows + entry] == sought & 0xFF:
+                row, at = np.int64(0), lows + count
+                for plane in range(whole):
+                    row |= np.int64(data[at + plane * count + entry]) << 8 * plane
+                if halves & 1:
+                    pair = np.int64(data[at + whole * count + (entry >> 1)])
+                    row |= (pair >> 4 * (entry & 1) & 15) << 8 * whole
+                if row >= facts[probe // values * FACTS + 2]:
+                    return -1
+                if found < room:
+                    positions[found] = probe // values << ROW_BITS | row
+                found, counts[probe] = found + 1, counts[probe] + 1
+            bit += 1
+    return found
+
+
+def in_bitmaps(
+    flags: Pointer, pages: Pointer, sizes: Pointer, positions: Pointer, count: int, segments: int
+) -> int:
+    """Flags the rows that are in the bitmap of their segment."""
+    for at in range(count):
+        segment, row = positions[at] >> ROW_BITS, positions[at] & ROW_MASK
+        if not 0 <= segment < segments or 0 < sizes[segment] <= row >> 3:
+            return -1
+        flags[at] = sizes[segment] and pages[segment][row >> 3] >> (row & 7) & 1
+    return 0
+
+
+HELPERS: Final = (
+    *(_big_endian, _bit_count, _ones, _word_sum, _sum, _header, _rank),
+    *(_are_integers, _integer, _string, _search, _counts),
+)
+"""The functions that loops call."""
+PAGES: Final = "pages"
+"""In place of an element type: a pointer to bytes."""
+_BLOCKS: Final = (PAGES, "int64")
+POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
+    locate: (*["int64"] * 6, "uint8"),
+    pick_numbers: ("int64", "float64", "uint8", *_BLOCKS, *["int64"] * 4),
+    pick_strings: ("uint8", "int32", "uint8", *_BLOCKS, *["int64"] * 3),
+    find_terms: ("int64", *_BLOCKS, "int64", "uint8"),
+    count_terms: (*["int64"] * 3, *_BLOCKS, *["int64"] * 3, "uint8"),
+    read_postings: ("int64", *_BLOCKS, *["int64"] * 3),
+    read_hashes: ("int64", "int64", *_BLOCKS, "int64", "int64"),
+    in_bitmaps: ("uint8", *_BLOCKS, "int64"),
+}

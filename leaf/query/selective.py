@@ -1,0 +1,351 @@
+"""Finds the few rows of a shard's segments that an equality leaves, for all segments at once.
+
+The calls of a search depend on its conditions, and not on the number of segments. It needs the
+compiled loops, and simple conditions that make up the whole WHERE. Otherwise, and if too many rows
+are left, operators search each segment by itself (:mod:`leaf.query.index_filter`).
+"""
+
+from collections.abc import Iterator, Sequence
+from math import inf, prod
+from typing import Any, Final
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from alder_common.arrays.buffers import numbers_of, single_array
+from alder_common.fragments.derived_columns import derived_column
+from leaf.compiled import page_loops
+from leaf.compiled.library import LIBRARY
+from leaf.compiled.page_loops import Malformed
+from leaf.compiled.page_source import ROW_BITS
+from leaf.engine.duckdb_pool import Cancellation
+from leaf.format.segment_meta import Index
+from leaf.indexes import zones
+from leaf.query.prepared import PreparedFragment
+from leaf.query.shard_filter import LARGE_ROWS_MIN
+from leaf.query.shard_read import ShardAtCut
+from leaf.scan.checks import Comparison
+from leaf.scan.conditions import EQUAL_OR_IN
+from leaf.segment.equalities import Equality
+from leaf.segment.reader import Segment
+from leaf.segment.segment_rows import Positions, SegmentRows, raw_columns
+from leaf.snapshot.selection import SelectedRows, stored_column
+
+VALUES_MAX: Final = 64
+"""A longer IN list is looked up in each segment's whole dictionary."""
+BRIEF_VALUES: Final = 1 << 10
+_BRIEF_ENTRIES: Final = 1 << 14
+"""To read more values, or more entries of an index, may take long."""
+_FIRST_WAVE: Final = 8
+_WAVE_MAX: Final = 256
+"""Segments are searched in waves, which bounds memory, and lets a LIMIT stop early."""
+_ENTRIES_PER_ROW: Final = 64
+"""Reading this many entries of an index costs as much as checking one row."""
+_SEARCHED: Final = Index.TERMS, Index.HASHES
+_CHECKED_ROWS_MAX: Final = 1 << 11
+"""More rows are not read to check a range that has an index."""
+_SPARE_ROWS: Final = 1.5
+_NO_ROWS: Final = SegmentRows((), np.empty(0, np.int64))
+
+
+class _GivenUp(Exception):
+    """Operators must search each segment by itself."""
+
+
+def is_equality(check: Comparison) -> bool:
+    """True for a comparison that a term or hash index may find."""
+    is_listed = check.operator in EQUAL_OR_IN and len(check.values) <= VALUES_MAX
+    return is_listed and check.column.startswith(("string:", "int:", "bool:", "_key"))
+
+
+def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> "Search | None":
+    """The search for a fragment's rows in a shard; None if there can't be one."""
+    if (
+        not (shard.places and prepared.terms)
+        or shard.changes
+        or shard.filter.scope.excluded_indexes
+    ):
+        return None
+    if not page_loops.are_loaded():
+        if shard.rows_total >= LARGE_ROWS_MIN:
+            LIBRARY.load_in_background()
+        return None
+    checks = prepared.comparisons
+    return Search(shard, checks, rows_max) if checks and any(map(is_equality, checks)) else None
+
+
+class Search:
+    """Searches the segments of a shard for the rows that pass all checks.
+
+    Methods return None if more than ``rows_max`` rows would have to be read. They raise AlderError:
+    CORRUPT, DEADLINE.
+    """
+
+    def __init__(self, shard: ShardAtCut, checks: Sequence[Comparison], rows_max: int) -> None:
+        self._shard, self._checks, self._rows_left = shard, checks, rows_max
+        self._equalities = [*filter(is_equality, checks)]
+        self._candidates = self._searched = self._with_rows = self._counted = 0
+        self._paths: list[str] = []
+
+    def count(self) -> int | None:
+        """The number of rows. None is read if an index has their number."""
+        rows = self.rows(counts=len(self._checks) == 1)
+        return None if rows is None else len(rows) + self._counted
+
+    def rows(self, enough: int | None = None, counts: bool = False) -> SegmentRows | None:
+        """All rows, or the first ``enough``."""
+        found, places = _NO_ROWS, self._shard.places
+        size = _WAVE_MAX if enough is None else _FIRST_WAVE
+        try:
+            while places and (enough is None or len(found) < enough):
+                wanted = inf if enough is None else enough - len(found)
+                more, done = self._wave(places[:size], wanted, counts)
+                found, places, size = found + more, places[done:], min(2 * size, _WAVE_MAX)
+        except (_GivenUp, Malformed):
+            return None
+        self._note()
+        return found if enough is None else found.taken(slice(enough))
+
+    def first(self, column: str, descending: bool, limit: int, alone: bool) -> SegmentRows | None:
+        """The rows that come first by a column of numbers, in that order.
+
+        Unless the column decides ``alone``, rows that tie with the last one are included.
+        """
+        places, bests = self._best_first(column, descending)
+        found, keys, size = _NO_ROWS, np.empty(0, np.int64), _FIRST_WAVE
+        try:
+            while places:
+                if len(keys) >= limit:
+                    last = keys.item(-1)
+                    ahead = bests[: _WAVE_MAX + 1]
+                    needed = sum([one > last if descending else one < last for one in ahead])
+                    size = min(size, needed + (0 if alone else ahead.count(last)))
+                    if not size:
+                        break
+                wanted = limit - len(keys) if len(keys) < limit else inf
+                more, done = self._wave(places[:size], wanted, False)
+                places, bests, size = places[done:], bests[done:], min(4 * size, _WAVE_MAX)
+                if len(more) > 2 * limit:
+                    more = _in_best_zones(more, column, descending, limit)
+                if len(more):
+                    own = _keys(more, column, self._shard.cancellation)
+                    keys = np.concatenate([keys, own]) if len(keys) else own
+                    order = _first(keys, descending, limit, alone)
+                    found, keys = (found + more).taken(order), keys[order]
+        except (_GivenUp, Malformed):
+            return None
+        self._note()
+        return found
+
+    def _best_first(self, column: str, descending: bool) -> tuple[Sequence[int], list[Any]]:
+        """The segments in the order of their bounds, and a value that none of their rows beats."""
+        segments = self._shard.view.segments
+
+        def ordered() -> tuple[list[int], list[Any]]:
+            bounds, first = segments.bounds(column), inf if descending else -inf
+            bests = (bounds.highs if descending else bounds.lows).astype(object)
+            bests[~bounds.known] = first
+            bests[bounds.nulls == bounds.sizes] = -first
+            places = sorted(range(len(bests)), key=bests.__getitem__, reverse=descending)
+            return places, bests[places].tolist()
+
+        places, bests = segments.derived(("best first", column, descending), ordered)
+        if len(self._shard.places) == len(places):
+            return places, bests
+        wanted = set(self._shard.places)
+        kept = [at for at, place in enumerate(places) if place in wanted]
+        return [places[at] for at in kept], [bests[at] for at in kept]
+
+    def _wave(self, places: Sequence[int], enough: float, counts: bool) -> tuple[SegmentRows, int]:
+        """The rows of some first segments that probably have ``enough``, and how many those are."""
+        shard = self._shard
+        shard.cancellation.check()
+        if self._searched + len(places) > _WAVE_MAX:
+            shard.cancellation.may_take_long()
+        segments = [*map(shard.view.segments.__getitem__, places)]
+        columns = [raw_columns(segments, [one.column]) for one in self._equalities]
+        if others := {
+            at for own in columns for at, one in enumerate(own) if one.index not in _SEARCHED
+        }:
+            if len(others) == len(places):
+                raise _GivenUp
+            # Such segments are few, and mostly small.
+            indexed = [place for at, place in enumerate(places) if at not in others]
+            rest = self._one_by_one([places[at] for at in sorted(others)])
+            return self._wave(indexed, inf, counts)[0] + rest, len(places)
+        found = [
+            Equality(own, [*{*one.values}])
+            for own, one in zip(columns, self._equalities, strict=True)
+        ]
+        least = [*map(min, zip(*[one.counts for one in found], strict=True))]
+        done = _enough_segments(segments, found, least, enough, len(found) < len(self._checks))
+        chosen = [at for at in range(done) if least[at]]
+        for one, check in zip(found, self._equalities, strict=True):
+            self._paths += [f"{path}({_path_of(check.column)})" for path in one.paths]
+        self._searched, self._with_rows = self._searched + done, self._with_rows + len(chosen)
+        if counts and found[0].exact:
+            whole = [at for at in chosen if places[at] not in shard.partly_visible]
+            self._counted += (count := sum([least[at] for at in whole]))
+            self._candidates += count
+            chosen = sorted({*chosen}.difference(whole))
+        if not chosen:
+            return _NO_ROWS, done
+        positions, unchecked = self._intersection(found, chosen)
+        if partly := [at for at in chosen if places[at] in shard.partly_visible]:
+            positions = self._visible(positions, places, partly)
+        used = chosen[-1] + 1
+        return self._checked(SegmentRows(segments[:used], positions), unchecked), done
+
+    def _intersection(
+        self, found: Sequence[Equality], chosen: Sequence[int]
+    ) -> tuple[Positions, list[Comparison]]:
+        """The rows that the indexes leave, and the checks that these may still fail."""
+        totals = [sum([one.counts[at] for at in chosen]) for one in found]
+        first, *others = sorted(range(len(found)), key=totals.__getitem__)
+        if totals[first] > self._rows_left or not found[first].is_listed:
+            raise _GivenUp
+        if self._candidates + totals[first] > _BRIEF_ENTRIES:
+            self._shard.cancellation.may_take_long()
+        self._rows_left -= totals[first]
+        positions, used = found[first].positions(chosen), [first]
+        for at in others:
+            one = found[at]
+            if len(positions) * _ENTRIES_PER_ROW > one.entries(chosen) and one.is_listed:
+                positions = positions[one.holds(positions, chosen)]
+                used.append(at)
+        self._candidates += len(positions)
+        known = [self._equalities[at] for at in used if found[at].exact]
+        return positions, [one for one in self._checks if one not in known]
+
+    def _visible(
+        self, positions: Positions, places: Sequence[int], partly: Sequence[int]
+    ) -> Positions:
+        parts, begin = list[Positions](), 0
+        for at in partly:
+            first, end = positions.searchsorted([at << ROW_BITS, at + 1 << ROW_BITS]).tolist()
+            rows = positions[first:end] - (at << ROW_BITS)
+            visible = self._shard.task_at(places[at]).selected.narrowed(rows).numbers()
+            parts += positions[begin:first], visible + (at << ROW_BITS)
+            begin = end
+        return np.concatenate([*parts, positions[begin:]])
+
+    def _one_by_one(self, places: Sequence[int]) -> SegmentRows:
+        """The rows of segments in which an equality has another kind of index, or none."""
+        shard, found = self._shard, []
+        shard.cancellation.may_take_long()
+        for place in places:
+            segment = shard.view.segments[place]
+            candidates = shard.filter.of_segment(segment)
+            if candidates.count > self._rows_left:
+                raise _GivenUp
+            selected = shard.filter.matching(shard.task_at(place).selected)[0]
+            if selected.rows_count > self._rows_left:
+                raise _GivenUp
+            self._rows_left -= selected.rows_count
+            self._candidates += candidates.count
+            self._paths += candidates.paths
+            self._searched, self._with_rows = self._searched + 1, self._with_rows + 1
+            found.append((segment, selected.numbers()))
+        return self._checked(SegmentRows.of(found), self._checks)
+
+    def _checked(self, rows: SegmentRows, checks: Sequence[Comparison]) -> SegmentRows:
+        """The rows that pass some checks. No value is read for a range that zone maps decide."""
+        unknown = []
+        for check in checks if len(rows) else ():
+            is_range = check.operator[0] in "<>" and type(check.values[0]) is not str
+            if is_range and len(rows) and (own := rows.zones(check.column)) is not None:
+                possible, sure = zones.matches(own, check.operator, check.values)
+                if not possible.all():
+                    self._paths.append(f"{zones.PATH}({_path_of(check.column)})")
+                    rows, sure = rows.taken(possible), sure[possible]
+                if sure.all():
+                    continue
+            unknown.append(check)
+        if not (unknown and len(rows)):
+            return rows
+        if len(rows) > _CHECKED_ROWS_MAX:
+            ranges = [one.column for one in unknown if one not in self._equalities]
+            if any(one.index for one in raw_columns(rows.segments, ranges)):
+                raise _GivenUp
+        values = stored_values_of(rows, [one.column for one in unknown], self._shard.cancellation)
+        met = unknown[0].of(values[0])
+        for check, column in zip(unknown[1:], values[1:], strict=True):
+            met = met & check.of(column)
+        return rows.taken(met)
+
+    def _note(self) -> None:
+        shard = self._shard
+        shard.access_paths.update(dict.fromkeys(self._paths))
+        shard.rows_candidate += self._candidates
+        shard.rows_scanned += self._candidates - self._counted
+        shard.segments_pruned += len(shard.places) - self._with_rows
+
+
+def stored_values_of(
+    rows: SegmentRows, names: Sequence[str], cancellation: Cancellation
+) -> list[pa.Array]:
+    """The values of stored columns in at least one row. Raises AlderError(CORRUPT)."""
+    if len(rows) * len(names) > BRIEF_VALUES:
+        cancellation.may_take_long()
+    is_stored = not any(derived_column(name.partition(":")[2]) for name in names)
+    if is_stored and (found := rows.values(names)) is not None:
+        return found
+    cancellation.may_take_long()
+    parts, places = list(selections(rows)), pa.array(rows.positions.argsort().argsort())
+    columns = ([single_array(stored_column(one, name)) for one in parts] for name in names)
+    return [pa.concat_arrays(one).take(places) for one in columns]
+
+
+def selections(rows: SegmentRows) -> Iterator[SelectedRows]:
+    """The rows of each segment, in the order of their positions."""
+    return (SelectedRows(segment, own) for segment, own in rows.by_segment())
+
+
+def _enough_segments(
+    segments: Sequence[Segment],
+    found: Sequence[Equality],
+    least: Sequence[int],
+    enough: float,
+    has_other_checks: bool,
+) -> int:
+    """How many of the first segments probably have enough rows, if conditions are independent."""
+    if enough == inf:
+        return len(segments)
+    enough *= _SPARE_ROWS if has_other_checks or len(found) > 1 else 1
+    for at, segment in enumerate(segments):
+        if least[at]:
+            enough -= prod([one.counts[at] for one in found]) / segment.rows ** (len(found) - 1)
+        if enough <= 0:
+            return at + 1
+    return len(segments)
+
+
+def _in_best_zones(rows: SegmentRows, column: str, descending: bool, limit: int) -> SegmentRows:
+    """Drops the rows whose zones show that ``limit`` others come before them."""
+    own = rows.zones(column)
+    if own is None or not own.known.all() or own.nulls.any():
+        return rows
+    if descending:
+        return rows.taken(own.highs >= np.partition(own.lows, -limit)[-limit])
+    return rows.taken(own.lows <= np.partition(own.highs, limit - 1)[limit - 1])
+
+
+def _keys(rows: SegmentRows, column: str, cancellation: Cancellation) -> NDArray[Any]:
+    (values,) = stored_values_of(rows, [column], cancellation)
+    keys = numbers_of(values)
+    if values.null_count or (keys.dtype.kind == "f" and np.isnan(keys).any()):
+        raise _GivenUp
+    return keys
+
+
+def _first(keys: NDArray[Any], descending: bool, limit: int, alone: bool) -> Positions:
+    """The indexes of the first keys, in order."""
+    order = keys.argsort()[::-1] if descending else keys.argsort()
+    if not alone and len(keys) > limit:
+        limit += int(np.count_nonzero(keys[order[limit:]] == keys[order[limit - 1]]))
+    return order[:limit]
+
+
+def _path_of(column: str) -> str:
+    return "_id" if column == "_key" else column.partition(":")[2] or column

@@ -1,0 +1,123 @@
+"""Fetches blocks of many segments at once, decompressed but not decoded, for the compiled loops."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from leaf.compiled import page_source
+from leaf.compiled.page_loops import integers
+from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
+from leaf.format.dictionary import TERMS_PER_PAGE
+from leaf.format.frame import unframed
+from leaf.format.pages import PAGE_ROWS
+from leaf.format.segment_meta import HASH_PAGE, PAGE, ZONES, ColumnMeta, Index, suffix
+from leaf.rows.pushed_rows import column_type
+from leaf.segment.blocks import SegmentBlocks, read_together
+from leaf.segment.read_counts import may_evict, note_cached
+
+FORMS: Final = {
+    **dict.fromkeys([pa.int64(), pa.timestamp("us"), pa.date32()], page_source.INTEGERS),
+    pa.float64(): page_source.FLOATS,
+    pa.bool_(): page_source.BOOLEANS,
+    pa.string(): page_source.STRINGS,
+}
+"""The types whose values the compiled loops can read."""
+ZONE_FIELDS: Final = 5
+_COLUMN_BITS: Final = 32
+_BLOCK_MASK: Final = (1 << BLOCK_BITS) - 1
+_ENTRY_BYTES: Final = 300
+
+
+class RawColumn:
+    """What the compiled loops must know about a column of a segment, which may lack the column.
+
+    ``facts`` is empty if they can't read it. ``index`` is the kind of its main index.
+    """
+
+    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "meta", "name")
+
+    def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta | None) -> None:
+        """Raises AlderError(CORRUPT)."""
+        self.blocks, self.name, self.meta = blocks, name, meta
+        self.key = (blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)) << BLOCK_BITS
+        self.index: Index | None = None
+        self.hash_bits = 0
+        self.facts = bytes(8 * page_source.FACTS) if meta is None else self._facts(meta)
+
+    def _facts(self, meta: ColumnMeta) -> bytes:
+        form = FORMS.get(column_type(self.name))
+        if form is None or self.name.startswith("json:") or meta.zone_rows != PAGE_ROWS:
+            return b""
+        if meta.indexes and meta.indexes[0].kind in (Index.TERMS, Index.HASHES, Index.SORTED):
+            self.index, self.hash_bits = (
+                meta.indexes[0].kind,
+                meta.indexes[0].details.get("bits", 0),
+            )
+        is_paged = meta.coded and self.blocks.dictionary(self.name, meta).pages
+        form = page_source.CODES if meta.coded else form
+        return integers(
+            [form, meta.page_rows, meta.rows, bool(is_paged) * TERMS_PER_PAGE]
+        ).tobytes()
+
+    def computed(self, block: int) -> bytes | None:
+        """The content of a block that need not be read; None for any other."""
+        part, page, meta = block >> PAGE_BITS, block & (1 << PAGE_BITS) - 1, self.meta
+        if meta is None or block == NO_BLOCK or (part == PAGE and not meta.is_stored(page)):
+            return b""
+        if part != ZONES:
+            return None
+        zones = self.blocks.zones(self.name, meta)
+        bounds = [one.view(np.int64) for one in (zones.lows, zones.highs)]
+        is_typed = (zones.lows.dtype.kind == "f") == self.name.startswith("float:")
+        return np.stack([zones.sizes, zones.nulls, zones.known & is_typed, *bounds], 1).tobytes()
+
+    def suffix(self, block: int) -> bytes:
+        """The end of a block's key in the store."""
+        number = self.meta.number if self.meta else 0
+        return suffix(number, block >> PAGE_BITS, block & (1 << PAGE_BITS) - 1)
+
+
+def fetch(columns: Sequence[RawColumn], addresses: Iterable[int]) -> list[bytes]:
+    """The blocks at some addresses, which refer to ``columns``. Raises AlderError(CORRUPT).
+
+    All columns must belong to one shard. The blocks that are not cached are read together.
+    """
+    keys = [columns[one >> BLOCK_BITS].key | one & _BLOCK_MASK for one in addresses]
+    blocks = columns[0].blocks
+    found: list[bytes] = blocks.cache.get_all(keys)  # type: ignore[assignment]
+    misses = found.count(None)  # type: ignore[arg-type]
+    note_cached(blocks.scope, len(keys) - misses)
+    if not misses:
+        return found
+    pairs = list(zip(keys, found, strict=True))
+    loaded = _load({one.key: one for one in columns}, {key for key, one in pairs if one is None})
+    return [loaded[key] if one is None else one for key, one in pairs]
+
+
+def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes]:
+    loaded, unread = {}, []
+    for key in keys:
+        column, block = columns[key & ~_BLOCK_MASK], key & _BLOCK_MASK
+        if (data := column.computed(block)) is None:
+            unread.append((key, column, column.suffix(block)))
+        else:
+            loaded[key] = data
+    stored = read_together([(column.blocks, end) for _, column, end in unread])
+    for (key, column, end), data in zip(unread, stored, strict=True):
+        if data is None:
+            column.blocks.check_absent(end, _is_hash_page(key))
+        what = column.blocks.what(f"a block of column {column.name!r}")
+        loaded[key] = b"" if data is None else unframed(data, what)
+    evicts = may_evict()
+    for key, data in loaded.items():
+        blocks, size_bytes = columns[key & ~_BLOCK_MASK].blocks, len(data) + _ENTRY_BYTES
+        # A lookup reads a page of hashes in every segment, and few of them are needed again.
+        if (evicts and not _is_hash_page(key)) or size_bytes <= blocks.free_cache_bytes:
+            blocks.cache.put(key, data, size_bytes, owner=blocks)
+    return loaded
+
+
+def _is_hash_page(key: int) -> bool:
+    return (key & _BLOCK_MASK) >> PAGE_BITS == HASH_PAGE
