@@ -33,6 +33,8 @@ def _compile(value: object) -> _Fill | None:
         return _compile_message(value)
     if isinstance(value, tuple):
         parts = [(part, _compile(part)) for part in value]
+        if len(parts) == 1 and (only := parts[0][1]):
+            return lambda values: (only(values),)
         if any(fill for _, fill in parts):
             return lambda values: tuple([fill(values) if fill else part for part, fill in parts])
     elif is_dataclass(value):

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from itertools import groupby
-from typing import NamedTuple, cast
+from typing import Final, NamedTuple, cast
 
 import numpy as np
 import pyarrow as pa
@@ -75,6 +75,7 @@ class ResultColumns:
         if self._objects:
             readers[DOCUMENTS] = BoundColumn(leaf_pb2.ColumnBinding(path=DOCUMENTS), (), False)
         self._readers = list(readers.values())
+        self.stored: Final = [one.stored for one in self._readers if one.stored]
         self._schema = pa.schema([(name, one.kind) for name, one in readers.items()])
         self._orders = [
             columns.reader(one.column or one.nulls_first_column) for one in selection.orders

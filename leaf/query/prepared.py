@@ -177,12 +177,12 @@ class PreparedFragments:
         key, cache = (data, scope, bytes_max), self._cache
         if (found := cast("PreparedFragment | None", cache.get(key))) is None:
             # Messages are copied, because a part of a request keeps the whole request in memory.
-            shape = leaf_pb2.Fragment(columns=fragment.columns)
-            described = shape.SerializeToString()
+            described = tuple(map(leaf_pb2.ColumnBinding.SerializeToString, fragment.columns))
             columns = cast("InputColumns | None", cache.get((described, scope)))
             if columns is None:
-                columns = InputColumns(list(shape.columns), schemas, keyed)
-                cache.put((described, scope), columns, _size_bytes(described))
+                bindings = list(map(leaf_pb2.ColumnBinding.FromString, described))
+                columns = InputColumns(bindings, schemas, keyed)
+                cache.put((described, scope), columns, _size_bytes(b"".join(described)))
             found = PreparedFragment(leaf_pb2.Fragment.FromString(data), columns, bytes_max)
             cache.put(key, found, _size_bytes(data))
         found.runs += 1

@@ -6,6 +6,7 @@ are left, operators search each segment by itself (:mod:`leaf.query.index_filter
 """
 
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from math import inf, prod
 from typing import Any, Final
 
@@ -45,6 +46,7 @@ _ENTRIES_PER_ROW: Final = 64
 _SEARCHED: Final = Index.TERMS, Index.HASHES
 _CHECKED_ROWS_MAX: Final = 1 << 11
 """More rows are not read to check a range that has an index."""
+_LIKELY_ROWS_MAX: Final = 4
 _SPARE_ROWS: Final = 1.5
 _NO_ROWS: Final = SegmentRows((), np.empty(0, np.int64))
 
@@ -87,6 +89,8 @@ class Search:
         self._equalities = [*filter(is_equality, checks)]
         self._candidates = self._searched = self._with_rows = self._counted = 0
         self._paths: list[str] = []
+        self.needed_later: Sequence[str] = ()
+        """Columns that are read along with those of the checks, if very few rows are left."""
 
     def count(self) -> int | None:
         """The number of rows. None is read if an index has their number."""
@@ -105,7 +109,7 @@ class Search:
         except (_GivenUp, Malformed):
             return None
         self._note()
-        return found if enough is None else found.taken(slice(enough))
+        return found if enough is None or len(found) <= enough else found.taken(slice(enough))
 
     def first(self, column: str, descending: bool, limit: int, alone: bool) -> SegmentRows | None:
         """The rows that come first by a column of numbers, in that order.
@@ -179,20 +183,21 @@ class Search:
             for own, one in zip(columns, self._equalities, strict=True)
         ]
         least = [*map(min, zip(*[one.counts for one in found], strict=True))]
-        done = _enough_segments(segments, found, least, enough, len(found) < len(self._checks))
+        done = _enough_segments(segments, found, enough, len(found) < len(self._checks))
         chosen = [at for at in range(done) if least[at]]
         for one, check in zip(found, self._equalities, strict=True):
             self._paths += [f"{path}({_path_of(check.column)})" for path in one.paths]
         self._searched, self._with_rows = self._searched + done, self._with_rows + len(chosen)
+        partly_visible = shard.partly_visible
         if counts and found[0].exact:
-            whole = [at for at in chosen if places[at] not in shard.partly_visible]
+            whole = [at for at in chosen if places[at] not in partly_visible]
             self._counted += (count := sum([least[at] for at in whole]))
             self._candidates += count
             chosen = sorted({*chosen}.difference(whole))
         if not chosen:
             return _NO_ROWS, done
         positions, unchecked = self._intersection(found, chosen)
-        if partly := [at for at in chosen if places[at] in shard.partly_visible]:
+        if partly := [at for at in chosen if places[at] in partly_visible]:
             positions = self._visible(positions, places, partly)
         used = chosen[-1] + 1
         return self._checked(SegmentRows(segments[:used], positions), unchecked), done
@@ -268,11 +273,14 @@ class Search:
             ranges = [one.column for one in unknown if one not in self._equalities]
             if any(one.index for one in raw_columns(rows.segments, ranges)):
                 raise _GivenUp
-        values = stored_values_of(rows, [one.column for one in unknown], self._shard.cancellation)
+        names = [one.column for one in unknown]
+        if len(rows) <= _LIKELY_ROWS_MAX:
+            names += self.needed_later
+        values = stored_values_of(rows, names, self._shard.cancellation)
         met = unknown[0].of(values[0])
-        for check, column in zip(unknown[1:], values[1:], strict=True):
+        for check, column in zip(unknown[1:], values[1:], strict=False):
             met = met & check.of(column)
-        return rows.taken(met)
+        return rows if met.all() else rows.taken(met)
 
     def _note(self) -> None:
         shard = self._shard
@@ -288,8 +296,7 @@ def stored_values_of(
     """The values of stored columns in at least one row. Raises AlderError(CORRUPT)."""
     if len(rows) * len(names) > BRIEF_VALUES:
         cancellation.may_take_long()
-    is_stored = not any(derived_column(name.partition(":")[2]) for name in names)
-    if is_stored and (found := rows.values(names)) is not None:
+    if not any(map(_is_derived, names)) and (found := rows.values(names)) is not None:
         return found
     cancellation.may_take_long()
     parts, places = list(selections(rows)), pa.array(rows.positions.argsort().argsort())
@@ -305,7 +312,6 @@ def selections(rows: SegmentRows) -> Iterator[SelectedRows]:
 def _enough_segments(
     segments: Sequence[Segment],
     found: Sequence[Equality],
-    least: Sequence[int],
     enough: float,
     has_other_checks: bool,
 ) -> int:
@@ -313,9 +319,8 @@ def _enough_segments(
     if enough == inf:
         return len(segments)
     enough *= _SPARE_ROWS if has_other_checks or len(found) > 1 else 1
-    for at, segment in enumerate(segments):
-        if least[at]:
-            enough -= prod([one.counts[at] for one in found]) / segment.rows ** (len(found) - 1)
+    for at, counts in enumerate(zip(*[one.counts for one in found], strict=True)):
+        enough -= prod(counts) / segments[at].rows ** (len(counts) - 1)
         if enough <= 0:
             return at + 1
     return len(segments)
@@ -345,6 +350,11 @@ def _first(keys: NDArray[Any], descending: bool, limit: int, alone: bool) -> Pos
     if not alone and len(keys) > limit:
         limit += int(np.count_nonzero(keys[order[limit:]] == keys[order[limit - 1]]))
     return order[:limit]
+
+
+@lru_cache(256)
+def _is_derived(column: str) -> bool:
+    return derived_column(column.partition(":")[2]) is not None
 
 
 def _path_of(column: str) -> str:

@@ -36,12 +36,13 @@ class RawColumn:
     ``facts`` is empty if they can't read it. ``index`` is the kind of its main index.
     """
 
-    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "meta", "name")
+    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "meta", "name", "what")
 
     def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta | None) -> None:
         """Raises AlderError(CORRUPT)."""
         self.blocks, self.name, self.meta = blocks, name, meta
         self.key = (blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)) << BLOCK_BITS
+        self.what = blocks.what(f"a block of column {name!r}")
         self.index: Index | None = None
         self.hash_bits = 0
         self.facts = bytes(8 * page_source.FACTS) if meta is None else self._facts(meta)
@@ -108,13 +109,12 @@ def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes
     for (key, column, end), data in zip(unread, stored, strict=True):
         if data is None:
             column.blocks.check_absent(end, _is_hash_page(key))
-        what = column.blocks.what(f"a block of column {column.name!r}")
-        loaded[key] = b"" if data is None else unframed(data, what)
+        loaded[key] = b"" if data is None else unframed(data, column.what)
     evicts = may_evict()
     for key, data in loaded.items():
         blocks, size_bytes = columns[key & ~_BLOCK_MASK].blocks, len(data) + _ENTRY_BYTES
         # A lookup reads a page of hashes in every segment, and few of them are needed again.
-        if (evicts and not _is_hash_page(key)) or size_bytes <= blocks.free_cache_bytes:
+        if size_bytes <= blocks.free_cache_bytes or (evicts and not _is_hash_page(key)):
             blocks.cache.put(key, data, size_bytes, owner=blocks)
     return loaded
 

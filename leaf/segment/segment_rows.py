@@ -1,6 +1,8 @@
 """Some rows of many segments, and their values, which are read for all segments at once."""
 
 from collections.abc import Iterator, Sequence
+from itertools import chain
+from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -35,11 +37,12 @@ class SegmentRows:
     A position is an index into ``segments``, shifted by ROW_BITS, plus a row of that segment.
     """
 
-    __slots__ = ("positions", "segments")
+    __slots__ = ("_known", "positions", "segments")
 
     def __init__(self, segments: Sequence[Segment], positions: Positions) -> None:
         self.segments: Final = segments
         self.positions: Final = positions
+        self._known: dict[str, pa.Array] = {}
 
     @classmethod
     def of(cls, found: Sequence[tuple[Segment, Positions]]) -> "SegmentRows":
@@ -74,7 +77,7 @@ class SegmentRows:
     def zones(self, name: str) -> Zones | None:
         """The zone of each row, in a column of numbers; None if some segment has no such zones."""
         columns = raw_columns(self.segments, [name])
-        if not all(one.facts and one.meta for one in columns):
+        if not all(chain(*map(attrgetter("facts", "meta"), columns))):
             return None
         blocks = fetch(
             columns, range(ZONES << PAGE_BITS, len(columns) << BLOCK_BITS, 1 << BLOCK_BITS)
@@ -91,6 +94,8 @@ class SegmentRows:
 
     def values(self, names: Sequence[str]) -> list[pa.Array] | None:
         """The values of stored columns, by compiled loops; None if these can't read all of them."""
+        if self._known and self._known.keys() >= {*names}:
+            return [*map(self._known.__getitem__, names)]
         count, kinds = len(self.positions), [*map(column_type, names)]
         if not (page_loops.are_loaded() and 0 < count * len(names) <= _VALUES_MAX):
             return None
@@ -100,7 +105,10 @@ class SegmentRows:
             found = _read(columns, [kinds[at] for at in order], self.positions)
         except Malformed:
             return None
-        return found and [one for _, one in sorted(zip(order, found, strict=True))]
+        if found is None:
+            return None
+        self._known.update(zip(map(names.__getitem__, order), found, strict=True))
+        return [*map(self._known.__getitem__, names)]
 
 
 def raw_columns(segments: Sequence[Segment], names: Sequence[str]) -> list[RawColumn]:

@@ -12,6 +12,7 @@ from reference import same_rows
 from scanned_tables import ROWS, counting, lowered_limits, reference, serving
 
 from aggregator.engine import engine
+from leaf.calls.fragment import FragmentCalls
 from leaf.kernels import partials
 from leaf.query.kernel_choice import Choice
 from leaf.scan.row_values import ValueReader
@@ -193,3 +194,17 @@ def test_without_memoised_partials_only_stored_columns_are_built_in_the_backgrou
         assert not builds("SELECT sum(id) FROM events WHERE regexp_matches(note, 'a.b')")
         assert not builds("SELECT sum(small * 7) FROM events")
         assert builds("SELECT sum(gaps) FROM events")
+
+
+def test_a_cut_is_used_again_until_a_shard_changes(loaded, monkeypatch):
+    asked = calls_of(monkeypatch, FragmentCalls, "positions")
+    with serving(loaded) as server:
+        server.create_collection("growing", shards=2)
+        for count in (1, 2, 3):
+            token = server.append("growing", [{"n": count, f"new{count}": 1}])
+            server.execute("SELECT 1 FROM growing", min_positions=token).fetchall()
+            asked.clear()
+            for _ in range(9):
+                found = server.execute(f"SELECT count(*), sum(new{count}) FROM growing")
+                assert found.fetchall() == [(count, 1)]
+            assert 1 <= len(asked) <= 5

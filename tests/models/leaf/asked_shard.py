@@ -1,5 +1,6 @@
 """A replica that tests fill and query step by step, and helpers that count a query's cost."""
 
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from functools import cache
@@ -31,11 +32,11 @@ class AskedShard:
     ``rows`` has all documents by offset; ``scan`` is the last scan.
     """
 
-    def __init__(self, shard: Shard, tools: FragmentTools) -> None:
-        self.shard = shard
+    def __init__(self, shard: Shard, tools: FragmentTools, keyed: bool = False) -> None:
+        self.shard, self._keyed = shard, keyed
         self.rows: list[Document] = []
         self.scan = leaf_pb2.ShardScan()
-        self._tools = tools
+        self.tools = tools
 
     def push(self, rows: Sequence[Document], *, seal: bool = False) -> None:
         add(self.shard, dict(enumerate(rows, len(self.rows))), len(self.rows))
@@ -50,7 +51,7 @@ class AskedShard:
         fragment = fragment_of(asked) if isinstance(asked, str) else asked
         cut = None if at is None else PositionVector({("log", 0): at})
         views, how = {0: self.shard.view}, FragmentMode(**mode)
-        result = run_fragment(views, fragment, cut, False, self._tools, Cancellation(), how)
+        result = run_fragment(views, fragment, cut, self._keyed, self.tools, Cancellation(), how)
         (self.scan,) = result.scans
         return rows_of(result.table)
 
@@ -59,7 +60,7 @@ class AskedShard:
 def asked_shard(path: Path, **settings: Any) -> Iterator[AskedShard]:
     tools = fragment_tools()
     with opened(path, **settings) as shard, closing(tools.engine):
-        yield AskedShard(shard, tools)
+        yield AskedShard(shard, tools, settings.get("keyed", False))
 
 
 @cache
@@ -73,6 +74,17 @@ def fragment_of(sql: str) -> leaf_pb2.Fragment:
 def _planning() -> tuple[Evaluator, Planner]:
     evaluator = Evaluator()
     return evaluator, Planner(security.Catalog.of_engine())
+
+
+def python_calls(function, *arguments, **named) -> int:
+    """How many Python functions a call runs on this thread."""
+    calls = []
+    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
+    try:
+        function(*arguments, **named)
+    finally:
+        sys.setprofile(None)
+    return len(calls)
 
 
 def calls_of(monkeypatch: pytest.MonkeyPatch, owner: object, name: str) -> list[tuple]:

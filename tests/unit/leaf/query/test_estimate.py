@@ -69,7 +69,7 @@ def test_an_estimate_can_be_added_to_the_count_of_an_older_leaf(
     sql = "select count(*) from c where kind = 'k1'"
     views, mode = {0: shard.shard.view}, FragmentMode(kernels=kernels)
     new, old = (
-        run_fragment(views, one, None, False, shard._tools, Cancellation(), mode).table.field(0)
+        run_fragment(views, one, None, False, shard.tools, Cancellation(), mode).table.field(0)
         for one in (estimating(sql), fragment_of(sql))
     )
     assert new.equals(old.with_name("n"))

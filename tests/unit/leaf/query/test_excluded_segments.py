@@ -1,11 +1,10 @@
 """Segments that a statement excludes cost it nothing: no block, no object, no call."""
 
 import random
-import sys
 
 import numpy as np
 import pytest
-from asked_shard import asked_shard, calls_of
+from asked_shard import asked_shard, calls_of, python_calls
 from kernels_model import documents
 from shard_model import opened, put, seal_now
 
@@ -36,16 +35,6 @@ def fill(asked, segments):
         asked.push([{**row, "kind": "k"} for row in rows], seal=True)
 
 
-def python_calls(run):
-    calls = []
-    sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
-    try:
-        run()
-    finally:
-        sys.setprofile(None)
-    return len(calls)
-
-
 @pytest.fixture
 def touched(monkeypatch):
     """The numbers of the segments whose blocks are read."""
@@ -65,7 +54,7 @@ def test_a_statement_on_few_rows_makes_as_many_calls_with_many_segments(tmp_path
                 "select n from c limit 2",
             ]
             for _ in range(2):
-                own = [python_calls(lambda sql=sql: asked.ask(sql)) for sql in every]
+                own = [python_calls(asked.ask, sql) for sql in every]
             counts.append(np.asarray(own))
             used = [one.number for one in asked.shard.view.segments if "_opened" in vars(one)]
             assert used == [0, segments - 1]

@@ -1,0 +1,84 @@
+"""A fragment runs on the event loop only while its kind has been brief."""
+
+import asyncio
+import threading
+
+import pytest
+from asked_shard import asked_shard, fragment_of
+
+from alder_common.fragments.physical_plan import FragmentMode
+from alder_common.tasks.lanes import Workers
+from leaf.calls.brief_runs import BriefRuns
+from leaf.compiled import page_loops
+from leaf.compiled.library import Library
+from leaf.query.executor import run_fragment
+
+
+@pytest.fixture
+def asked(tmp_path, monkeypatch):
+    monkeypatch.setattr(page_loops, "LIBRARY", Library())
+    page_loops.LIBRARY.load()
+    with asked_shard(tmp_path) as shard:
+        rows = [{"n": n, "word": "common" if n % 4 else f"w{n % 400}"} for n in range(4_000)]
+        shard.push(rows, seal=True)
+        yield shard
+
+
+def places(asked, statements, limit_s=60):
+    """For each statement, its number of rows and where it has been started."""
+    workers = Workers(1, "test")
+    runs, loop_thread = BriefRuns(workers, limit_s), threading.get_ident()
+
+    async def run(sql):
+        if callable(sql):
+            return sql()
+        fragment, views, started = fragment_of(sql), {0: asked.shard.view}, []
+
+        def call(cancellation):
+            started.append("loop" if threading.get_ident() == loop_thread else "thread")
+            mode = FragmentMode()
+            return run_fragment(views, fragment, None, False, asked.tools, cancellation, mode)
+
+        return len((await runs.run(call, fragment, views.values(), None)).table), *started
+
+    async def run_all():
+        return [await run(one) for one in statements]
+
+    with workers.threads:
+        return list(filter(None, asyncio.run(run_all())))
+
+
+def test_a_kind_moves_to_the_loop_and_back_when_it_has_many_rows(asked):
+    words = ["w4", "w8", "common", "common", "w4", "w8"]
+    assert places(asked, [f"select n from c where word = '{one}'" for one in words]) == [
+        (10, "thread"),
+        (10, "loop"),
+        (3_000, "loop", "thread"),
+        (3_000, "thread"),
+        (10, "thread"),
+        (10, "loop"),
+    ]
+
+
+def test_new_segments_are_first_read_on_a_thread(asked):
+    sql = "select n from c where word = 'w4'"
+    rows = [{"n": 0, "word": f"w{n % 5}"} for n in range(1_000)]
+    found = places(asked, [sql, sql, lambda: asked.push(rows, seal=True), sql, sql])
+    assert found == [(10, "thread"), (10, "loop"), (210, "thread"), (210, "loop")]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "select n from c where word = 'w4' and n % 3 = 0",
+        "select n from c where n between 5 and 7",
+        "select _doc from c where word = 'w4'",
+        "select word, count(*) from c where word = 'w4' group by 1",
+    ],
+)
+def test_other_work_stays_on_threads(asked, sql):
+    assert [one[1:] for one in places(asked, [sql] * 3)] == [("thread",)] * 3
+
+
+def test_a_slow_run_keeps_its_kind_off_the_loop(asked):
+    assert places(asked, ["select n from c where word = 'w4'"] * 2, 0) == [(10, "thread")] * 2

@@ -1,0 +1,224 @@
+"""A search of all segments at once gives what a scan gives, in a fixed number of calls."""
+
+import random
+from contextlib import suppress
+
+import numpy as np
+import pyarrow as pa
+import pytest
+import volume
+from asked_shard import asked_shard, calls_of, python_calls
+from shard_model import put, seal_now
+
+from leaf.compiled import page_loops, page_source
+from leaf.compiled.library import Library
+from leaf.format.hashing import hash_value, hash_values
+from leaf.query import few_rows, selective
+from leaf.segment import equalities, segment_rows
+from leaf.segment.page_cache import PageCache
+from leaf.segment.raw_blocks import fetch
+
+SIZES = [9_000, 20_000, 40, 3_000, 1]
+ROWS = sum(SIZES) + 300
+COLUMNS = ["kind", "word", "n", "big", "few", "f", "flag", "mixed", "_id", "_time"]
+OTHERS = ["n > 9000", "n <= 12345", "f > 0.5", "kind <> 'a'", "few is null", "word >= 'é'"]
+SCAN = {"point_lookup": False, "kernels": False, "excluded_indexes": frozenset({"terms", "hashes"})}
+
+
+def document(rng, n, part):
+    """Each segment stores the fields in other forms: coded or not, hashed, absent, all null."""
+    words = [f"{n:08x}", f"é{n % 7000}" * (1 + n % 7000 % 3), "", f"w{n}", "w"]
+    made = {
+        "kind": rng.choice(["a", "a", "a", "cc", "", f"rare{n % 300}"]),
+        "word": words[part % 5],
+        "n": n,
+        "big": rng.choice([-(1 << 63), (1 << 63) - 1, rng.getrandbits(62), -n]),
+        "few": n % (5_000 if part == 1 else 50) - 7,
+        "f": round(rng.random(), 2) if part % 2 else rng.random() * 1e300,
+        "flag": n % 997 == 0,
+        "mixed": rng.choice([1, 2.5]),
+    }
+    absent = {"few"} if part == 3 else {"f"} if 9_000 < n < 20_000 else ()
+    return {k: v for k, v in made.items() if k == "n" or (k not in absent and rng.random() > 0.05)}
+
+
+@pytest.fixture(scope="module")
+def compiled():
+    loaded = Library()
+    loaded.load()
+    return loaded
+
+
+@pytest.fixture(autouse=True)
+def loaded(monkeypatch, compiled):
+    monkeypatch.setattr(page_loops, "LIBRARY", compiled)
+    monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
+    monkeypatch.setattr(few_rows, "BUILT_ROWS_MAX", 0)
+
+
+@pytest.fixture(scope="module")
+def asked(tmp_path_factory):
+    rng = random.Random(1)
+    with asked_shard(tmp_path_factory.mktemp("selective")) as shard:
+        for part, size in enumerate([*SIZES, 300]):
+            first = len(shard.rows)
+            shard.push([document(rng, first + n, part) for n in range(size)], seal=part < 5)
+        yield shard
+
+
+def equality(rng, rows):
+    field = rng.choice(["kind", "word", "word", "few", "few", "big", "flag"])
+    values = [one[field] for one in rng.sample(rows, rng.choice([1, 1, 1, 4])) if field in one]
+    texts = [f"'{one}'" if isinstance(one, str) else str(one) for one in values]
+    absent = {"kind": "'b'", "word": "'é'", "flag": "true"}.get(field, "4999")
+    return f"{field} in ({', '.join(texts or [absent])})"
+
+
+def statement(rng, rows):
+    conditions = [equality(rng, rows) for _ in range(rng.choice([1, 1, 2]))]
+    where = " and ".join(conditions + rng.sample(OTHERS, rng.choice([0, 0, 1, 2])))
+    columns = ", ".join(rng.sample(COLUMNS, rng.randrange(1, 5)))
+    order = rng.choice(["n", "n desc", "few desc, n", "f, n desc", "big, n", "word, n"])
+    ending = rng.choice(["", f"order by {order} limit {rng.choice([1, 7, 100])}"])
+    return f"select {columns} from c where {where} {ending}", where
+
+
+def in_python(loop, *arguments):
+    """Runs a loop over numpy arrays, which check every index."""
+    passed = []
+    for one in arguments:
+        if isinstance(one, list):
+            passed += [[np.frombuffer(page, np.uint8) for page in one], np.array([*map(len, one)])]
+        elif isinstance(one, int):
+            passed.append(one)
+        else:
+            passed.append(np.frombuffer(one, page_source.POINTER_TYPES[loop][len(passed)]))
+    with np.errstate(over="ignore"):
+        if (result := int(loop(*passed))) < 0:
+            raise page_loops.Malformed
+    return result
+
+
+def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
+    rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "_note")
+    count = volume.cases(150)
+    for _ in range(count):
+        (sql, where), at = statement(rng, asked.rows), rng.choice([None, None, 9_000, 21_234])
+        order = list if "order by" in sql else lambda rows: sorted(rows, key=repr)
+        expected = order(asked.ask(sql, at, **SCAN))
+        assert order(asked.ask(sql, at)) == expected, sql
+        with monkeypatch.context() as patch:
+            patch.setattr(page_loops, "LIBRARY", Library())
+            assert order(asked.ask(sql, at)) == expected, sql
+        matches = asked.ask(f"select n from c where {where}", at, **SCAN)
+        assert asked.ask(f"select count(*) from c where {where}", at) == [(len(matches),)], where
+        some = asked.ask(f"select n from c where {where} limit 5", at)
+        assert len({*some} & {*matches}) == len(some) == min(5, len(matches)), where
+    assert len(searches) > 2 * count
+
+
+def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
+    rng, copies = random.Random(3), calls_of(monkeypatch, few_rows, "_table")
+    for _ in range(volume.cases(40)):
+        where, key = statement(rng, asked.rows)[1], rng.choice(["kind", "few", "flag"])
+        sql = f"select {key}, count(*), sum(n), count(word) from c where {where} group by 1"
+        for at in (None, None, 21_234):
+            groups = {}
+            for value, n, word in asked.ask(
+                f"select {key}, n, word from c where {where}", at, **SCAN
+            ):
+                groups[value] = groups.get(value, 0) + np.array([1, n, word is not None])
+            found = asked.ask(sql, at, defers_builds=True)
+            if asked.scan.operators[-1].startswith("kernels:"):
+                assert len(found) == len(groups), sql
+                assert {*found} == {(value, *own.tolist()) for value, own in groups.items()}, sql
+    assert len(copies) > volume.cases(40)
+
+
+def test_replaced_rows_are_neither_found_nor_counted(tmp_path):
+    with asked_shard(tmp_path, keyed=True) as asked:
+        newest = {}
+        for first in range(0, 1_200, 300):
+            rows = {n: {"n": n, "word": f"w{n % 7}"} for n in range(first, first + 300)}
+            keys = {n: f"k{n % 500}" for n in rows}
+            put(asked.shard, rows, first, first + 300, keys=keys)
+            newest |= {keys[n]: n for n in rows}
+            if first < 900:
+                seal_now(asked.shard)
+            alive = sorted(n for n in newest.values() if n % 7 == 3)
+            assert asked.ask("select count(*) from c where word = 'w3'") == [(len(alive),)]
+            found = asked.ask("select n from c where word = 'w3' order by n limit 9")
+            assert found == [(n,) for n in alive[:9]]
+            assert asked.ask("select n from c where _id = 'k7'") == [(newest["k7"],)]
+
+
+def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
+    rng, refused = random.Random(4), calls_of(monkeypatch, page_loops.Malformed, "__init__")
+
+    def damaged(columns, addresses):
+        blocks = fetch(columns, addresses)
+        at = rng.randrange(len(blocks))
+        if len(data := bytearray(blocks[at])) > 1 and rng.random() < 0.5:
+            data[rng.randrange(min(len(data), 24))] = rng.choice([0, 1, 2, 3, 9, 255])
+            blocks[at] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
+        return blocks
+
+    monkeypatch.setattr(segment_rows.SegmentRows, "zones", lambda *_: None)
+    for module in (equalities, segment_rows):
+        monkeypatch.setattr(module, "run", in_python)
+        monkeypatch.setattr(module, "fetch", damaged)
+    segments = asked.shard.view.segments[:4]
+    for _ in range(volume.cases(150)):
+        rows = [(one, np.array(rng.sample(range(one.rows), 2))) for one in segments]
+        names = ["string:word", "string:kind", "int:big", "int:n", "float:f", "bool:flag"]
+        segment_rows.SegmentRows.of(rows).values(rng.sample(names, 2))
+        name, value = rng.choice(
+            [("string:word", "é7é7"), ("string:kind", "rare7"), ("int:few", 9)]
+        )
+        columns = segment_rows.raw_columns(segments[:2], [name])
+        with suppress(page_loops.Malformed):
+            found = equalities.Equality(columns, [value])
+            if max(found.counts) < 1_000 and found._begins[0] + found._begins[1] < 5_000:
+                found.positions([0, 1])
+    assert len(refused) > volume.cases(20)
+
+
+def test_one_value_has_the_hash_that_it_has_in_an_array():
+    rng = random.Random(5)
+    strings = ["", "\0", *("".join(rng.choices("aé\0𝄞", k=size)) for size in range(300))]
+    integers = [0, -1, -(1 << 63), (1 << 63) - 1, *(rng.getrandbits(63) for _ in range(50))]
+    for values in (strings, integers):
+        assert [*map(hash_value, values)] == hash_values(pa.array(values)).tolist()
+
+
+SIX = {
+    "select f from c where word = 'e{0}'": 200,
+    "select count(*) from c where few = {0}": 135,
+    "select n, kind, f from c where few = {0} order by n desc limit 20": 255,
+    "select n, word from c where few = {0} and kind = 'k1' order by n desc limit 10": 320,
+    "select kind, count(*), sum(n) from c where few = {0} and n >= 500 group by 1": 580,
+    "select n, word from c where big = {0}": 200,
+}
+"""Selective queries, each with the Python calls that it may make on a leaf."""
+
+
+def test_selective_queries_make_few_calls_with_6_segments_and_with_60(tmp_path, monkeypatch):
+    monkeypatch.setattr("shard_model.PageCache", lambda _: PageCache(1 << 26))
+    counts = []
+    for segments in (6, 60):
+        with asked_shard(tmp_path / str(segments)) as asked:
+            for first in range(0, 400 * segments, 400):
+                rows = [
+                    {"n": n, "word": f"e{n * 7919 % 100_003}", "few": n % 101, "kind": f"k{n % 2}"}
+                    | {"f": n / 7, "big": n * 31 % 400 // 8 * 1000 + first // 400}
+                    for n in range(first, first + 400)
+                ]
+                asked.push(rows, seal=True)
+            values = [7919 * 77 % 100_003, 3, 3, 3, 3, 3001]
+            every = [sql.format(value) for sql, value in zip(SIX, values, strict=True)]
+            mode = {"memoise": False, "defers_builds": True}
+            assert all(asked.ask(sql, **mode) for sql in every)
+            counts.append([python_calls(asked.ask, sql, **mode) for sql in every])
+    few, many = np.array(counts)
+    assert (few <= [*SIX.values()]).all(), few
+    assert (many <= few + 5).all(), many
