@@ -11,8 +11,10 @@ result as Arrow.
 
 import json
 from collections.abc import Callable, Iterable, Iterator
+from datetime import datetime
 from typing import Any, Final, cast
 
+import numpy as np
 import pyarrow as pa
 
 from alder.conversion.json_type import is_json
@@ -61,11 +63,11 @@ def _values(column: pa.Array) -> list[Any]:
     data_type = column.type
     if data_type.id in _PLAIN_TYPES:
         return cast(list[Any], column.to_pylist())
-    if data_type == _TIMESTAMP:
-        # numpy is much faster here. It returns a number for a time that Python can't represent.
-        times: list[Any] = column.to_numpy(zero_copy_only=False).tolist()
-        if int not in map(type, times) and times.count(None) == column.null_count:
-            return times
+    if data_type == _TIMESTAMP and len(column) and not column.null_count:
+        # numpy is much faster here. Arrow's own conversion to numpy would import pandas.
+        own = np.frombuffer(column.buffers()[1], "datetime64[us]", len(column), 8 * column.offset)
+        if {*map(type, times := own.tolist())} == {datetime}:
+            return cast(list[Any], times)
     nested = data_type.num_fields > 0
     values: list[Any]
     if has_other_times(column) or (

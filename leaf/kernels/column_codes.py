@@ -117,8 +117,10 @@ class ColumnCodes:
         """
         if len(wanted) == 1 and wanted[0][0].temporary:
             ((part, rows),) = wanted
+            size = dictionary.size
             made = dictionary.codes_of_rows(self.reader.column(part, value, rows))
-            self.caches.dictionaries.trim()
+            if dictionary.size > size:
+                self.caches.dictionaries.trim()
             return [made]
         entries, loads = [], list[Callable[[], _LocalCodes]]()
         for part, rows in wanted:

@@ -11,6 +11,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum
+from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -30,6 +31,7 @@ _DENSE_MIN: Final = 1 << 12
 _DENSE_PER_ROW: Final = 4
 """An array also pays for up to this many combinations per row."""
 _COMBINED_MAX: Final = 1 << 62
+_ABSORBED_FEW: Final = 256
 _ABSORBED_MIN: Final = 4
 """A partial with at most 1/N of another's groups is inserted into it without sorting."""
 
@@ -172,8 +174,8 @@ def merged(
     if len(partials) == 1:
         return partials[0]
     if sizes and len(partials) == 2:
-        small, large = sorted(partials, key=lambda one: one.groups)
-        if small.groups * _ABSORBED_MIN <= large.groups:
+        small, large = sorted(partials, key=attrgetter("groups"))
+        if small.groups * _ABSORBED_MIN <= large.groups or small.groups <= _ABSORBED_FEW:
             combined = combined_codes(large.keys, sizes), combined_codes(small.keys, sizes)
             return _with_few_more(large, small, *combined, reducers)
     keys = [np.concatenate(own) for own in zip(*(one.keys for one in partials), strict=True)]
@@ -234,6 +236,11 @@ def _with_few_more(
 ) -> CodePartial:
     """Merges two partials. That is cheap if the second has few groups, since nothing is sorted."""
     places, known = _places_among(large_codes, small_codes)
+    if known.all():
+        reduced = [slot.copy() for slot in large.slots]
+        for reducer, slot, theirs in zip(reducers, reduced, small.slots, strict=True):
+            slot[places] = reducer.value(slot[places], theirs)
+        return CodePartial(large.keys, tuple(reduced), large.groups)
     new = ~known
     places += np.cumsum(new) - new
     groups = large.groups + int(np.count_nonzero(new))

@@ -244,14 +244,14 @@ class PartialBuilder:
     ) -> CodePartial:
         self.reader.cancellation.check()
         plan, counts = self.plan, [_considered(part, one) for part, one in chosen]
-        keys: list[Codes] = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
-        slots = [slot for call in plan.states for slot in _no_slots(call)]
-        kept = None
         if chosen:
-            keys = [own[0] if len(own) == 1 else np.concatenate(own) for own in codes]
+            keys: list[Codes] = [own[0] if len(own) == 1 else np.concatenate(own) for own in codes]
             parts = [self._slots_of(part, one.rows) for part, one in chosen]
             slots = [_joined(own, counts) for own in zip(*parts, strict=True)]
             kept = _flags([one.mask for _, one in chosen], counts)
+        else:
+            keys = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
+            slots, kept = [slot for call in plan.states for slot in _no_slots(call)], None
         sizes = self.sizes()
         if distinct is not None:
             distinct.add(keys, sum(counts), kept)

@@ -1,7 +1,8 @@
 """Translates the aggregation of a fragment for the kernels, or refuses it."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import Final
 
 import pyarrow as pa
@@ -35,7 +36,7 @@ class Call:
     only: RowCondition | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class KernelPlan:
     """What to group by, what to aggregate, what to filter by.
 
@@ -53,18 +54,18 @@ class KernelPlan:
     searched: tuple[tuple[str, Index], ...] = ()
     zone: str = ""
 
-    @property
+    @cached_property
     def grouped_by(self) -> tuple[RowValue, ...]:
         """The keys, followed by the argument of COUNT(DISTINCT)."""
         return self.keys if self.distinct is None else (*self.keys, self.distinct)
 
-    @property
+    @cached_property
     def states(self) -> tuple[Call, ...]:
         """The aggregates that have a state."""
         return tuple(call for call in self.calls if call is not None)
 
-    @property
-    def reducers(self) -> list[Reducer]:
+    @cached_property
+    def reducers(self) -> Sequence[Reducer]:
         """How the slots of all states reduce, in order."""
         return [reducer for call in self.states for reducer in call.state.reducers]
 

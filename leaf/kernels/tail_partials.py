@@ -66,16 +66,20 @@ def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()
     Each chunk costs several calls of DuckDB, no matter how few rows it has. The chunk has the
     selected rows only, with their row ids and these stored ``columns``.
     """
-    tables: list[pa.Table] = []
+    tables, names = list[pa.Table](), list(dict.fromkeys(["_birth", *columns]))
     for task in tasks:
         chunk, alive = task.shard_part.data, task.selected.rows
         begin = min(rows, chunk.rows)
         rows -= begin
         if begin == chunk.rows or not isinstance(chunk, MemtableChunk):
             continue
-        later = np.arange(begin, chunk.rows) if alive is None else alive[alive >= begin]
-        names, selected = list(dict.fromkeys(["_birth", *columns])), SelectedRows(chunk, later)
-        tables.append(pa.table([stored_column(selected, name) for name in names], names))
+        if alive is None and "_doc" not in names and all(map(chunk.has, names)):
+            table = pa.Table.from_arrays([*map(chunk.columns.column, names)], names).slice(begin)
+        else:
+            later = np.arange(begin, chunk.rows) if alive is None else alive[alive >= begin]
+            selected = SelectedRows(chunk, later)
+            table = pa.table([stored_column(selected, name) for name in names], names)
+        tables.append(table)
     if not tables:
         return []
     table = tables[0] if len(tables) == 1 else pa.concat_tables(tables)

@@ -45,8 +45,10 @@ def job_over_few_rows(
 
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
+    if prepared.has_many_rows or not prepared.terms:
+        return None
     rows = sum([shard.rows_total for shard in shards])
-    if rows <= BUILT_ROWS_MAX or not prepared.terms or not any(one.places for one in shards):
+    if rows <= BUILT_ROWS_MAX or not any(one.places for one in shards):
         return None
     rows_max = min(LOOKUP_ROWS_MAX, rows // SELECTIVE_SHARE // len(shards))
     searches = [search_of(shard, prepared, rows_max) for shard in shards]
@@ -65,6 +67,7 @@ def job_over_few_rows(
             if (found := search.rows()) is None:
                 for one in shards:
                     one.forget_scanned()
+                prepared.has_many_rows = True
                 return None
             values = stored_values_of(found, names, reader.cancellation) if len(found) else []
             tables.append(_table(values, names, len(found)))

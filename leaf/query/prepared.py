@@ -93,6 +93,8 @@ class PreparedFragment:
         self._keys = self._key_columns() if has_tables else []
         self.terms: Final = conditions(fragment, columns.comparable)
         self.runs = 0
+        self.has_many_rows = False
+        """True once an index has left too many rows for an aggregation to copy them."""
         is_exact = fragment.terms_exact and len(self.terms) == len(fragment.terms)
         self.terms_decide: Final = self._terms_include_keys() if self._keys else is_exact
         """True if a row that meets all index terms also passes the WHERE and the key filters."""
