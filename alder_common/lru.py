@@ -100,6 +100,16 @@ class LruCache(Generic[K, V]):
                 self.size += size
                 self._evict()
 
+    def put_all(self, entries: Iterable[tuple[K, V, int]], owner: object) -> None:
+        """Stores values with their sizes, unless their keys exist. Takes the lock only once."""
+        with self._lock:
+            self._remove_orphans()
+            for key, value, size in entries:
+                if key not in self._entries and size <= self.size_max:
+                    self._entries[key] = value, size, self._own(owner, key)
+                    self.size += size
+            self._evict()
+
     def remove(self, key: K) -> None:
         """Removes an entry if it exists. This does not count as an eviction."""
         with self._lock:

@@ -70,13 +70,13 @@ class Measured:
 
 def web(world: World) -> Row:
     """One wide table of page views."""
-    limits = {(HOT, "duckdb"): 0.85, (HOT, "chdb"): 1.5, (FIRST, "duckdb"): 1.6}
+    limits = {(HOT, "duckdb"): 0.85, (HOT, "chdb"): 1.5, (FIRST, "duckdb"): 1.3}
     return _web_row(world, "web-analytics", limits, leaves=0)
 
 
 def orders(world: World) -> Row:
     """Five tables of a shop, with joins."""
-    return _orders_row(world, "orders", {(HOT, "duckdb"): 1.3, (FIRST, "duckdb"): 2.3}, leaves=0)
+    return _orders_row(world, "orders", {(HOT, "duckdb"): 1.3, (FIRST, "duckdb"): 2.2}, leaves=0)
 
 
 def web_on_leaves(world: World) -> Row:

@@ -1,4 +1,4 @@
-"""The loops that read single values and index entries from stored pages (:mod:`leaf.format`).
+"""The loops that read values and index entries from stored pages (:mod:`leaf.format`).
 
 They follow the rules of :mod:`leaf.compiled.source`. ``pages`` points to decompressed blocks, and
 ``sizes`` has their lengths; an empty block stands for one that is not stored. A loop returns -1 for
@@ -121,6 +121,13 @@ def _integer(
     return _big_endian(data, at + 9, 8) + base * index + total, total
 
 
+def _scale(digits: Number) -> float:
+    scale = 1.0
+    for _ in range(digits):
+        scale *= 10.0
+    return scale
+
+
 def _string(
     text: Pointer,
     begin: Number,
@@ -234,10 +241,7 @@ def pick_numbers(
         rows, count, at = _header(data, size, np.int64(0))
         scale, last, total = 0.0, np.int64(0), np.int64(0)
         if form == FLOATS and count > 0 and size > at and size != at + 8 * count:
-            scale = 1.0
-            for _ in range(data[at]):
-                scale *= 10.0
-            at += 1
+            scale, at = _scale(data[at]), at + 1
         if form == BOOLEANS:
             fits = size == at + (count + 7 >> 3)
         elif form == FLOATS and not scale:
@@ -307,6 +311,101 @@ def pick_strings(
             offsets[cell - first + 1] = min(used, room)
         begin = ends[run]
     return int(used)
+
+
+def _all_integers(numbers: Pointer, data: Pointer, at: Number, count: Number) -> None:
+    stepped, width = np.int64(data[at]), np.int64(data[at + 17])
+    base, stored, begin = _big_endian(data, at + 1, 8), count - stepped, at + 18
+    if width == 2:
+        for index in range(stored):
+            low, high = np.int64(data[begin + 2 * index]), np.int64(data[begin + 2 * index + 1])
+            numbers[stepped + index] = base + (low | high << 8)
+    else:
+        _from_planes(numbers, stepped, base, data, begin, stored, width)
+    if stepped:
+        total = numbers[0] = _big_endian(data, at + 9, 8)
+        for index in range(1, count):
+            total += numbers[index]
+            numbers[index] = total
+
+
+def _from_planes(
+    numbers: Pointer,
+    first: Number,
+    base: Number,
+    data: Pointer,
+    at: Number,
+    count: Number,
+    width: Number,
+) -> None:
+    for index in range(count):
+        numbers[first + index] = base
+    for plane in range(width):
+        begin, shift = at + plane * count, 8 * plane
+        for index in range(count):
+            numbers[first + index] += np.int64(data[begin + index]) << shift
+
+
+def decode_numbers(
+    words: Pointer,
+    halves: Pointer,
+    quarters: Pointer,
+    eighths: Pointer,
+    bitmap: Pointer,
+    numbers: Pointer,
+    floats: Pointer,
+    data: Pointer,
+    ends: Pointer,
+    counts: Pointer,
+    pages: int,
+    first: int,
+    form: int,
+    item_bytes: int,
+) -> int:
+    """Decodes pages that follow each other in ``data``, from row ``first`` on. Counts the nulls.
+
+    The first four arrays are the same memory, and so are ``numbers`` and ``floats``, which have
+    room for one page. ``counts`` has the rows of each page, which must begin at a multiple of 8.
+    """
+    begin, nulls = np.int64(0), np.int64(0)
+    for page in range(pages):
+        size, rows, count, at = ends[page], counts[page], np.int64(0), begin
+        if size > begin:
+            stored, count, at = _header(data, size, begin)
+            if count < 0 or stored != rows:
+                return -1
+        if count and form == FLOATS and size == at + 8 * count:
+            _from_planes(numbers, np.int64(0), np.int64(0), data, at, count, np.int64(8))
+        elif count:
+            if not _are_integers(data, size, at + (form == FLOATS), count):
+                return -1
+            _all_integers(numbers, data, at + (form == FLOATS), count)
+            if form == FLOATS:
+                scale = _scale(data[at])
+                for index in range(count):
+                    floats[index] = numbers[index] / scale
+        for byte in range(rows + 7 >> 3):
+            own = 255 if count == rows else data[begin + 5 + byte] if count else 0
+            bitmap[(first >> 3) + byte] = own
+        nulls += rows - count
+        for row in range(rows - 1 if count < rows else -1, -1, -1):
+            bit = np.int64(bitmap[(first + row) >> 3] >> (row & 7) & 1)
+            count -= bit
+            numbers[row] = numbers[count] * bit
+        if item_bytes == 8:
+            for row in range(rows):
+                words[first + row] = numbers[row]
+        elif item_bytes == 4:
+            for row in range(rows):
+                halves[first + row] = np.int32(numbers[row])
+        elif item_bytes == 2:
+            for row in range(rows):
+                quarters[first + row] = np.int16(numbers[row])
+        else:
+            for row in range(rows):
+                eighths[first + row] = np.int8(numbers[row])
+        begin, first = size, first + rows
+    return int(nulls)
 
 
 def _search(
@@ -531,6 +630,7 @@ def in_bitmaps(
 HELPERS: Final = (
     *(_big_endian, _bit_count, _ones, _word_sum, _sum, _header, _rank),
     *(_are_integers, _integer, _string, _search, _counts),
+    *(_scale, _all_integers, _from_planes),
 )
 """The functions that loops call."""
 PAGES: Final = "pages"
@@ -540,6 +640,10 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
     locate: (*["int64"] * 6, "uint8"),
     pick_numbers: ("int64", "float64", "uint8", *_BLOCKS, *["int64"] * 4),
     pick_strings: ("uint8", "int32", "uint8", *_BLOCKS, *["int64"] * 3),
+    decode_numbers: (
+        *("int64", "int32", "int16", "int8", "uint8"),
+        *("int64", "float64", "uint8", "int64", "int64"),
+    ),
     find_terms: ("int64", *_BLOCKS, "int64", "uint8"),
     count_terms: (*["int64"] * 3, *_BLOCKS, *["int64"] * 3, "uint8"),
     read_postings: ("int64", *_BLOCKS, *["int64"] * 3),

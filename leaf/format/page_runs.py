@@ -1,13 +1,14 @@
 """Decodes many pages of a column into one array.
 
 A page decodes in a few microseconds, which is no more than a call to numpy costs, and every call
-hands the interpreter lock to another thread. So all pages are decompressed by one call, and
-neighbouring pages of numbers with the same layout are decoded together, as the rows of a matrix.
+hands the interpreter lock to another thread. So many pages are decompressed by one call. A compiled
+loop decodes numbers; without it, neighbouring pages with one layout are the rows of a matrix.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import accumulate, groupby
 from typing import Final
 
 import numpy as np
@@ -15,6 +16,9 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import offsets_buffer
+from leaf.compiled import page_loops
+from leaf.compiled.page_loops import Malformed, integers, run
+from leaf.compiled.page_source import FLOATS, INTEGERS, decode_numbers
 from leaf.format.floats import FLOAT_BYTES, scale_of
 from leaf.format.frame import all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER
@@ -30,6 +34,7 @@ from leaf.format.pages import (
 )
 from leaf.format.strings import decode_parts
 
+_PAGES_AT_ONCE: Final = 16
 _DECIMAL_BYTES: Final = 16
 _IPC_END_BYTES: Final = 8
 _ALL_BITS: Final = (1 << 64) - 1
@@ -55,10 +60,44 @@ def decode_pages(
     wide enough for them. The slots of nulls hold zeros. ``what`` names the pages in error messages.
     Raises AlderError: CORRUPT, or UNSUPPORTED for an unknown format version.
     """
-    stored = iter(all_unframed([page for page in pages if page is not None], what))
-    payloads = [None if page is None else next(stored) for page in pages]
+    if is_compiled(kind) and not any(count & 7 for count in rows[:-1]):
+        with suppress(Malformed), decoding(what):
+            return _numbers(pages, rows, kind, what)
+    payloads = _payloads(pages, what)
     with decoding(what):
         return _decoded(payloads, rows, kind)
+
+
+def is_compiled(kind: pa.DataType) -> bool:
+    """True if pages of this type are decoded with little memory besides the result's."""
+    return page_loops.are_loaded() and (is_integral(kind) or pa.types.is_float64(kind))
+
+
+def _payloads(pages: Sequence[bytes | None], what: str) -> list[memoryview | None]:
+    stored = iter(all_unframed([page for page in pages if page is not None], what))
+    return [None if page is None else next(stored) for page in pages]
+
+
+def _numbers(
+    pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataType, what: str
+) -> pa.Array:
+    """Decodes a few pages at a time, while they are in the processor's cache. Raises Malformed."""
+    total, form = sum(rows), INTEGERS if is_integral(kind) else FLOATS
+    values, bitmap = np.empty(total * kind.byte_width, np.uint8), np.empty(total + 7 >> 3, np.uint8)
+    spare, first, nulls = np.empty(max(rows) + 1, np.int64), 0, 0
+    for begin in range(0, len(pages), _PAGES_AT_ONCE):
+        payloads = [one or b"" for one in _payloads(pages[begin : begin + _PAGES_AT_ONCE], what)]
+        data = bytearray().join([*payloads, b"\0"])
+        ends = integers(accumulate(map(len, payloads)))
+        counts = integers(rows[begin : begin + _PAGES_AT_ONCE])
+        arrays = *[values] * 4, bitmap, spare, spare, data, ends, counts
+        nulls += run(decode_numbers, *arrays, len(ends), first, form, kind.byte_width)
+        first += sum(counts)
+    buffers = [pa.py_buffer(bitmap) if nulls else None, pa.py_buffer(values)]
+    found = pa.Array.from_buffers(kind, total, buffers, nulls)
+    if pa.types.is_time64(kind):
+        found.validate(full=True)
+    return found
 
 
 def _decoded(
@@ -176,13 +215,13 @@ def _floats(pages: Sequence[_Page]) -> NDArray[np.integer]:
     begin = 0
     for (count, scale), same in groupby(pages, lambda p: (p.count, scale_of(p.body, p.count))):
         bodies = [page.body for page in same]
-        run = values[begin : begin + count * len(bodies)]
+        own = values[begin : begin + count * len(bodies)]
         if scale:
             digits = _integers([_Page(body[1:], count, None) for body in bodies], 64)
-            np.divide(digits.view(np.int64), scale, out=run.view(np.float64))
+            np.divide(digits.view(np.int64), scale, out=own.view(np.float64))
         else:
-            _fill_from_planes(run.reshape(-1, count), 0, b"".join(bodies), FLOAT_BYTES)
-        begin += len(run)
+            _fill_from_planes(own.reshape(-1, count), 0, b"".join(bodies), FLOAT_BYTES)
+        begin += len(own)
     return values
 
 
@@ -192,11 +231,11 @@ def _integers(pages: Sequence[_Page], bits: int) -> NDArray[np.integer]:
     headers = [(page, *integer_header(page.body, page.count)) for page in pages]
     begin = 0
     for (count, stepped, width), same in groupby(headers, lambda h: (h[0].count, h[1], h[4])):
-        run = list(same)
-        matrix = values[begin : begin + count * len(run)].reshape(len(run), count)
+        alike = list(same)
+        matrix = values[begin : begin + count * len(alike)].reshape(len(alike), count)
         begin += matrix.size
-        stored = b"".join([page.body[INTEGER_HEADER.size :] for page, *_ in run])
-        numbers = [(base & _ALL_BITS, first & _ALL_BITS) for _, _, base, first, _ in run]
+        stored = b"".join([page.body[INTEGER_HEADER.size :] for page, *_ in alike])
+        numbers = [(base & _ALL_BITS, first & _ALL_BITS) for _, _, base, first, _ in alike]
         bases, firsts = np.asarray(numbers, dtype=np.uint64).astype(values.dtype).T
         rest = matrix[:, int(stepped) :]
         if width == 0:

@@ -32,7 +32,7 @@ WORD_ENDS: Final = 11
 WORD_PAGE: Final = 12
 ZONES: Final = 13
 _PARTS: Final = range(ZONES + 1)
-_OF_COLUMNS: Final = frozenset({PAGE, TERMS, ZONES})
+COLUMN_PARTS: Final = frozenset({PAGE, TERMS, ZONES})
 """The block kinds that hold a column's values. All other kinds belong to indexes."""
 
 TEMPLATES: Final = "_template"
@@ -247,5 +247,5 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
 
 def family_of(suffix: bytes) -> str:
     """The column family of a block. Raises the same errors as :func:`parts_of`."""
-    is_column = suffix in (META_SUFFIX, DIRECTORY_SUFFIX) or parts_of(suffix)[1] in _OF_COLUMNS
+    is_column = suffix in (META_SUFFIX, DIRECTORY_SUFFIX) or parts_of(suffix)[1] in COLUMN_PARTS
     return keyspace.COLUMNS if is_column else keyspace.POSTINGS

@@ -7,11 +7,12 @@ words. DuckDB evaluates all others, and its result is cached as one flag per row
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from operator import ge, gt, le, lt
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 
 from leaf.format.segment_meta import Index
+from leaf.indexes.zones import matches
 from leaf.kernels.column_codes import FLAGS, ColumnCodes
 from leaf.kernels.grouping import Mask
 from leaf.scan.checks import Check, Comparison
@@ -22,6 +23,9 @@ from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
 _RANGES: Final[Mapping[str, Callable[..., bool]]] = {"<": lt, "<=": le, ">": gt, ">=": ge}
+_INTEGRAL: Final = "int:", "timestamp:", "date:", "_time"
+_ZONED_ROWS_MIN: Final = 1 << 17
+_CROSSED_MAX: Final = 4
 _SHARE_MASKED_MIN: Final = 0.2
 """If more rows match, grouping all rows under a mask is cheaper than picking them."""
 
@@ -60,6 +64,8 @@ def matching_rows(
 
 def mask_of(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> Mask:
     """Which rows of a part meet a condition. Raises Unsupported, AlderError: CORRUPT, DEADLINE."""
+    if isinstance(part.data, Segment) and (zoned := _by_zones(part.data, condition)):
+        return _mask_by_zones(part.data, condition, *zoned)
     found = None
     is_direct = _is_search(condition, columns.reader)
     if is_direct or not isinstance(part.data, Segment) or _checked_column(part.data, condition):
@@ -75,7 +81,7 @@ def is_cached(part: ShardPart, condition: RowCondition, columns: ColumnCodes) ->
     if _is_search(condition, columns.reader) or _holds_for_all(part, condition):
         return True
     if isinstance(part.data, Segment) and (name := _checked_column(part.data, condition)):
-        return part.data.has_cached(name)
+        return part.data.has_cached(name) or _by_zones(part.data, condition) is not None
     return columns.has(part, condition.value, FLAGS)
 
 
@@ -120,6 +126,37 @@ def _holds_for_all(part: ShardPart, condition: RowCondition) -> bool:
         return are_integers and not zone.nulls and all(inside)
 
     return bool(condition.checks) and all(map(holds, condition.checks))
+
+
+def _by_zones(segment: Segment, condition: RowCondition) -> tuple[Mask, list[int]] | None:
+    """For a range of integers or times that few zones cross: the zones inside it, and those few."""
+    name, checks = condition.value.stored or "", cast(Sequence[Comparison], condition.checks)
+    if segment.rows < _ZONED_ROWS_MIN or not name.startswith(_INTEGRAL) or not segment.has(name):
+        return None
+    if not checks or any(
+        type(one) is not Comparison or one.operator not in _RANGES for one in checks
+    ):
+        return None
+    own = segment.zones(name)
+    possible, sure = np.logical_and.reduce(
+        [matches(own, one.operator, one.values) for one in checks]
+    )
+    crossed = np.flatnonzero(possible > sure).tolist()
+    return (sure, crossed) if len(crossed) <= _CROSSED_MAX else None
+
+
+def _mask_by_zones(
+    segment: Segment, condition: RowCondition, sure: Mask, crossed: list[int]
+) -> Mask:
+    name = str(condition.value.stored)
+    sizes = segment.zones(name).sizes
+    mask, ends = sure.repeat(sizes), sizes.cumsum()
+    for zone in crossed:
+        rows = range(int(ends[zone] - sizes[zone]), int(ends[zone]))
+        values = segment.compact(name, rows)
+        met = [cast(Comparison, one).of(values) for one in condition.checks]
+        mask[rows.start : rows.stop] = np.logical_and.reduce(met)
+    return mask
 
 
 def _checked_column(segment: Segment, condition: RowCondition) -> str | None:

@@ -30,6 +30,7 @@ _DENSE_MIN: Final = 1 << 12
 """Up to this many combinations of codes are always grouped in an array."""
 _DENSE_PER_ROW: Final = 4
 """An array also pays for up to this many combinations per row."""
+_TRIMMED_ROWS_MIN: Final = 1 << 16
 _COMBINED_MAX: Final = 1 << 62
 _ABSORBED_FEW: Final = 256
 _ABSORBED_MIN: Final = 4
@@ -55,6 +56,13 @@ class Slot:
     values: Numbers | None
     valid: NDArray[np.bool_] | None = None
     each: int = 1
+
+    def part(self, rows: slice) -> "Slot":
+        """The input for a range of the rows."""
+        values = None if self.values is None else self.values[rows]
+        return Slot(
+            self.reducer, values, None if self.valid is None else self.valid[rows], self.each
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +96,13 @@ def grouped(
     Without keys there is one group, even for no rows. Raises Unsupported if the keys have too
     many combinations to be numbered.
     """
+    if kept is not None and rows > _TRIMMED_ROWS_MIN:
+        # A range of time leaves neighbouring rows.
+        flags = kept.tobytes()
+        own = slice(max(flags.find(1), 0), flags.rfind(1) + 1)
+        if 0 < own.stop - own.start < rows * 3 // 4:
+            keys, slots = [one[own] for one in keys], [one.part(own) for one in slots]
+            kept, rows = kept[own], own.stop - own.start
     if not keys:
         return CodePartial((), tuple(_reduced_whole(slot, rows, kept) for slot in slots), 1)
     combinations = combinations_of(sizes)

@@ -163,13 +163,16 @@ def values_of(column: pa.Array) -> Values:
         raise Unsupported
     valid = validity(column) if column.null_count else None
     if pa.types.is_floating(kind):
-        floats = np.asarray(column.fill_null(0.0) if column.null_count else column)
-        floats = floats.astype(np.float64, copy=False)
+        floats = numbers_of(column).astype(np.float64, copy=False)
+        # Decoded pages have zeros in the slots of nulls, so they need no copy.
+        if valid is not None and ((floats != 0) > valid).any():
+            floats = np.where(valid, floats, 0.0)
         if not np.isfinite(floats).all():
             raise Unsupported("a value is NaN or infinite")
         return Values(floats, valid)
     numbers = numbers_of(column)
-    return Values(numbers if valid is None else numbers * valid, valid)
+    is_clean = valid is None or not ((numbers != 0) > valid).any()
+    return Values(numbers if is_clean else numbers * valid, valid)
 
 
 def _decimals(high: Numbers, low: Numbers, present: NDArray[np.bool_]) -> pa.Array:

@@ -11,7 +11,7 @@ which costs little. Its rows are read, the fewest first, only if scanning would 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial, reduce
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 from numpy.typing import NDArray
@@ -20,8 +20,11 @@ from alder.catalog.field_types import column_name
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder_common.catalog import members
 from alder_common.sql import text_search
+from leaf.compiled import page_loops
+from leaf.compiled.page_loops import Malformed
 from leaf.format.pages import PAGE_ROWS
-from leaf.indexes import zones
+from leaf.format.segment_meta import Index
+from leaf.indexes import terms, zones
 from leaf.indexes.base import Candidates, ColumnIndex
 from leaf.indexes.row_sets import RowSet, all_rows, no_rows, of_numbers, of_ranges, union
 from leaf.indexes.search_values import SearchValues
@@ -35,9 +38,11 @@ from leaf.scan.conditions import (
     stored_values,
     values_for,
 )
+from leaf.segment.equalities import Equality
 from leaf.segment.members import Members
 from leaf.segment.reader import Segment
 from leaf.segment.row_lookup import rows_with_ids
+from leaf.segment.segment_rows import raw_columns
 
 ABSENT: Final = "absence"
 """The access path where no row of the segment has the field, or such a value."""
@@ -51,6 +56,8 @@ _ROWS_PER_ENTRY: Final = 16
 """Reading and sorting one index entry costs as much as checking this many rows in a scan."""
 _LIST_COST: Final = 32
 """Decoding and searching a list costs as much as checking this many numbers."""
+_LISTED_MAX: Final = 1 << 10
+"""For more values, whole pages of a term index are decoded."""
 _STORED_INDEXES: Final = frozenset(ACCESS_KINDS) - {zones.KIND}
 
 
@@ -239,11 +246,38 @@ def _match_condition(
         if values is None:
             return None
         if values and segment.has(name):
-            one = match_column(segment.indexes(name), condition.operator, values, scope)
+            one = _of_several(segment, name, values, scope) if condition.operator == "in" else None
+            one = one or match_column(segment.indexes(name), condition.operator, values, scope)
             if one is None:
                 return None
             found.append(one)
     return _match_any_column(path, found, scope)
+
+
+def _of_several(
+    segment: Segment, name: str, values: SearchValues, scope: IndexScope
+) -> Candidates | None:
+    """Looks up values in a term index by compiled loops, which decode no whole page."""
+    is_listed = 1 < len(values) <= _LISTED_MAX and name.startswith(("string:", "int:"))
+    if not (is_listed and page_loops.are_loaded()) or scope.excluded_indexes:
+        return None
+    columns = raw_columns([segment], [name])
+    if columns[0].index is not Index.TERMS or columns[0].meta is None:
+        return None
+    if zones.outcome(columns[0].meta.bounds, None, "in", values) is False:
+        return None
+    try:
+        found = Equality(columns, sorted({*values}))
+    except Malformed:
+        return None
+
+    def rows() -> RowSet:
+        try:
+            return of_numbers(found.positions([0]).astype(np.uint32))
+        except Malformed:
+            return cast(Candidates, segment.indexes(name)[0].find("in", values)).rows()
+
+    return Candidates(terms.PATH, found.counts[0], True, found.counts[0], rows)
 
 
 def _match_member(

@@ -21,12 +21,12 @@ from leaf.format.dictionary import StoredDictionary
 from leaf.format.directory import decode_directory
 from leaf.format.meta_block import legacy_zones
 from leaf.format.segment_meta import (
+    COLUMN_PARTS,
     DIRECTORY_SUFFIX,
     META_SUFFIX,
     TERMS,
     ZONES,
     ColumnMeta,
-    family_of,
     suffix,
 )
 from leaf.format.zonemap import Zones, decode_zones
@@ -220,15 +220,16 @@ class SegmentBlocks:
         return AlderError(error.reason, f"{self.what('a block')} can't be read: {error.message}")
 
 
-def read_together(wanted: Sequence[tuple[SegmentBlocks, bytes]]) -> list[bytes | None]:
-    """Reads blocks of a shard's segments, in one call for each store and column family."""
+def read_together(wanted: Sequence[tuple[SegmentBlocks, int, bytes]]) -> list[bytes | None]:
+    """Reads blocks of a shard's segments by kind and key, in one call for each column family."""
     groups: dict[tuple[Store, str], list[int]] = {}
-    for at, (blocks, key) in enumerate(wanted):
-        groups.setdefault((blocks._store, family_of(key)), []).append(at)
+    for at, (blocks, part, _) in enumerate(wanted):
+        family = keyspace.COLUMNS if part in COLUMN_PARTS else keyspace.POSTINGS
+        groups.setdefault((blocks._store, family), []).append(at)
     found: list[bytes | None] = [None] * len(wanted)
     for (store, family), places in groups.items():
         first = wanted[places[0]][0]
-        keys = [keyspace.number_key(wanted[at][0].number) + wanted[at][1] for at in places]
+        keys = [keyspace.number_key(wanted[at][0].number) + wanted[at][2] for at in places]
         note_read(first.scope, len(keys))
         try:
             stored = store.get_many(family, keys)

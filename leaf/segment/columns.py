@@ -22,7 +22,7 @@ from alder_common.arrays.buffers import converted, numbers_of, short_decimal, st
 from leaf.format.dictionary import StoredDictionary
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value, is_plain
-from leaf.format.page_runs import decode_pages
+from leaf.format.page_runs import decode_pages, is_compiled
 from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.shredding import value_type
@@ -127,10 +127,14 @@ class ColumnPages:
         pages, step = range(meta.pages), span_rows(meta) // meta.page_rows
 
         def load() -> pa.Array:
-            parts = []
-            for span in (pages[at : at + step] for at in pages[::step]):
-                cached = self._blocks.pop_cached(_span_key(meta, span))
-                parts.append(self._decoded(name, span) if cached is None else cached)
+            spans = [pages[at : at + step] for at in pages[::step]]
+            cached = [self._blocks.pop_cached(_span_key(meta, one)) for one in spans]
+            if is_compiled(self._compact_type(name)) and all(one is None for one in cached):
+                return self._decoded(name, pages)
+            parts = [
+                self._decoded(name, span) if one is None else one
+                for span, one in zip(spans, cached, strict=True)
+            ]
             return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
         return self._blocks.cached(self._whole_key(name), load, pa.Array.get_total_buffer_size)

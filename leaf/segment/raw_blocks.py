@@ -1,6 +1,8 @@
 """Fetches blocks of many segments at once, decompressed but not decoded, for the compiled loops."""
 
 from collections.abc import Iterable, Sequence
+from itertools import groupby
+from operator import itemgetter
 from typing import Final
 
 import numpy as np
@@ -27,6 +29,9 @@ FORMS: Final = {
 ZONE_FIELDS: Final = 5
 _COLUMN_BITS: Final = 32
 _BLOCK_MASK: Final = (1 << BLOCK_BITS) - 1
+_PAGE_MASK: Final = (1 << PAGE_BITS) - 1
+_NO_PART: Final = NO_BLOCK >> PAGE_BITS
+_FEW: Final = 64
 _ENTRY_BYTES: Final = 300
 
 
@@ -62,29 +67,22 @@ class RawColumn:
             [form, meta.page_rows, meta.rows, bool(is_paged) * TERMS_PER_PAGE]
         ).tobytes()
 
-    def computed(self, block: int) -> bytes | None:
-        """The content of a block that need not be read; None for any other."""
-        part, page, meta = block >> PAGE_BITS, block & (1 << PAGE_BITS) - 1, self.meta
-        if meta is None or block == NO_BLOCK or (part == PAGE and not meta.is_stored(page)):
-            return b""
-        if part != ZONES:
-            return None
+    def zones(self, meta: ColumnMeta) -> bytes:
+        """The zone map, as ZONE_FIELDS integers for each zone."""
         zones = self.blocks.zones(self.name, meta)
         bounds = [one.view(np.int64) for one in (zones.lows, zones.highs)]
         is_typed = (zones.lows.dtype.kind == "f") == self.name.startswith("float:")
         return np.stack([zones.sizes, zones.nulls, zones.known & is_typed, *bounds], 1).tobytes()
 
-    def suffix(self, block: int) -> bytes:
-        """The end of a block's key in the store."""
-        number = self.meta.number if self.meta else 0
-        return suffix(number, block >> PAGE_BITS, block & (1 << PAGE_BITS) - 1)
 
-
-def fetch(columns: Sequence[RawColumn], addresses: Iterable[int]) -> list[bytes]:
+def fetch(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]:
     """The blocks at some addresses, which refer to ``columns``. Raises AlderError(CORRUPT).
 
     All columns must belong to one shard. The blocks that are not cached are read together.
     """
+    if len(addresses) > _FEW and 2 * len(distinct := dict.fromkeys(addresses)) <= len(addresses):
+        known = dict(zip(distinct, fetch(columns, list(distinct)), strict=True))
+        return list(map(known.__getitem__, addresses))
     keys = [columns[one >> BLOCK_BITS].key | one & _BLOCK_MASK for one in addresses]
     blocks = columns[0].blocks
     found: list[bytes] = blocks.cache.get_all(keys)  # type: ignore[assignment]
@@ -99,25 +97,30 @@ def fetch(columns: Sequence[RawColumn], addresses: Iterable[int]) -> list[bytes]
 
 def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes]:
     loaded, unread = {}, []
-    for key in keys:
-        column, block = columns[key & ~_BLOCK_MASK], key & _BLOCK_MASK
-        if (data := column.computed(block)) is None:
-            unread.append((key, column, column.suffix(block)))
+    for key in sorted(keys):
+        column, part, page = columns[key & ~_BLOCK_MASK], key >> PAGE_BITS & 15, key & _PAGE_MASK
+        meta = column.meta
+        if (
+            meta is None
+            or part == _NO_PART
+            or (part == PAGE and meta.gaps and not meta.is_stored(page))
+        ):
+            loaded[key] = b""
+        elif part == ZONES:
+            loaded[key] = column.zones(meta)
         else:
-            loaded[key] = data
-    stored = read_together([(column.blocks, end) for _, column, end in unread])
-    for (key, column, end), data in zip(unread, stored, strict=True):
+            unread.append((key, column, part, suffix(meta.number, part, page)))
+    stored = read_together([(column.blocks, part, end) for _, column, part, end in unread])
+    for (key, column, part, end), data in zip(unread, stored, strict=True):
         if data is None:
-            column.blocks.check_absent(end, _is_hash_page(key))
+            column.blocks.check_absent(end, part == HASH_PAGE)
         loaded[key] = b"" if data is None else unframed(data, column.what)
     evicts = may_evict()
-    for key, data in loaded.items():
-        blocks, size_bytes = columns[key & ~_BLOCK_MASK].blocks, len(data) + _ENTRY_BYTES
+    for kind, own in groupby(loaded.items(), lambda one: one[0] >> PAGE_BITS):
+        blocks = columns[kind << PAGE_BITS & ~_BLOCK_MASK].blocks
+        entries = [(key, data, len(data) + _ENTRY_BYTES) for key, data in own]
         # A lookup reads a page of hashes in every segment, and few of them are needed again.
-        if size_bytes <= blocks.free_cache_bytes or (evicts and not _is_hash_page(key)):
-            blocks.cache.put(key, data, size_bytes, owner=blocks)
+        is_needed = evicts and kind & 15 != HASH_PAGE
+        if is_needed or sum(map(itemgetter(2), entries)) <= blocks.free_cache_bytes:
+            blocks.cache.put_all(entries, blocks)
     return loaded
-
-
-def _is_hash_page(key: int) -> bool:
-    return (key & _BLOCK_MASK) >> PAGE_BITS == HASH_PAGE

@@ -25,6 +25,8 @@ _VALUES_MAX: Final = 1 << 19
 _PAGES_MAX: Final = 1 << 11
 _TEXT_BYTES_MAX: Final = 64 << 20
 """These bound the memory of one read. Beyond them, each segment is read by itself."""
+_PICKED_MIN: Final = 64
+"""With more rows in each segment, columns that are decoded already are not read again."""
 _STRING_BYTES: Final = 64
 _STRING: Final = pa.string()
 _BOOL: Final = pa.bool_()
@@ -98,6 +100,10 @@ class SegmentRows:
             return [*map(self._known.__getitem__, names)]
         count, kinds = len(self.positions), [*map(column_type, names)]
         if not (page_loops.are_loaded() and 0 < count * len(names) <= _VALUES_MAX):
+            return None
+        if count > _PICKED_MIN * len(self.segments) and all(
+            one.has_cached(name) for one in self.segments for name in names
+        ):
             return None
         order = sorted(range(len(names)), key=[one == _STRING for one in kinds].__getitem__)
         columns = raw_columns(self.segments, [names[at] for at in order])
