@@ -5,6 +5,7 @@ import time
 from collections.abc import Container, Sequence
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 
 import pyarrow as pa
 
@@ -26,6 +27,7 @@ from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
 from aggregator.gather.estimates import Estimates
 from aggregator.gather.scatter import Budget, Scatter
+from aggregator.gather.some_groups import narrowed
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
@@ -95,6 +97,8 @@ class PlanRunner:
         begin = time.monotonic()
         run.progress.stage = Stage.GATHERING
         try:
+            if any(map(attrgetter("any_groups"), plan.reads)):
+                plan = await self._with_some_groups(run, prepared, budget)
             gathered = await gathered_in_stages(
                 plan,
                 lambda read, colocated, to_finish: self._read(
@@ -123,11 +127,22 @@ class PlanRunner:
         run.scatter_us += since_us(begin)
         begin = time.monotonic()
         run.progress.stage = Stage.FINISHING
-        if gathered.plan is not plan:
+        if gathered.plan is not prepared.plan:
             prepared = replace(prepared, plan=gathered.plan)
         result = await self._finished(run, prepared, gathered.answers)
         run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
+
+    async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
+        at, stored = prepared.at, prepared.at.rows_stored()
+        if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
+            return prepared.plan  # A group may be deleted between the two requests.
+
+        async def call(read: Read) -> Gathered:
+            return await self._read(run, at, read, None, budget, False)
+
+        reads = [await narrowed(one, stored[one.collection], call) for one in prepared.plan.reads]
+        return replace(prepared.plan, reads=tuple(reads))
 
     def _note_latest(self, run: Run, at: Cut, gathered: StagedAnswers) -> None:
         """Stores the positions at which shards served a query with the consistency `latest`.

@@ -17,6 +17,7 @@ from dataclasses import replace
 from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
+from aggregator.planning.any_groups import any_groups
 from aggregator.planning.finishing_sql import Types
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown, scan
@@ -89,7 +90,7 @@ class Planner:
             )
         plan = None
         if wanted_class in {"", PlanClass.PARTIALS}:
-            plan, _ = self._plan_aggregate(bound, distributions) or (None, None)
+            plan, _ = self._plan_aggregate(bound, distributions, accelerated) or (None, None)
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
             plan = self._plan_scan(bound)
         if plan is None and wanted_class == "":
@@ -104,7 +105,7 @@ class Planner:
         return plan
 
     def _plan_aggregate(
-        self, bound: Bound, distributions: Mapping[str, Distribution]
+        self, bound: Bound, distributions: Mapping[str, Distribution], accelerated: bool
     ) -> tuple[Plan, Select] | None:
         """The plan of an aggregate over one collection, and its final query; else None."""
         bindings = bound.bindings
@@ -139,6 +140,7 @@ class Planner:
             join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
             merge=finished.merge,
             has_list_states=finished.has_list_states,
+            any_groups=None if accelerated else any_groups(split, bindings, reference),
             shown_sql=fragments.print_for_people(split.leaf, bindings),
         )
         direct = (
@@ -180,7 +182,8 @@ class Planner:
             is_new = select is not bound.node and isinstance(select.source, BaseTable)
             if is_new and not any(isinstance(item, Star) for item in select.items):
                 names = [item.alias or default_name(item) for item in select.items]
-                if found := self._plan_aggregate(Bound(select, bindings, names), distributions):
+                inner = Bound(select, bindings, names)
+                if found := self._plan_aggregate(inner, distributions, accelerated):
                     [read], finishing = found[0].reads, found[1]
                     made[read.table], aggregates[read.table] = read, (select, finishing)
                     return _Finishing(read.table, finishing)

@@ -54,6 +54,14 @@ class PartialsMerge:
 
 
 @dataclass(frozen=True, slots=True)
+class AnyGroups:
+    """Any ``count`` groups of an aggregate will do. ``sample`` reads the keys of a few rows."""
+
+    count: int
+    sample: "Read"
+
+
+@dataclass(frozen=True, slots=True)
 class Read:
     """The request to the leaves for one reference to a collection.
 
@@ -80,6 +88,7 @@ class Read:
     join: JoinInput = JoinInput()
     merge: PartialsMerge | None = None
     has_list_states: bool = False
+    any_groups: AnyGroups | None = None
     shown_sql: str = ""
     """What EXPLAIN shows, if that is not the SQL of the fragment."""
 

@@ -122,7 +122,8 @@ def _integer(
 
 
 def _scale(digits: Number) -> float:
-    scale = 1.0
+    """The divisor of decimals with so many digits; 0 for more than a page can have."""
+    scale = 1.0 if digits < 10 else 0.0
     for _ in range(digits):
         scale *= 10.0
     return scale
@@ -377,11 +378,13 @@ def decode_numbers(
         if count and form == FLOATS and size == at + 8 * count:
             _from_planes(numbers, np.int64(0), np.int64(0), data, at, count, np.int64(8))
         elif count:
-            if not _are_integers(data, size, at + (form == FLOATS), count):
+            scale = 1.0
+            if form == FLOATS and size > at:
+                scale, at = _scale(data[at]), at + 1
+            if scale == 0 or not _are_integers(data, size, at, count):
                 return -1
-            _all_integers(numbers, data, at + (form == FLOATS), count)
+            _all_integers(numbers, data, at, count)
             if form == FLOATS:
-                scale = _scale(data[at])
                 for index in range(count):
                     floats[index] = numbers[index] / scale
         for byte in range(rows + 7 >> 3):

@@ -12,8 +12,9 @@ from reference import same_rows
 from scanned_tables import ROWS, counting, lowered_limits, reference, serving
 
 from aggregator.engine import engine
+from aggregator.gather import key_filters
 from leaf.calls.fragment import FragmentCalls
-from leaf.kernels import partials
+from leaf.kernels import filters, partials
 from leaf.query.kernel_choice import Choice
 from leaf.scan.row_values import ValueReader
 
@@ -208,3 +209,48 @@ def test_a_cut_is_used_again_until_a_shard_changes(loaded, monkeypatch):
                 found = server.execute(f"SELECT count(*), sum(new{count}) FROM growing")
                 assert found.fetchall() == [(count, 1)]
             assert 1 <= len(asked) <= 5
+
+
+@pytest.mark.parametrize(
+    ("sql", "is_narrowed"),
+    [
+        ("SELECT page, kind, count(*), sum(small) FROM events GROUP BY 1, 2", True),
+        ("SELECT kind, page, count(DISTINCT small) FROM events WHERE gaps > 9 GROUP BY ALL", True),
+        ("SELECT DISTINCT note FROM events WHERE small < 0", True),
+        ("SELECT drifting, median(id) FROM events WHERE id > 50000 GROUP BY 1", True),
+        ("SELECT kind, count(*) FROM events GROUP BY 1", False),
+        ("SELECT page, count(*) FROM events WHERE id % 25000 = 1 GROUP BY 1", False),
+        ("SELECT page, count(*) FROM events GROUP BY 1 HAVING count(*) > 25", False),
+        ("SELECT page, sum(count(*)) OVER () FROM events GROUP BY 1", False),
+        ("SELECT DISTINCT count(*) FROM events GROUP BY page", False),
+        ("SELECT page, count(*) FROM events GROUP BY ROLLUP (page)", False),
+    ],
+)
+def test_a_limit_without_an_order_reads_only_some_whole_groups(
+    loaded, truth, sql, is_narrowed, monkeypatch
+):
+    every, added = set(truth.sql(sql).fetchall()), calls_of(monkeypatch, key_filters, "add_filter")
+    with lowered_limits(), serving(loaded) as server:
+        for ending, most in [("LIMIT 20", 20), ("LIMIT 3 OFFSET 2", min(3, len(every) - 2))]:
+            with counting() as work:
+                rows = server.execute(f"SELECT * FROM ({sql} {ending})").fetchall()
+            assert len(rows) == len({*rows} & every) == min(most, len(every))
+            assert bool(added) == is_narrowed
+            assert not added or work.scans[-1].rows_scanned < 1000
+
+
+def test_a_range_of_time_decodes_only_the_pages_at_its_ends(loaded, truth, monkeypatch):
+    masks = calls_of(monkeypatch, filters, "_mask_by_zones")
+    with lowered_limits(), serving(loaded) as server, monkeypatch.context() as patch:
+        patch.setattr("leaf.query.kernel_choice.BUILT_ROWS_MAX", ROWS)
+        for where in [
+            "seen BETWEEN '2026-01-09' AND '2026-01-14 07:00'",
+            "id > 8191 AND id <= 49152",
+            "day >= '2026-02-01'",
+            "gaps < 500",
+        ]:
+            sql = (
+                f"SELECT kind, count(*), max(price), sum(gaps) FROM events WHERE {where} GROUP BY 1"
+            )
+            assert same_rows(server.execute(sql).fetchall(), truth.sql(sql).fetchall(), False)
+    assert len(masks) >= 3

@@ -66,6 +66,9 @@ _LOWERED = {
     "leaf.scan.checks.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.scan.batches.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.segment.columns.SPAN_ROWS_MAX": BATCH_ROWS,
+    "leaf.kernels.filters._ZONED_ROWS_MIN": 0,
+    "leaf.kernels.grouping._TRIMMED_ROWS_MIN": 0,
+    "aggregator.gather.some_groups.ROWS_MIN": 0,
     "aggregator.gather.stages.SMALL_ROWS": 500,
     "aggregator.planning.join_order.SHARED_MEMORY": replace(
         join_order.SHARED_MEMORY, stage_rows=2000

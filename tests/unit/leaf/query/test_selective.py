@@ -8,9 +8,10 @@ import pyarrow as pa
 import pytest
 import volume
 from asked_shard import asked_shard, calls_of, python_calls
+from checked_loops import in_python
 from shard_model import put, seal_now
 
-from leaf.compiled import page_loops, page_source
+from leaf.compiled import page_loops
 from leaf.compiled.library import Library
 from leaf.format.hashing import hash_value, hash_values
 from leaf.query import few_rows, selective
@@ -83,22 +84,6 @@ def statement(rng, rows):
     return f"select {columns} from c where {where} {ending}", where
 
 
-def in_python(loop, *arguments):
-    """Runs a loop over numpy arrays, which check every index."""
-    passed = []
-    for one in arguments:
-        if isinstance(one, list):
-            passed += [[np.frombuffer(page, np.uint8) for page in one], np.array([*map(len, one)])]
-        elif isinstance(one, int):
-            passed.append(one)
-        else:
-            passed.append(np.frombuffer(one, page_source.POINTER_TYPES[loop][len(passed)]))
-    with np.errstate(over="ignore"):
-        if (result := int(loop(*passed))) < 0:
-            raise page_loops.Malformed
-    return result
-
-
 def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
     rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "_note")
     count = volume.cases(150)
@@ -107,6 +92,7 @@ def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
         order = list if "order by" in sql else lambda rows: sorted(rows, key=repr)
         expected = order(asked.ask(sql, at, **SCAN))
         assert order(asked.ask(sql, at)) == expected, sql
+        assert order(asked.ask(sql, at, point_lookup=False)) == expected, sql
         with monkeypatch.context() as patch:
             patch.setattr(page_loops, "LIBRARY", Library())
             assert order(asked.ask(sql, at)) == expected, sql
