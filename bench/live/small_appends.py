@@ -50,6 +50,7 @@ def queries_during_ingest(world: World) -> Row:
                 path = varied.write_out_of_order(path, path.with_stem(f"{path.stem}-unordered"))
                 load += " out of time order"
             sent += events
+            medians = {}
             for name, alder in servers.items():
                 writer = Writer(alder.target, COLLECTION, path, rate)
                 writer.begin()
@@ -64,9 +65,21 @@ def queries_during_ingest(world: World) -> Row:
                     kept,
                     _LIMITS if rate in RATES else _HALF_LIMITS,
                 )
+                medians[name] = _mean_ms(taken, 0.5)
                 await_rows(alder.plain, COLLECTION, options.events + sent)
                 await_settled(alder.plain, COLLECTION, SEAL_ROWS)
+            if rate == RATES[1] and OTHER in medians:
+                ours = medians.pop(OURS)
+                verdict = at_most("<= 0.6 x", ours, medians[OTHER], 0.6)
+                row.compare(
+                    f"p50 at {load}, beside the other version", "ms", ours, medians, [verdict]
+                )
     return row
+
+
+def _mean_ms(runs: Mapping[str, Sequence[float]], share: float) -> float:
+    """The geometric mean of one percentile of each query."""
+    return figures.geometric_mean([figures.percentile(run, share) for run in runs.values()]) * 1e3
 
 
 def _compare(
@@ -80,10 +93,7 @@ def _compare(
 ) -> None:
     """Adds the lines for one server under one load."""
     for share, limit, enough_ms in zip((0.5, 0.95), limits, _ENOUGH_MS, strict=True):
-        mean, mean_idle = (
-            figures.geometric_mean([figures.percentile(run, share) for run in runs.values()]) * 1e3
-            for runs in (taken, idle)
-        )
+        mean, mean_idle = _mean_ms(taken, share), _mean_ms(idle, share)
         is_met = mean <= max(limit * mean_idle, enough_ms)
         verdict = Verdict(f"<= {limit:g} x idle, or {enough_ms:g} ms", mean / mean_idle, is_met)
         what = labelled(name, f"p{share * 100:g} at {load}")

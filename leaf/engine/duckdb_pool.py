@@ -3,6 +3,7 @@
 A fragment's input table is named ``rows``. It has no access to files, extensions or settings.
 """
 
+import re
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -12,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import duckdb
+import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
@@ -28,6 +30,9 @@ from leaf.engine.projection import TABLE
 ROWS: Final = "rows"
 """The table that fragments read."""
 _BATCH_ROWS: Final = 1 << 16
+_NUMBER: Final = "row number"
+_MAY_JOIN: Final = re.compile(r"\b(?:IN|SELECT|format_type)\b", re.IGNORECASE)
+"""`format_type` is the only allowed macro of DuckDB that has a subquery."""
 
 
 class NeedsThread(Exception):
@@ -165,6 +170,30 @@ class Engine:
                 connection.attach(name, rows)
             bytes_max = result_bytes_max if streams else None
             return _result(connection, projection_sql, sql, inputs, bytes_max)
+
+    def map_rows(
+        self,
+        physical: pa.Table,
+        projection_sql: str,
+        select_list: str,
+        cancellation: Cancellation,
+        zone: str = "",
+    ) -> pa.Table:
+        """Like :meth:`run` for a select list, with the results in the order of the rows.
+
+        DuckDB turns a long IN list or a subquery into a join, which may change that order.
+        """
+        columns = projection_sql.removeprefix("SELECT ")
+        if not (_MAY_JOIN.search(select_list) or _MAY_JOIN.search(columns)):
+            sql = f"SELECT {select_list} FROM {ROWS}"
+            return self.run(physical, projection_sql, sql, cancellation, zone=zone)
+        numbered = physical.append_column(_NUMBER, pa.array(np.arange(len(physical))))
+        number = quote(_NUMBER)
+        sql = f"SELECT {select_list}, {number} FROM {ROWS}"
+        found = self.run(numbered, f"SELECT {number}, {columns}", sql, cancellation, zone=zone)
+        numbers, found = np.asarray(found[_NUMBER]), found.drop_columns(_NUMBER)
+        is_ordered = (numbers[1:] >= numbers[:-1]).all()
+        return found if is_ordered else found.take(numbers.argsort(kind="stable"))
 
     def text(self, sql: str, parameters: Sequence[str], cancellation: Cancellation) -> str:
         """Runs a SELECT of one string, which reads no table. Raises what :meth:`run` raises."""

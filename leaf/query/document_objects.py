@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.paths import CAUSES, SYSTEM_FIELDS
 from alder.v1 import leaf_pb2
-from leaf.engine.duckdb_pool import ROWS, Cancellation, Engine
+from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, is_stored, pointer_literal
 
 _JSON_NULL: Final = pa.scalar("null")
@@ -33,6 +33,6 @@ def objects_at(
     pointers = ", ".join(map(pointer_literal, paths))
     extracting = f"SELECT json_extract(document, [{pointers}]) AS found FROM {TABLE}"
     table = pa.table({"document": documents})
-    lists = engine.run(table, extracting, f"SELECT found FROM {ROWS}", cancellation).column(0)
+    lists = engine.map_rows(table, extracting, "found", cancellation).column(0)
     found = [pc.list_element(lists, pa.scalar(place, pa.int32())) for place in range(len(paths))]
     return [pc.if_else(pc.equal(one, _JSON_NULL), _NULL, one) for one in found]

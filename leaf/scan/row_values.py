@@ -160,10 +160,10 @@ class ValueReader:
     def run(self, physical: pa.Table, projection_sql: str, value: RowValue) -> pa.Array:
         """Evaluates a value for each row of a table. Raises Unsupported if that fails."""
         physical = physical.rename_columns(engine_names(physical.num_columns))
-        sql = f"SELECT {value.expression} AS {_RESULT} FROM rows"
+        item = f"{value.expression} AS {_RESULT}"
         try:
-            result = self.engine.run(
-                physical, projection_sql, sql, self.cancellation, zone=value.zone
+            result = self.engine.map_rows(
+                physical, projection_sql, item, self.cancellation, value.zone
             )
         except AlderError as error:
             if error.reason in {Reason.DEADLINE, Reason.CORRUPT, Reason.INTERNAL}:

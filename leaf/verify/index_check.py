@@ -326,9 +326,8 @@ class _Comparison:
             items = [
                 f"coalesce({predicate.sql}, false) AS m{n}" for n, predicate in enumerate(some)
             ]
-            sql = f"SELECT {', '.join(items)} FROM rows"
-            masks = self.context.tools.engine.run(
-                physical, plan.sql, sql, self.context.cancellation
+            masks = self.context.tools.engine.map_rows(
+                physical, plan.sql, ", ".join(items), self.context.cancellation
             )
             for predicate, mask in zip(some, masks.columns, strict=True):
                 yield predicate, np.flatnonzero(mask.to_numpy())

@@ -243,3 +243,22 @@ def test_a_deadline_stops_a_stream(server, monkeypatch):
         eventually(lambda: len(server.execute("SHOW QUERIES").fetchall()) <= 1, "its end")
     assert sum(batches) < ROWS / 2
     assert server.execute("SELECT max(id + 1) FROM events").fetchall() == [(ROWS,)]
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "lower(page) IN ('/page/1', '/page/20', '/page/300', '/page/4000', '/page/5', '/page/6')",
+        "page IN ('/page/1', '/page/20', '/page/300', '/page/4000', NULL)",
+        "upper(kind) NOT IN ('GET', 'A', 'B', 'C', 'D', 'E')",
+        "(id + 1) % 8192 IN (0, 1, 2, 3, 4, 5, 6)",
+    ],
+)
+def test_a_long_in_list_keeps_each_result_with_its_row(server, truth, condition):
+    """DuckDB runs it as a join, which returns the rows of small batches last."""
+    for sql in [
+        f"SELECT page, kind, count(*) FROM events WHERE {condition} GROUP BY ALL",
+        f"SELECT {condition}, sum(id) FROM events GROUP BY 1",
+        f"SELECT id FROM events WHERE {condition} ORDER BY id LIMIT 30",
+    ]:
+        assert same_rows(server.execute(sql).fetchall(), truth.sql(sql).fetchall(), False), sql
