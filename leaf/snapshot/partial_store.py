@@ -42,7 +42,7 @@ _PARTIAL: Final = b"p"
 _NAME_BYTES: Final = 16
 _SIZE: Final = struct.Struct(">Q")
 _HEADER: Final = struct.Struct(f">{_NAME_BYTES}sQ")
-_FORMAT: Final = f"3 {duckdb.__version__}".encode()
+_FORMAT: Final = f"4 {duckdb.__version__}".encode()
 """Aggregate states and the hashes in sketches may change with DuckDB's version."""
 _NO_ROWS: Final[Rows] = np.empty(0, np.int64)
 

@@ -63,6 +63,8 @@ class Scans:
                 *(f"{name} {sign} {one}" for sign in ("=", "<>", "<", "<=", ">", ">=")),
                 f"{one} < {name}",
                 f"{name} {pick(['IN', 'NOT IN'])} ({one}, {other})",
+                f"{name} {pick(['IN', 'NOT IN'])} ({one}, {other}, {one}, {other}, NULL)",
+                f"length({text}) IN (0, 3, 7, 9, 10, 37)",
                 f"{name} BETWEEN {one} AND {other}",
                 f"{name} IS {pick(['', 'NOT '])}NULL",
                 f"{text} {pick(['LIKE', 'ILIKE', 'NOT LIKE'])} '{pick(['%7', '%E%', 'x1%'])}'",
