@@ -5,6 +5,8 @@ from collections.abc import Iterator
 import pytest
 from client_fakes import Model, fake_server
 
+from leaf.compiled.library import Library
+
 
 @pytest.fixture
 def server() -> Iterator[tuple[str, Model]]:
@@ -16,3 +18,9 @@ def server() -> Iterator[tuple[str, Model]]:
 @pytest.fixture
 def model(server: tuple[str, Model]) -> Model:
     return server[1]
+
+
+@pytest.fixture(autouse=True)
+def _without_page_loops(monkeypatch: pytest.MonkeyPatch) -> None:
+    """An earlier test may have started to load them, which would change counts of work."""
+    monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", Library())

@@ -73,7 +73,7 @@ def checked(server, monkeypatch):
 
     def run(sql, settings=""):
         with monkeypatch.context() as patch:
-            patch.setattr("leaf.query.prepared.conditions", lambda _: ())
+            patch.setattr("leaf.query.prepared.conditions", lambda *_: ())
             expected = server.execute(f"RESET ALL; SET plan_class = gather; {sql}").fetchall()
         assert expected
         sql = f"RESET ALL; {settings} {sql}"

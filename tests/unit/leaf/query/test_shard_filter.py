@@ -10,7 +10,6 @@ from asked_shard import AskedShard, asked_shard, calls_of
 from kernels_model import documents
 from shard_model import merge_now
 
-from leaf.compiled.library import Library
 from leaf.scan import conditions
 from leaf.scan.row_values import ValueReader
 
@@ -28,12 +27,6 @@ OTHERS = {
     "kind = 'b' and n > 0": lambda row: row["kind"] == "b" and (row["n"] or 0) > 0,
     "kind = 'b' and mixed = 1": lambda row: row["kind"] == "b" and row["mixed"] == 1,
 }
-
-
-@pytest.fixture(autouse=True)
-def without_compiled_loops(monkeypatch):
-    """With them, `test_selective.py` applies."""
-    monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", Library())
 
 
 @pytest.fixture
