@@ -1,5 +1,6 @@
 """A replica that tests fill and query step by step, and helpers that count a query's cost."""
 
+import gc
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
@@ -79,11 +80,13 @@ def _planning() -> tuple[Evaluator, Planner]:
 def python_calls(function, *arguments, **named) -> int:
     """How many Python functions a call runs on this thread."""
     calls = []
+    gc.disable()  # A collection would run the finalizers of other tests' objects.
     sys.setprofile(lambda frame, event, _: event == "call" and calls.append(frame))
     try:
         function(*arguments, **named)
     finally:
         sys.setprofile(None)
+        gc.enable()
     return len(calls)
 
 
