@@ -29,6 +29,7 @@ from leaf.engine.projection import TABLE
 
 ROWS: Final = "rows"
 """The table that fragments read."""
+BRIEF_ROWS: Final = 1 << 14
 _BATCH_ROWS: Final = 1 << 16
 _NUMBER: Final = "row number"
 _MAY_JOIN: Final = re.compile(r"\b(?:IN|SELECT|format_type)\b", re.IGNORECASE)
@@ -74,6 +75,11 @@ class Cancellation:
         if self._brief:
             raise NeedsThread
         self.is_long = True
+
+    def will_process(self, rows: int) -> None:
+        """Call this before work on rows or groups that are in memory. Raises NeedsThread."""
+        if rows > BRIEF_ROWS:
+            self.may_take_long()
 
     @contextmanager
     def running(self, connection: duckdb.DuckDBPyConnection) -> Iterator[None]:

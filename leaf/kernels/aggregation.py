@@ -9,11 +9,11 @@ because whoever merges results of several leaves must know that groups may be mi
 """
 
 import secrets
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 from operator import attrgetter
-from typing import Final
+from typing import Final, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -41,6 +41,7 @@ from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 
+T = TypeVar("T")
 FLAGS_MAX: Final = 1 << 26
 """The limit on one query's flags for a distinct count, which take a byte each."""
 _RANKED_MIN: Final = 1 << 10
@@ -136,6 +137,7 @@ class Aggregation:
 
     def _merge_to_table(self, partials: Sequence[CodePartial]) -> pa.Table:
         partial = self._builder.merged(partials)
+        self._reader.cancellation.will_process(partial.groups)
         if self._plan.distinct is None:
             return self._table(partial, None)
         return self._with_counts(without_last_key(partial, self._plan.reducers))
@@ -153,6 +155,7 @@ class Aggregation:
 
     def _with_counts(self, partial: CodePartial) -> pa.Table:
         """The table of groups; the last slot of the partial has the counts of distinct values."""
+        self._reader.cancellation.will_process(partial.groups)
         return self._table(replace(partial, slots=partial.slots[:-1]), partial.slots[-1])
 
     def _add_distinct_counts(
@@ -166,8 +169,8 @@ class Aggregation:
             seen = [one for tail in tails for one in tail.before]
             new = [one for tail in tails for one in tail.added]
         else:
-            counted = cache.get_or_load(
-                (_COUNTED, name), lambda: without_last_key(kept, reducers), _SIZE
+            counted = self._derived(
+                cache, (_COUNTED, name), kept, lambda: without_last_key(kept, reducers), _SIZE
             )
             seen, new = [], [tail.whole for tail in tails]
         if not new:
@@ -195,15 +198,31 @@ class Aggregation:
         rounded up to a power of two, so that the combined codes of ``kept`` can be cached.
         """
         sizes = [1 << size.bit_length() for size in self._builder.sizes()]
-        own = cache.get_or_load(
+        own = self._derived(
+            cache,
             (_COMBINED, name, *sizes),
+            kept,
             lambda: combined_codes(kept.keys, sizes),
             lambda one: one.nbytes,
         )
         return shared_groups(own, combined_codes(other.keys, sizes))
 
+    def _derived(
+        self,
+        cache: FragmentCache,
+        key: Hashable,
+        kept: CodePartial,
+        load: Callable[[], T],
+        size: Callable[[T], int],
+    ) -> T:
+        """A cached value that takes a pass over all groups of ``kept`` to compute."""
+        if key not in cache.partials:
+            self._reader.cancellation.will_process(kept.groups)
+        return cache.get_or_load(key, load, size)
+
     def _count_distinct_by_flags(self, tasks: Sequence[ScanTask]) -> pa.Table:
         """Counts distinct values with a flag per pair of group and value, if all flags fit."""
+        self._reader.cancellation.may_take_long()
         parts = [task.shard_part for task in tasks if not task.pruned]
         for number in range(len(self._dictionaries)):
             self._builder.codes(number, [(one, MatchingRows(one.data.rows)) for one in parts])
@@ -225,7 +244,9 @@ class Aggregation:
         top = None if self._requested.all_groups else self._plan.top
         if top is None or self._plan.distinct is not None or kept.groups < _RANKED_MIN:
             return [kept, *rest]
-        ranking = cache.get_or_load((_RANKING, name), lambda: self._ranking(kept, top), _SIZE)
+        ranking = self._derived(
+            cache, (_RANKING, name), kept, lambda: self._ranking(kept, top), _SIZE
+        )
         others = [self._builder.merged(rest)] if rest else []
         chosen = np.zeros(kept.groups, dtype=bool)
         for other in others:

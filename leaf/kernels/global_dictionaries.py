@@ -56,6 +56,11 @@ class GlobalDictionary:
         """Bytes in memory."""
         return self._value_bytes + self.size * _LOOKUP_BYTES
 
+    @property
+    def may_block(self) -> bool:
+        """True if a lookup may have to wait for another one, or hash many values first."""
+        return self._lock.locked() or (self.size > _LEVEL_MIN and not self._levels)
+
     def codes_of(self, values: pa.Array) -> Codes:
         """The codes of distinct values without nulls; unknown values get new codes.
 

@@ -50,6 +50,8 @@ class PartialBuilder:
         self._columns = columns
         self.reader: Final = columns.reader
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
+        if any(one.may_block for one in self.dictionaries):
+            self.reader.cancellation.may_take_long()
 
     def sizes(self) -> list[int]:
         """The sizes of the dictionaries. Call this after reading codes, which may add values."""
@@ -66,17 +68,26 @@ class PartialBuilder:
         """
         partials: list[CodePartial] = []
         left = [task for task in tasks if not task.pruned]
+        self._announce(left)
         for wave in _runs([task.shard_part.data.rows for task in left], _WAVE_ROWS):
             partials += self._of_wave(left[wave], distinct)
         return partials or [self._grouped([], [], distinct)]
 
     def build_each(self, tasks: Sequence[ScanTask]) -> Iterator[CodePartial]:
         """One partial for each part, so that they can be cached apart. Raises like build."""
+        self._announce(tasks)
         for wave in _runs([task.shard_part.data.rows for task in tasks], _WAVE_ROWS):
             if not self.plan.conditions:
                 whole = [one for one in tasks[wave] if one.selected.is_whole and not one.pruned]
                 self._prepare_counts(whole, list(map(self._matching, whole)))
             yield from (self.merged(self.build([task])) for task in tasks[wave])
+
+    def _announce(self, tasks: Sequence[ScanTask]) -> None:
+        parts = [task.shard_part.data for task in tasks]
+        is_search = any(one.words for one in self.plan.conditions)
+        if is_search or Segment in map(type, parts):
+            self.reader.cancellation.may_take_long()
+        self.reader.cancellation.will_process(sum([part.rows for part in parts]))
 
     def _prepare_counts(self, tasks: Sequence[ScanTask], found: Sequence[MatchingRows]) -> None:
         """Encodes the keys of the parts that are counted whole, on all cores and in one lookup."""
@@ -153,6 +164,10 @@ class PartialBuilder:
 
     def merged(self, partials: Sequence[CodePartial]) -> CodePartial:
         """Merges partials of this aggregation."""
+        if len(partials) > 1:
+            # The largest partial is usually just copied, which is quick.
+            groups = [one.groups for one in partials]
+            self.reader.cancellation.will_process(sum(groups) - max(groups) * 7 // 8)
         return merged(partials, self.sizes(), self.plan.reducers)
 
     def _dictionary(self, number: int) -> GlobalDictionary:

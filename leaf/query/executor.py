@@ -77,7 +77,7 @@ def run_fragment(
     check_overflow(views, fragment)
     ordered = sorted(views.items())
     schemas = [view.schema for _, view in ordered]
-    if except_at is not None or joined is not None:
+    if joined is not None:
         cancellation.may_take_long()
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
     if except_at is not None:
@@ -182,7 +182,6 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
 def _top_n(run: _Run, _: Step) -> None:
     prepared = run.prepared
     if not (run.mode.point_lookup and found_by_equality(run.shards, prepared)):
-        run.reader.cancellation.may_take_long()
         keep_first_rows(run.shards, prepared.fragment, prepared.row_filter(run.reader), run.tools)
 
 
@@ -306,7 +305,7 @@ _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None
     Operator.ENGINE: _engine,
 }
 """An operator returns the result, or None after it has narrowed the rows for the next one."""
-_BRIEF: Final = Operator.TOP_N, Operator.LOOKUP
+_BRIEF: Final = Operator.TOP_N, Operator.LOOKUP, Operator.KERNELS
 """These operators know themselves whether they may take long."""
 
 

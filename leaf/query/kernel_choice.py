@@ -57,6 +57,7 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
     rows = sum(shard.rows_total for shard in shards)
     if rows <= BUILT_ROWS_MAX or job.has_all_partials():
         return Choice.KERNELS
+    job.reader.cancellation.may_take_long()
     candidates = _candidates(shards) if has_words or rows > _PASS_ROWS_MAX else None
     few = max(_SEARCHED_ROWS_FEW, rows // _SEARCHED_SHARE)
     saves_strings = has_words and (candidates or 0) > few and _reads_narrow_columns(job)

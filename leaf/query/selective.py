@@ -21,6 +21,7 @@ from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
 from leaf.compiled.page_source import ROW_BITS
 from leaf.engine.duckdb_pool import Cancellation
+from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import Index
 from leaf.indexes import zones
 from leaf.query.prepared import PreparedFragment
@@ -295,7 +296,10 @@ def stored_values_of(
 ) -> list[pa.Array]:
     """The values of stored columns in at least one row. Raises AlderError(CORRUPT)."""
     if len(rows) * len(names) > BRIEF_VALUES:
-        cancellation.may_take_long()
+        pages = sum([one.rows for one in rows.segments]) // PAGE_ROWS + len(rows.segments)
+        if pages * len(names) > BRIEF_VALUES // 2:
+            cancellation.may_take_long()
+        cancellation.will_process(len(rows) * len(names))
     if not any(map(_is_derived, names)) and (found := rows.values(names)) is not None:
         return found
     cancellation.may_take_long()

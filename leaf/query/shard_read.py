@@ -68,6 +68,8 @@ class ShardAtCut:
         if except_at is None:
             filled, places, tail, self.rows_total = at.summary
         else:
+            if view.tombstones.archive.runs or view.tombstones.recent:
+                self.cancellation.may_take_long()
             self.changes = changes = Changes.of(at, visibility_of(view, except_at))
             self._rows_max = at.rows_max * changes.segments()
             filled, places = self._rows_max > 0, ()
@@ -83,6 +85,8 @@ class ShardAtCut:
         self._tasks: list[ScanTask] | None = None
         self.tail_tasks: Final = [*map(self._task, tail)]
         if self.changes:
+            if places:
+                self.cancellation.may_take_long()
             self.rows_total = sum(one.rows_count for one in tail) + int(
                 self._rows_max[needed].sum()
             )

@@ -161,6 +161,8 @@ def keep_first_rows(
     column = "" if key.sql else str(key.stored)
     if not row_filter.complete and not all(shard.terms_decide for shard in shards):
         raise Unsupported("a condition needs DuckDB")
+    if fragment.terms or row_filter.conditions or selection.orders[0].nulls_first_column:
+        reader.cancellation.may_take_long()
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
@@ -197,6 +199,7 @@ class _Search:
 
     def of_task(self, shard: ShardAtCut, task: ScanTask) -> Iterator[_Found]:
         """Yields the rows of a task that may be needed. Raises Unsupported."""
+        shard.cancellation.will_process(task.selected.rows_count)
         candidates, exact = shard.filter.matching(task.selected)
         for selected in self._best_zones_first(candidates):
             scan = self._scan(shard, selected, exact)
@@ -340,7 +343,12 @@ def _best_first(shard: ShardAtCut, column: str, first: _First) -> list[Iterable[
     segments = shard.view.segments
     bounds = segments.bounds(column) if column else Zones.unknown(segments.rows)
     ordered = first.in_order(bounds, np.asarray(shard.places, np.int64))
-    sealed = ((best, shard, partial(shard.task_at, at)) for best, at in ordered)
+
+    def task_at(place: int) -> ScanTask:
+        shard.cancellation.may_take_long()
+        return shard.task_at(place)
+
+    sealed = ((best, shard, partial(task_at, at)) for best, at in ordered)
     tail: list[_Part] = [
         (first.best_of(_bounds(task, column)), shard, partial(shard.tail_tasks.__getitem__, at))
         for at, task in enumerate(shard.tail_tasks)

@@ -126,11 +126,13 @@ def first_row_ids(row_ids: RowIds) -> RowIds:
 
 def last_row_ids(row_ids: RowIds) -> RowIds:
     """Returns the largest of the given row ids for each source partition, in ascending order."""
-    if len(row_ids) and row_ids.min() >> PLACE_BITS == row_ids.max() >> PLACE_BITS:
-        return np.asarray([row_ids.max()])
+    if not len(row_ids):
+        return row_ids
+    if row_ids.min() >> PLACE_BITS == (high := row_ids.max()) >> PLACE_BITS:
+        return np.asarray([high])
     ascending = np.sort(row_ids)
-    last: RowIds = ascending[np.diff(streams_of(ascending), append=-1) != 0]
-    return last
+    streams = streams_of(ascending)
+    return np.concatenate([ascending[:-1][streams[1:] != streams[:-1]], ascending[-1:]])
 
 
 def is_id(text: str) -> bool:
