@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from leaf.compiled import page_source, source
+from leaf.compiled import source
 
 logger = logging.getLogger(__name__)
 _COMPILE_S_MAX: Final = 600
@@ -72,7 +72,7 @@ class Library:
                 integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
                 kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
                 address = engine.get_function_address(source.symbol(loop, names))
-                types = () if loop in page_source.POINTER_TYPES else map(np.dtype, names)
+                types = () if loop in source.PAGE_LOOPS else map(np.dtype, names)
                 functions[loop, *types] = kind(address)
         self.functions = functions  # All at once, because one operation may need several loops.
 
@@ -95,7 +95,7 @@ LIBRARY: Final = Library()
 def cache_path() -> Path:
     """The path of the object file, in a directory that only this user can write. Raises OSError."""
     llvm = _llvm()
-    names = "source.py", "page_source.py", "compiler.py"
+    names = "source.py", "page_source.py", "index_source.py", "compiler.py"
     texts = [Path(__file__).with_name(name).read_bytes() for name in names]
     target = llvm.llvm_version_info, llvm.get_process_triple(), _processor()
     name = f"loops-{hashlib.sha256(repr((texts, target)).encode()).hexdigest()[:24]}.o"

@@ -1,4 +1,4 @@
-"""Calls the loops of :mod:`leaf.compiled.page_source`. They have no form in numpy."""
+"""Calls the loops that read stored pages and indexes. They have no form in numpy."""
 
 from array import array
 from collections.abc import Callable, Iterable

@@ -1,4 +1,4 @@
-"""The loops that read values and index entries from stored pages (:mod:`leaf.format`).
+"""The loops that read values from stored pages (:mod:`leaf.format`).
 
 They follow the rules of :mod:`leaf.compiled.source`. ``pages`` points to decompressed blocks, and
 ``sizes`` has their lengths; an empty block stands for one that is not stored. A loop returns -1 for
@@ -29,19 +29,17 @@ FACTS: Final = 4
 its dictionary, or 0 if that is one block."""
 ABSENT, INTEGERS, FLOATS, BOOLEANS, CODES, STRINGS = range(6)
 
-_POSTINGS_PER_PAGE: Final = 8192
-_TERMS_PER_PAGE: Final = 4096
-_PAGED, _OF_STRINGS, _OF_INTEGERS = b"psi"
 
-
-def _big_endian(data: Pointer, at: Number, width: int) -> Number:
+def big_endian(data: Pointer, at: Number, width: int) -> Number:
+    """Reads an integer of some bytes."""
     value = np.int64(0)
     for byte in range(width):
         value = value << 8 | np.int64(data[at + byte])
     return value
 
 
-def _bit_count(byte: Number) -> Number:
+def bit_count(byte: Number) -> Number:
+    """Counts the ones in a byte."""
     pairs = np.uint8(byte - (byte >> 1 & 0x55))
     halves = np.uint8((pairs & 0x33) + (pairs >> 2 & 0x33))
     return np.int64((halves + (halves >> 4)) & 0x0F)
@@ -51,9 +49,9 @@ def _ones(data: Pointer, at: Number, bits: Number) -> Number:
     """Counts the ones among the first bits of a bitmap, lowest bit first."""
     total = np.int64(0)
     for byte in range(at, at + (bits >> 3)):
-        total += _bit_count(data[byte])
+        total += bit_count(data[byte])
     if bits & 7:
-        total += _bit_count(np.uint8(data[at + (bits >> 3)] & (1 << (bits & 7)) - 1))
+        total += bit_count(np.uint8(data[at + (bits >> 3)] & (1 << (bits & 7)) - 1))
     return total
 
 
@@ -72,7 +70,7 @@ def _word_sum(data: Pointer, at: Number, width: Number, begin: Number, end: Numb
     return total if begin <= end else -total
 
 
-def _sum(
+def range_sum(
     data: Pointer, at: Number, count: Number, width: Number, begin: Number, end: Number
 ) -> Number:
     """Like :func:`_word_sum`, for ``count`` numbers that may be stored in byte planes."""
@@ -84,11 +82,11 @@ def _sum(
     return total
 
 
-def _header(data: Pointer, size: Number, at: Number) -> tuple[Number, Number, Number]:
+def page_header(data: Pointer, size: Number, at: Number) -> tuple[Number, Number, Number]:
     """The rows of a page, how many have a value (-1: malformed), and where the values begin."""
     if size < at + 5 or data[at] > 2:
         return np.int64(0), np.int64(-1), at
-    rows = _big_endian(data, at + 1, 4)
+    rows = big_endian(data, at + 1, 4)
     if data[at] != 1:
         return rows, np.int64(0) if data[at] else rows, at + 5
     begin = at + 5 + (rows + 7 >> 3)
@@ -104,21 +102,22 @@ def _rank(data: Pointer, at: Number, row: Number) -> Number:
     return np.int64(-1)
 
 
-def _are_integers(data: Pointer, size: Number, at: Number, count: Number) -> Number:
+def are_integers(data: Pointer, size: Number, at: Number, count: Number) -> Number:
+    """True if a block ends with so many well-formed integers."""
     if size < at + 18 or data[at] > 1 or data[at + 17] > 8:
         return False
     return size == at + 18 + (count - np.int64(data[at])) * np.int64(data[at + 17])
 
 
-def _integer(
+def integer_at(
     data: Pointer, at: Number, count: Number, index: Number, last: Number, total: Number
 ) -> tuple[Number, Number]:
     """An integer, and the sum of the deltas before it. ``total`` is that before index ``last``."""
-    base, width = _big_endian(data, at + 1, 8), np.int64(data[at + 17])
+    base, width = big_endian(data, at + 1, 8), np.int64(data[at + 17])
     if not data[at]:
-        return base + _sum(data, at + 18, count, width, index, index + 1), total
-    total += _sum(data, at + 18, count - 1, width, last, index)
-    return _big_endian(data, at + 9, 8) + base * index + total, total
+        return base + range_sum(data, at + 18, count, width, index, index + 1), total
+    total += range_sum(data, at + 18, count - 1, width, last, index)
+    return big_endian(data, at + 9, 8) + base * index + total, total
 
 
 def _scale(digits: Number) -> float:
@@ -129,7 +128,7 @@ def _scale(digits: Number) -> float:
     return scale
 
 
-def _string(
+def string_at(
     text: Pointer,
     begin: Number,
     end: Number,
@@ -143,11 +142,11 @@ def _string(
 ) -> tuple[Number, Number]:
     """Copies as much of a string as fits into ``text[begin:end]``.
 
-    Returns its length (-1: malformed), and the bytes before it; see :func:`_integer`.
+    Returns its length (-1: malformed), and the bytes before it; see :func:`integer_at`.
     """
     if size < at + 3:
         return np.int64(-1), total
-    width, length = np.int64(data[at]), _big_endian(data, at + 1, 2)
+    width, length = np.int64(data[at]), big_endian(data, at + 1, 2)
     at += 3
     if width:
         if width > 4 or width == 3 or size < at + count * width:
@@ -239,7 +238,7 @@ def pick_numbers(
     begin = 0
     for run in range(runs):
         data, size, form = pages[run], sizes[run], facts[(addresses[run] >> BLOCK_BITS) * FACTS]
-        rows, count, at = _header(data, size, np.int64(0))
+        rows, count, at = page_header(data, size, np.int64(0))
         scale, last, total = 0.0, np.int64(0), np.int64(0)
         if form == FLOATS and count > 0 and size > at and size != at + 8 * count:
             scale, at = _scale(data[at]), at + 1
@@ -248,7 +247,7 @@ def pick_numbers(
         elif form == FLOATS and not scale:
             fits = size == at + 8 * count
         else:
-            fits = _are_integers(data, size, at, count)
+            fits = are_integers(data, size, at, count)
         if size and count and (count < 0 or not fits):
             return -1
         for cell in range(begin, ends[run]):
@@ -263,9 +262,9 @@ def pick_numbers(
             elif form == BOOLEANS:
                 values[cell] = data[at + (index >> 3)] >> (index & 7) & 1
             elif form == FLOATS and not scale:
-                values[cell] = _sum(data, at, count, np.int64(8), index, index + 1)
+                values[cell] = range_sum(data, at, count, np.int64(8), index, index + 1)
             else:
-                value, total = _integer(data, at, count, index, last, total)
+                value, total = integer_at(data, at, count, index, last, total)
                 values[cell], last = value, index
                 if scale:
                     floats[cell] = value / scale
@@ -295,7 +294,7 @@ def pick_strings(
     for run in range(runs):
         data, size = pages[run], sizes[run]
         start = addresses[run] >> PAGE_BITS & 1  # The block of a dictionary begins with its type.
-        rows, count, at = _header(data, size, start)
+        rows, count, at = page_header(data, size, start)
         last, total = np.int64(0), np.int64(0)
         for cell in range(begin, ends[run]):
             index = np.int64(-1)
@@ -305,7 +304,9 @@ def pick_strings(
                 index = _rank(data, start, places[cell])
             valid[cell] = index >= 0
             if index >= 0:
-                length, total = _string(text, used, room, data, size, at, count, index, last, total)
+                length, total = string_at(
+                    text, used, room, data, size, at, count, index, last, total
+                )
                 if length < 0:
                     return -1
                 used, last = used + length, index
@@ -316,7 +317,7 @@ def pick_strings(
 
 def _all_integers(numbers: Pointer, data: Pointer, at: Number, count: Number) -> None:
     stepped, width = np.int64(data[at]), np.int64(data[at + 17])
-    base, stored, begin = _big_endian(data, at + 1, 8), count - stepped, at + 18
+    base, stored, begin = big_endian(data, at + 1, 8), count - stepped, at + 18
     if width == 2:
         for index in range(stored):
             low, high = np.int64(data[begin + 2 * index]), np.int64(data[begin + 2 * index + 1])
@@ -324,7 +325,7 @@ def _all_integers(numbers: Pointer, data: Pointer, at: Number, count: Number) ->
     else:
         _from_planes(numbers, stepped, base, data, begin, stored, width)
     if stepped:
-        total = numbers[0] = _big_endian(data, at + 9, 8)
+        total = numbers[0] = big_endian(data, at + 9, 8)
         for index in range(1, count):
             total += numbers[index]
             numbers[index] = total
@@ -372,7 +373,7 @@ def decode_numbers(
     for page in range(pages):
         size, rows, count, at = ends[page], counts[page], np.int64(0), begin
         if size > begin:
-            stored, count, at = _header(data, size, begin)
+            stored, count, at = page_header(data, size, begin)
             if count < 0 or stored != rows:
                 return -1
         if count and form == FLOATS and size == at + 8 * count:
@@ -381,7 +382,7 @@ def decode_numbers(
             scale = 1.0
             if form == FLOATS and size > at:
                 scale, at = _scale(data[at]), at + 1
-            if scale == 0 or not _are_integers(data, size, at, count):
+            if scale == 0 or not are_integers(data, size, at, count):
                 return -1
             _all_integers(numbers, data, at, count)
             if form == FLOATS:
@@ -411,245 +412,21 @@ def decode_numbers(
     return int(nulls)
 
 
-def _search(
-    data: Pointer, size: Number, start: Number, sought: Pointer, text: Pointer, value: Number
-) -> tuple[Number, Number, Number]:
-    """Searches the terms of a block for one of the values. See :func:`find_terms`.
-
-    Returns the number of smaller terms, whether the next is equal (-1: malformed), and all terms.
-    """
-    rows, count, at = _header(data, size, start + 1)
-    is_text, spare = sought[0] >= 0, sought[0]
-    low, high, equal = np.int64(0), count, np.int64(0)
-    if count != rows or data[start] != (_OF_STRINGS if is_text else _OF_INTEGERS):
-        return low, np.int64(-1), count
-    if count and not (is_text or _are_integers(data, size, at, count)):
-        return low, np.int64(-1), count
-    last, total = np.int64(0), np.int64(0)
-    while low < high:
-        middle = low + high >> 1
-        if is_text:
-            begin = sought[value] if value else np.int64(0)
-            own = sought[value + 1] - begin
-            length, total = _string(
-                text, spare, spare + own, data, size, at, count, middle, last, total
-            )
-            if length < 0:
-                return low, np.int64(-1), count
-            term, wanted = length, own
-            for byte in range(min(length, own)):
-                if text[spare + byte] != text[begin + byte]:
-                    term, wanted = np.int64(text[spare + byte]), np.int64(text[begin + byte])
-                    break
-        else:
-            term, total = _integer(data, at, count, middle, last, total)
-            wanted = sought[value + 1]
-        last = middle
-        if term < wanted:
-            low = middle + 1
-        else:
-            high, equal = middle, np.int64(term == wanted)
-    return low, equal, count
-
-
-def find_terms(
-    addresses: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    sought: Pointer,
-    text: Pointer,
-    segments: int,
-    values: int,
-) -> int:
-    """For each segment and value, the three blocks that :func:`count_terms` needs.
-
-    ``pages`` has block 0 of each dictionary. ``sought`` has -1 and the integers, or the size of all
-    strings and the end of each in ``text``, which has as many bytes again to spare.
-    """
-    for segment in range(segments):
-        data, size, own = pages[segment], sizes[segment], segment << BLOCK_BITS
-        for value in range(values):
-            block, probe = np.int64(0), 3 * (segment * values + value)
-            if size and data[0] == _PAGED:
-                below, equal, _ = _search(data, size, np.int64(5), sought, text, np.int64(value))
-                if equal < 0:
-                    return -1
-                block = max(below + equal, np.int64(1))
-            addresses[probe] = own | DICTIONARY | block
-            addresses[probe + 1] = own | COUNTS | block
-            addresses[probe + 2] = own | COUNTS
-    return 0
-
-
-def _counts(data: Pointer, size: Number) -> Number:
-    """The number of counts in a block; -1 if it is malformed."""
-    if size < 5 or data[4] > 4 or size != 5 + _big_endian(data, np.int64(0), 4) * np.int64(data[4]):
-        return np.int64(-1)
-    return _big_endian(data, np.int64(0), 4)
-
-
-def count_terms(
-    counts: Pointer,
-    begins: Pointer,
-    bitmaps: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    addresses: Pointer,
-    facts: Pointer,
-    sought: Pointer,
-    text: Pointer,
-    probes: int,
-    values: int,
-) -> int:
-    """For each segment and value: its rows, where its postings begin, and its bitmap or -1."""
-    zero, five = np.int64(0), np.int64(5)
-    for probe in range(probes):
-        at = 3 * probe
-        term, equal, terms = _search(
-            pages[at], sizes[at], zero, sought, text, np.int64(probe % values)
-        )
-        data, block = pages[at + 1], addresses[at] & (1 << PAGE_BITS) - 1
-        totals = _counts(pages[at + 2], sizes[at + 2])
-        if equal < 0 or _counts(data, sizes[at + 1]) != terms or totals < block:
-            return -1
-        counts[probe], begins[probe], bitmaps[probe] = 0, 0, -1
-        if not equal:
-            continue
-        width, top = np.int64(data[4]), pages[at + 2]
-        counts[probe] = _sum(data, five, terms, width, term, term + 1)
-        begins[probe] = _sum(data, five, terms, width, zero, term)
-        if block:
-            begins[probe] += _sum(top, five, totals, np.int64(top[4]), zero, block - 1)
-        dense = max(1024, facts[probe // values * FACTS + 2] + 31 >> 5)
-        if counts[probe] >= dense:
-            bitmaps[probe] = (block - 1) * _TERMS_PER_PAGE + term if block else 0
-            for other in range(0 if block else term):
-                bitmaps[probe] += _sum(data, five, terms, width, other, other + 1) >= dense
-    return 0
-
-
-def read_postings(
-    positions: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    counts: Pointer,
-    begins: Pointer,
-    facts: Pointer,
-    probes: int,
-    values: int,
-) -> int:
-    """Reads ranges of postings, whose pages follow each other."""
-    found, page = 0, 0
-    for probe in range(probes):
-        at, end = begins[probe], begins[probe] + counts[probe]
-        while at < end:
-            data, size, first = pages[page], sizes[page], at % _POSTINGS_PER_PAGE
-            if size < 1 or data[0] > 4:
-                return -1
-            width, row = np.int64(data[0]), np.int64(0)
-            stored = (size - 1) // width if width else np.int64(_POSTINGS_PER_PAGE)
-            last = min(first + end - at, _POSTINGS_PER_PAGE)
-            if last > stored:
-                return -1
-            for index in range(first, last):
-                row += _sum(data, np.int64(1), stored, width, index, index + 1)
-                positions[found] = probe // values << ROW_BITS | row
-                found += 1
-            if row >= facts[probe // values * FACTS + 2]:
-                return -1
-            at, page = at + last - first, page + 1
-    return found
-
-
-def read_hashes(
-    positions: Pointer,
-    counts: Pointer,
-    pages: Pointer,
-    sizes: Pointer,
-    hashes: Pointer,
-    facts: Pointer,
-    probes: int,
-    values: int,
-    room: int,
-) -> int:
-    """Counts the rows with each hash, and lists the first ``room`` of them. Returns their number.
-
-    Each hash has 32 bits, shifted so that those which have selected its page are gone.
-    """
-    found = 0
-    for probe in range(probes):
-        data, size = pages[probe], sizes[probe]
-        counts[probe] = 0
-        if not size:
-            continue
-        if size < 6 or not 8 <= data[4] <= 32 or not 0 < data[5] <= 8:
-            return -1
-        count, kept, halves = (
-            _big_endian(data, np.int64(0), 4),
-            np.int64(data[4]),
-            np.int64(data[5]),
-        )
-        lows, whole = 6 + (count + (1 << kept - 8) + 7 >> 3), halves >> 1
-        if size != lows + count * (1 + whole) + (halves & 1) * (count + 1 >> 1):
-            return -1
-        # Entry i has bit i + h of the bitmap, so the entries with the high bits h follow h zeros.
-        sought = hashes[probe] >> 32 - kept
-        high, bit, zeros = sought >> 8, 48, np.int64(0)
-        while bit < 8 * lows and zeros + 8 <= high:
-            zeros += 8 - _bit_count(data[bit >> 3])
-            bit += 8
-        while bit < 8 * lows and zeros <= high:
-            entry = bit - 48 - zeros
-            if not data[bit >> 3] >> 7 - (bit & 7) & 1:
-                zeros += 1
-            elif zeros == high and entry < count and data[lows + entry] == sought & 0xFF:
-                row, at = np.int64(0), lows + count
-                for plane in range(whole):
-                    row |= np.int64(data[at + plane * count + entry]) << 8 * plane
-                if halves & 1:
-                    pair = np.int64(data[at + whole * count + (entry >> 1)])
-                    row |= (pair >> 4 * (entry & 1) & 15) << 8 * whole
-                if row >= facts[probe // values * FACTS + 2]:
-                    return -1
-                if found < room:
-                    positions[found] = probe // values << ROW_BITS | row
-                found, counts[probe] = found + 1, counts[probe] + 1
-            bit += 1
-    return found
-
-
-def in_bitmaps(
-    flags: Pointer, pages: Pointer, sizes: Pointer, positions: Pointer, count: int, segments: int
-) -> int:
-    """Flags the rows that are in the bitmap of their segment."""
-    for at in range(count):
-        segment, row = positions[at] >> ROW_BITS, positions[at] & ROW_MASK
-        if not 0 <= segment < segments or 0 < sizes[segment] <= row >> 3:
-            return -1
-        flags[at] = sizes[segment] and pages[segment][row >> 3] >> (row & 7) & 1
-    return 0
-
-
 HELPERS: Final = (
-    *(_big_endian, _bit_count, _ones, _word_sum, _sum, _header, _rank),
-    *(_are_integers, _integer, _string, _search, _counts),
+    *(big_endian, bit_count, _ones, _word_sum, range_sum, page_header, _rank),
+    *(are_integers, integer_at, string_at),
     *(_scale, _all_integers, _from_planes),
 )
 """The functions that loops call."""
 PAGES: Final = "pages"
 """In place of an element type: a pointer to bytes."""
-_BLOCKS: Final = (PAGES, "int64")
+BLOCKS: Final = (PAGES, "int64")
 POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
     locate: (*["int64"] * 6, "uint8"),
-    pick_numbers: ("int64", "float64", "uint8", *_BLOCKS, *["int64"] * 4),
-    pick_strings: ("uint8", "int32", "uint8", *_BLOCKS, *["int64"] * 3),
+    pick_numbers: ("int64", "float64", "uint8", *BLOCKS, *["int64"] * 4),
+    pick_strings: ("uint8", "int32", "uint8", *BLOCKS, *["int64"] * 3),
     decode_numbers: (
         *("int64", "int32", "int16", "int8", "uint8"),
         *("int64", "float64", "uint8", "int64", "int64"),
     ),
-    find_terms: ("int64", *_BLOCKS, "int64", "uint8"),
-    count_terms: (*["int64"] * 3, *_BLOCKS, *["int64"] * 3, "uint8"),
-    read_postings: ("int64", *_BLOCKS, *["int64"] * 3),
-    read_hashes: ("int64", "int64", *_BLOCKS, "int64", "int64"),
-    in_bitmaps: ("uint8", *_BLOCKS, "int64"),
 }

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from leaf.compiled import page_source
+from leaf.compiled import index_source, page_source
 
 Pointer = Any
 PREFIX: Final = "alder"
@@ -270,6 +270,8 @@ _REDUCED: Final = [
     for index in _INDEXES[1:]
     for value in _VALUES
 ]
+PAGE_LOOPS: Final = {**page_source.POINTER_TYPES, **index_source.POINTER_TYPES}
+"""The loops over stored blocks, each of which is compiled for one set of types."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     count: [("int64", index) for index in _INDEXES],
     mark: [("uint8", index) for index in _INDEXES],
@@ -285,7 +287,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     hash_words: [("uint64", "uint8", "int32", "uint8")],
     set_word_bits: [("uint8", "int32", "uint64")],
     take: [(value, value, index) for value in _INDEXES for index in _INDEXES],
-    **{loop: [types] for loop, types in page_source.POINTER_TYPES.items()},
+    **{loop: [types] for loop, types in PAGE_LOOPS.items()},
 }
 """The element types of the pointers for which each loop is compiled."""
 

@@ -12,9 +12,9 @@ from typing import Any, Final
 import numpy as np
 from numpy.typing import NDArray
 
-from leaf.compiled import page_source
+from leaf.compiled import index_source
 from leaf.compiled.page_loops import integers, run, zeros
-from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
+from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS, ROW_BITS
 from leaf.format.hashing import hash_value
 from leaf.format.postings import ROWS_PER_PAGE
 from leaf.format.segment_meta import HASH_PAGE, TERM_BITS, TERM_PAGE, TERMS, Index
@@ -68,14 +68,14 @@ class Equality:
             columns, range(TERMS << PAGE_BITS, len(columns) << BLOCK_BITS, 1 << BLOCK_BITS)
         )
         addresses = zeros(3 * probes)
-        run(page_source.find_terms, addresses, heads, sought, text, len(columns), width)
+        run(index_source.find_terms, addresses, heads, sought, text, len(columns), width)
         self._begins = zeros(len(self._counts))
         wanted = self._counts, self._begins, self._bitmaps
         is_all = len(places) == len(self._columns)
         found = wanted if is_all else (zeros(probes), zeros(probes), zeros(probes))
         facts = self._facts if is_all else integers(b"".join([one.facts for one in columns]))
         pages = fetch(columns, addresses)
-        run(page_source.count_terms, *found, pages, addresses, facts, sought, text, probes, width)
+        run(index_source.count_terms, *found, pages, addresses, facts, sought, text, probes, width)
         for every, own in () if is_all else zip(wanted, found, strict=True):
             for number, at in enumerate(places):
                 every[at * width : (at + 1) * width] = own[number * width : (number + 1) * width]
@@ -100,7 +100,7 @@ class Equality:
         while len(rows) < found <= _HASHED_MAX:
             rows = np.empty(found, np.int64)
             arrays = rows, counts, pages, rests, self._facts
-            found = run(page_source.read_hashes, *arrays, len(pages), self._width, found)
+            found = run(index_source.read_hashes, *arrays, len(pages), self._width, found)
         self._hashed, self.exact = rows[:found], not found
         self.paths.append(hashes.PATH)
         self._is_listed = found <= _HASHED_MAX
@@ -135,10 +135,10 @@ class Equality:
                 )
             ]
             arrays = found, fetch(self._columns, addresses), counts, begins, self._facts
-            run(page_source.read_postings, *arrays, len(counts), width)
+            run(index_source.read_postings, *arrays, len(counts), width)
         if self._hashed is not None and len(hashed := self._hashed):
             if len(hashed) > sum([self.counts[at] for at in places]) - len(found):
-                hashed = hashed[np.isin(hashed >> page_source.ROW_BITS, places)]
+                hashed = hashed[np.isin(hashed >> ROW_BITS, places)]
             if len(found) or len(hashed) > 1:
                 return np.unique(np.concatenate([found, hashed]))
             return hashed
@@ -158,7 +158,7 @@ class Equality:
                 for at in range(places[-1] + 1)
             ]
             bitmaps = fetch(self._columns, addresses)
-            run(page_source.in_bitmaps, found, bitmaps, positions, len(found), len(bitmaps))
+            run(index_source.in_bitmaps, found, bitmaps, positions, len(found), len(bitmaps))
         if len(dense) < len(places):
             own = self.positions([at for at in places if at not in dense])
             if len(own):

@@ -24,3 +24,15 @@ def model(server: tuple[str, Model]) -> Model:
 def _without_page_loops(monkeypatch: pytest.MonkeyPatch) -> None:
     """An earlier test may have started to load them, which would change counts of work."""
     monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", Library())
+
+
+@pytest.fixture(scope="session")
+def compiled() -> Library:
+    loaded = Library()
+    loaded.load()
+    return loaded
+
+
+@pytest.fixture
+def with_page_loops(monkeypatch: pytest.MonkeyPatch, compiled: Library) -> None:
+    monkeypatch.setattr("leaf.compiled.page_loops.LIBRARY", compiled)

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from leaf.compiled import page_loops, page_source
+from leaf.compiled import page_loops, source
 
 
 def in_python(loop, *arguments):
@@ -14,7 +14,7 @@ def in_python(loop, *arguments):
         elif isinstance(one, int):
             passed.append(one)
         else:
-            kind = np.dtype(page_source.POINTER_TYPES[loop][len(passed)])
+            kind = np.dtype(source.PAGE_LOOPS[loop][len(passed)])
             passed.append(np.frombuffer(one, kind, memoryview(one).nbytes // kind.itemsize))
     try:
         with np.errstate(over="ignore"):

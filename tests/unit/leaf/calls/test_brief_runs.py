@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from itertools import count
 
 import pytest
 from asked_shard import asked_shard, fragment_of
@@ -9,15 +10,12 @@ from asked_shard import asked_shard, fragment_of
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.tasks.lanes import Workers
 from leaf.calls.brief_runs import BriefRuns
-from leaf.compiled import page_loops
-from leaf.compiled.library import Library
+from leaf.engine.duckdb_pool import BRIEF_ROWS
 from leaf.query.executor import run_fragment
 
 
 @pytest.fixture
-def asked(tmp_path, monkeypatch):
-    monkeypatch.setattr(page_loops, "LIBRARY", Library())
-    page_loops.LIBRARY.load()
+def asked(tmp_path, with_page_loops):
     with asked_shard(tmp_path) as shard:
         rows = [{"n": n, "word": "common" if n % 4 else f"w{n % 400}"} for n in range(4_000)]
         shard.push(rows, seal=True)
@@ -73,11 +71,32 @@ def test_new_segments_are_first_read_on_a_thread(asked):
         "select n from c where word = 'w4' and n % 3 = 0",
         "select n from c where n between 5 and 7",
         "select _doc from c where word = 'w4'",
-        "select word, count(*) from c where word = 'w4' group by 1",
+        "select n from c order by n desc limit 3",
     ],
 )
 def test_other_work_stays_on_threads(asked, sql):
     assert [one[1:] for one in places(asked, [sql] * 3)] == [("thread",)] * 3
+
+
+@pytest.mark.parametrize(
+    ("sql", "rows"),
+    [
+        ("select word, sum(n) from c where n > 1 group by 1", 101),
+        ("select count(distinct word) from c", None),
+        ("select n from c order by n desc limit 3", 3),
+    ],
+)
+def test_only_a_few_new_rows_are_read_on_the_loop(asked, monkeypatch, sql, rows):
+    monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
+    numbers = count(10_000)
+
+    def push(size):
+        return lambda: asked.push([{"n": next(numbers), "word": "w4"} for _ in range(size)])
+
+    steps = [push(10), sql, sql, push(10), sql, push(BRIEF_ROWS + 1), sql]
+    found = places(asked, steps)
+    assert [one[1:] for one in found[2:]] == [("loop",), ("loop", "thread")]
+    assert rows is None or {one[0] for one in found} == {rows}
 
 
 def test_a_slow_run_keeps_its_kind_off_the_loop(asked):

@@ -17,16 +17,7 @@ from leaf.format.pages import encode_page, encode_values
 KINDS = [pa.int8(), pa.int16(), pa.int32(), pa.int64(), pa.timestamp("us"), pa.float64()]
 
 
-@pytest.fixture(scope="module")
-def compiled():
-    loaded = Library()
-    loaded.load()
-    return loaded
-
-
-@pytest.fixture(autouse=True)
-def loaded(monkeypatch, compiled):
-    monkeypatch.setattr(page_loops, "LIBRARY", compiled)
+pytestmark = pytest.mark.usefixtures("with_page_loops")
 
 
 def page_values(rng, kind, rows):

@@ -43,16 +43,8 @@ def document(rng, n, part):
     return {k: v for k, v in made.items() if k == "n" or (k not in absent and rng.random() > 0.05)}
 
 
-@pytest.fixture(scope="module")
-def compiled():
-    loaded = Library()
-    loaded.load()
-    return loaded
-
-
 @pytest.fixture(autouse=True)
-def loaded(monkeypatch, compiled):
-    monkeypatch.setattr(page_loops, "LIBRARY", compiled)
+def loaded(monkeypatch, with_page_loops):
     monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
     monkeypatch.setattr(few_rows, "BUILT_ROWS_MAX", 0)
 
