@@ -19,6 +19,7 @@ from functools import partial
 
 from aggregator.binding.binder import Bound
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, NoSplitError, Splitter
+from aggregator.planning.shifted_sums import shifted_sums
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import DirectFinish, describe_top, direct_finish, final_select
@@ -98,7 +99,8 @@ def _split_select(
     assert isinstance(node, Select)
     items = [tree.named(item, name) for item, name in zip(node.items, bound.columns, strict=True)]
     prefix = bound.bindings.prefix
-    splitter = Splitter({reference.alias}, functions, prefix, distribution, items)
+    shifted = shifted_sums(items, reference)
+    splitter = Splitter({reference.alias}, functions, prefix, distribution, items, shifted)
     for key in _keys(node, items, splitter):
         splitter.add_key(tree.named(key, ""))
     conditions = _conditions(node, splitter)

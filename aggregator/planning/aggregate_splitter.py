@@ -4,11 +4,12 @@ Each key and each aggregate becomes a column of the table of final groups. If an
 any other data from the rows, the statement can't run as class `partials`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.functions.allowed import DISTINCT, EXPORTED, NUMERIC, SKETCHES
+from aggregator.planning.shifted_sums import Shift
 from aggregator.reads import pushdown
 from aggregator.reads.distribution import Distribution
 from aggregator.statement.aliases import resolve_term
@@ -86,6 +87,7 @@ class Splitter:
     prefix: str
     distribution: Distribution
     items: list[Expression]
+    shifted: Mapping[Expression, Shift]
     keys: dict[Expression, tuple[str, Expression]] = field(default_factory=dict)
     states: dict[Expression, tuple[Aggregate, Function]] = field(default_factory=dict)
     arguments: dict[str, Expression] = field(default_factory=dict)
@@ -145,6 +147,8 @@ class Splitter:
         For a call such as ``list(x ORDER BY x)``, the list is collected unordered and then sorted.
         That gives the same result, because elements that tie in this order are equal.
         """
+        if shift := self.shifted.get(tree.identity(call)):
+            return shift.result(lambda part: tree.column(GROUPS, self._aggregate(part)))
         orders = call.orders
         if len(orders) != 1 or tree.function_name(call) not in _LISTS or call.distinct:
             return tree.column(GROUPS, self._aggregate(call))
