@@ -100,10 +100,11 @@ def unlogged_options() -> WriteOptions:
     return options
 
 
-def read_options() -> ReadOptions:
-    """Options for a scan, which verifies checksums."""
+def read_options(verify: bool = True) -> ReadOptions:
+    """Options for a read. Unverified blocks are not cached, because other reads trust them."""
     options = ReadOptions()
-    options.set_verify_checksums(True)
+    options.set_verify_checksums(verify)
+    options.fill_cache(verify)
     return options
 
 

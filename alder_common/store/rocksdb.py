@@ -45,6 +45,7 @@ from alder_common.store.sizes import directory_bytes
 from alder_common.store.suspension import Suspension
 
 _DEFAULT: Final = "default"
+_UNVERIFIED: Final = read_options(verify=False)
 _BLOB_GC: Final = "enable_blob_garbage_collection"
 
 
@@ -300,15 +301,20 @@ class Store:
             value: bytes | None = self._families[family].get(key)
         return value
 
-    def get_many(self, family: str, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Returns the values of several keys, in the order of the given keys."""
+    def get_many(
+        self, family: str, keys: Sequence[bytes], verify: bool = True
+    ) -> list[bytes | None]:
+        """Returns the values of several keys, in the order of the given keys.
+
+        Without ``verify``, a value may be damaged, or belong to another key.
+        """
         if not keys:
             return []
         # This is `_reading`, written out, because its context managers cost as much as the read.
         self._check_open()
         self._suspension.begin_use(self._reopen)
         try:
-            found = self._families[family][list(keys)]
+            found = self._families[family].get(list(keys), None, None if verify else _UNVERIFIED)
         except Exception as error:
             raise store_failure(self.path, "read", error) from error
         finally:

@@ -29,6 +29,8 @@ TYPED_VERSION: Final = 5
 """The version for document templates that have a time or SHORT_DECIMAL placeholder."""
 BASE_VERSION: Final = 4
 _HEADER: Final = struct.Struct(">BII")
+CHECKSUM: Final = slice(_HEADER.size - 4, _HEADER.size)
+"""Where a framed block has its checksum."""
 _LEVEL: Final = 1
 """The zstd level. Higher levels are several times slower and do not make columns smaller."""
 

@@ -6,6 +6,7 @@ error names the segment and the shard.
 
 import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar, cast
@@ -18,7 +19,7 @@ from alder.errors import AlderError
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.dictionary import StoredDictionary
-from leaf.format.directory import decode_directory
+from leaf.format.directory import Directory
 from leaf.format.meta_block import legacy_zones
 from leaf.format.segment_meta import (
     COLUMN_PARTS,
@@ -38,8 +39,10 @@ from leaf.segment.read_counts import may_evict, note_cached, note_read
 
 T = TypeVar("T")
 _SCOPE: Final = struct.Struct(">Q")
-_LISTED_BYTES: Final = 128
-"""The memory of one entry of a decoded directory."""
+_LISTED_BLOCKS_MIN: Final = 8
+"""So many blocks are checked against the directory, in place of RocksDB's slow checksums."""
+_LISTED_CACHE_BYTES_MIN: Final = 16 << 20
+"""A smaller cache would not keep the directory from one read to the next."""
 
 
 class SegmentBlocks:
@@ -105,28 +108,36 @@ class SegmentBlocks:
 
     def check_absent(self, key: bytes, is_optional: bool) -> None:
         """Raises AlderError(CORRUPT) unless the segment never had a block that the store lacks."""
-        if not is_optional or (not self.is_legacy and key in self._directory()):
+        if not is_optional or (not self.is_legacy and self._directory().has(key)):
             raise corrupt(f"{self.what('a block')} is missing")
 
-    def _directory(self) -> dict[bytes, int]:
-        def load() -> dict[bytes, int]:
+    def _directory(self) -> Directory:
+        found = cast("Directory | None", self.peek_cached(DIRECTORY_SUFFIX))
+        if found is None:
             data = self.block(keyspace.COLUMNS, DIRECTORY_SUFFIX)
-            return decode_directory(data, self.what("the directory"))
-
-        return self.cached(DIRECTORY_SUFFIX, load, lambda found: len(found) * _LISTED_BYTES)
+            found = Directory(data, self.what("the directory"))
+            self.replace_cached(DIRECTORY_SUFFIX, found, found.size_bytes)
+        return found
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
         """Reads several column blocks in one store call. Raises CORRUPT if any block is missing."""
         prefix = keyspace.number_key(self.number)
+        whole_keys = [prefix + key for key in keys]
         note_read(self.scope, len(keys))
+        is_many = len(keys) >= _LISTED_BLOCKS_MIN and self.cache_bytes >= _LISTED_CACHE_BYTES_MIN
+        if is_many and not self.is_legacy:
+            # If anything is wrong, the verified read below finds out what.
+            with suppress(AlderError):
+                found = self._store.get_many(keyspace.COLUMNS, whole_keys, verify=False)
+                if None not in found and self._directory().lists(keys, cast("list[bytes]", found)):
+                    return cast("list[bytes]", found)
         try:
-            found = self._store.get_many(keyspace.COLUMNS, [prefix + key for key in keys])
+            found = self._store.get_many(keyspace.COLUMNS, whole_keys)
         except AlderError as error:
             raise self._unread(error) from error
-        blocks = [data for data in found if data is not None]
-        if len(blocks) != len(keys):
+        if None in found:
             raise corrupt(f"{self.what('a block')} is missing")
-        return blocks
+        return cast("list[bytes]", found)
 
     def get_cached(self, key: bytes) -> object | None:
         """The value cached for this segment under ``key``; None on a miss."""

@@ -22,7 +22,7 @@ from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import SortedEntries, packed_tag
 from alder_common.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.directory import encode_directory
+from leaf.format.directory import encode_directory, entry_of
 from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
 from leaf.format.meta_block import encode_meta
@@ -135,7 +135,7 @@ def seal(
         blocks.extend(parts)
     first, last = (tuple(ends(row_ids).tolist()) for ends in (first_row_ids, last_row_ids))
     meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse, first)
-    blocks += closing_blocks(meta, {block.suffix: len(block.value) for block in blocks})
+    blocks += closing_blocks(meta, {block.suffix: entry_of(block.value) for block in blocks})
     return SealedSegment(table.num_rows, tuple(blocks))
 
 
@@ -145,10 +145,10 @@ def _is_large(json: pa.Array) -> bool:
     return is_large(max(int(offsets[-1] - offsets[0]), text_bytes(len(json), page_rows_of(json))))
 
 
-def closing_blocks(meta: SegmentMeta, sizes: Mapping[bytes, int]) -> list[Block]:
-    """Builds a segment's directory and metadata, given the sizes of its other blocks by suffix."""
+def closing_blocks(meta: SegmentMeta, entries: Mapping[bytes, bytes]) -> list[Block]:
+    """Builds a segment's directory and metadata, given the entries of its other blocks."""
     return [
-        Block(keyspace.COLUMNS, DIRECTORY_SUFFIX, encode_directory(sizes)),
+        Block(keyspace.COLUMNS, DIRECTORY_SUFFIX, encode_directory(entries)),
         Block(keyspace.COLUMNS, META_SUFFIX, encode_meta(meta)),
     ]
 

@@ -19,6 +19,7 @@ from typing import Final
 from alder.errors import AlderError
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
+from leaf.format.directory import entry_of
 from leaf.format.segment_meta import Block
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.segment.blocks import SegmentBlocks
@@ -43,8 +44,9 @@ class BlockWriter:
         self._lock = lock
         self._putting = threading.Lock()
         self._batch = store.batch()
-        self.sizes: Final[dict[bytes, int]] = {}
-        """The size of each block so far, by key suffix."""
+        self._size_bytes = 0
+        self.entries: Final[dict[bytes, bytes]] = {}
+        """The directory's entry for each block so far, by key suffix."""
 
     def put(self, blocks: Iterable[Block]) -> None:
         """Writes blocks, in batches not much larger than BATCH_BYTES_MAX. Raises UNAVAILABLE."""
@@ -52,7 +54,8 @@ class BlockWriter:
         with self._putting:
             for block in blocks:
                 self._batch.put(block.family, prefix + block.suffix, block.value)
-                self.sizes[block.suffix] = len(block.value)
+                self.entries[block.suffix] = entry_of(block.value)
+                self._size_bytes += len(block.value)
                 if self._batch.size_bytes >= BATCH_BYTES_MAX:
                     self._write()
 
@@ -60,7 +63,7 @@ class BlockWriter:
         """Flushes all blocks to disk and returns their total size. Raises UNAVAILABLE."""
         self._write()
         flush_segments(self._store)
-        return sum(self.sizes.values())
+        return self._size_bytes
 
     def _write(self) -> None:
         with self._lock:

@@ -181,7 +181,7 @@ class _Merge:
             columns |= {name: meta for name, meta in zip(names, found, strict=True) if meta}
         first, last = row_ids.first_row_ids, row_ids.last_row_ids
         meta = SegmentMeta(len(order), last, columns, self._cluster_by, lists, sparse, first)
-        self._writer.put(closing_blocks(meta, self._writer.sizes))
+        self._writer.put(closing_blocks(meta, self._writer.entries))
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 
     def _add_entries(

@@ -12,7 +12,7 @@ from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
-from leaf.format.directory import decode_directory
+from leaf.format.directory import Directory
 from leaf.format.frame import FRAME_FORMAT, check_frame
 from leaf.format.keyspace import Manifest, SegmentEntry
 from leaf.format.meta_block import decode_meta
@@ -161,7 +161,7 @@ class Scrub:
                 needed = {META_SUFFIX, *_needed(meta.columns)}
             else:
                 listed = self._required(prefix + DIRECTORY_SUFFIX, f"the directory of {what}")
-                needed = {META_SUFFIX, DIRECTORY_SUFFIX, *decode_directory(*listed)}
+                needed = {META_SUFFIX, DIRECTORY_SUFFIX, *Directory(*listed).keys()}
         except AlderError as error:
             yield _corrupt(error)
             return

@@ -1,6 +1,8 @@
 """Dictionaries in pages, the directory of blocks, and the segments of earlier releases."""
 
 import random
+import re
+from contextlib import closing
 from dataclasses import asdict
 
 import numpy as np
@@ -10,14 +12,16 @@ import pytest
 from stored_segments import StoredSegments
 
 from alder.errors import AlderError, Reason
+from alder_common.store.rocksdb import Store
 from leaf.format import dictionary, keyspace, postings
-from leaf.format.directory import decode_directory, encode_directory
+from leaf.format.directory import Directory, encode_directory, entry_of
 from leaf.format.frame import framed
 from leaf.format.meta_block import decode_meta
 from leaf.format.segment_meta import (
     DIRECTORY_SUFFIX,
     HASH_PAGE,
     META_SUFFIX,
+    PAGE,
     ZONES,
     Block,
     parts_of,
@@ -120,12 +124,59 @@ def test_a_lost_page_of_a_hash_index_is_damage_and_an_empty_one_is_not(segments,
     assert raised.value.reason is Reason.CORRUPT
 
 
-def test_the_directory_lists_every_block_with_its_size():
-    *blocks, directory, _ = seal([table_of(1)]).blocks
-    assert decode_directory(directory.value, "it") == {one.suffix: len(one.value) for one in blocks}
-    assert len(directory.value) < 5 * len(blocks)
-    odd = {suffix(0, 0): 0, suffix(2**32 - 1, 255, 2**32 - 1): 2**32 - 1}
-    assert decode_directory(encode_directory(odd), "it") == odd
+def test_the_directory_lists_every_block_with_its_size_and_checksum():
+    *blocks, stored, _ = seal([table_of(1)]).blocks
+    directory, keys = Directory(stored.value, "it"), [one.suffix for one in blocks]
+    values = [one.value for one in blocks]
+    assert directory.keys() == sorted(keys)
+    assert directory.lists(keys, values)
+    assert not directory.lists(keys, values[::-1])
+    assert not directory.lists([suffix(99, 0)], values[:1])
+    assert len(stored.value) < 9 * len(blocks)
+    odd = [suffix(0, 0), suffix(1, 0), suffix(2**32 - 1, 255, 2**32 - 2)]
+    directory = Directory(encode_directory(dict.fromkeys(odd, entry_of(values[0]))), "it")
+    assert directory.keys() == odd
+    assert all(map(directory.has, odd))
+    assert not any(map(directory.has, [suffix(0, 1), suffix(2**32 - 1, 255, 2**32 - 1)]))
+
+
+def test_a_read_without_the_checksums_of_rocksdb_never_returns_another_page(segments, monkeypatch):
+    numbers = np.random.default_rng(1).integers(1 << 62, size=100_000)
+    number = segments.sealed([pa.table({"_birth": np.arange(100_000), "int:n": numbers})]).number
+    get_many, reads = Store.get_many, []
+
+    def swapping(store, family, keys, verify=True):
+        found = get_many(store, family, keys, verify)
+        if parts_of(keys[0][-9:])[1] == PAGE:
+            reads.append(verify)
+            if swaps and not verify:
+                found[:2] = found[1::-1]
+        return found
+
+    monkeypatch.setattr(Store, "get_many", swapping)
+    for swaps in (False, True):
+        reads.clear()
+        assert np.array_equal(segments.opened(number).whole("int:n"), numbers)
+        assert reads == [False, *[True] * swaps]
+
+
+def test_a_damaged_table_gives_the_right_column_or_an_error(tmp_path):
+    chance = np.random.default_rng(2)
+    columns = {f"int:{bits}": chance.integers(1 << bits, size=100_000) for bits in (1, 20, 21)}
+    with StoredSegments.at(tmp_path) as made:
+        number = made.sealed([pa.table({"_birth": np.arange(100_000), **columns})]).number
+        [name] = re.findall(r"^ (\d+):\d+\[", made.store.files(keyspace.COLUMNS), re.MULTILINE)
+    path = tmp_path / "s" / f"{name:0>6}.sst"
+    intact, errors = path.read_bytes(), 0
+    for at in chance.integers(len(intact), size=60).tolist():
+        path.write_bytes(intact[:at] + bytes([intact[at] ^ 1 << at % 8]) + intact[at + 1 :])
+        try:
+            with closing(Store(tmp_path / "s", keyspace.FAMILIES, read_only=True)) as store:
+                segment = StoredSegments(store).opened(number)
+                assert all(np.array_equal(segment.whole(k), v) for k, v in columns.items())
+        except AlderError:
+            errors += 1
+    assert errors
 
 
 def test_a_segment_of_an_earlier_release_has_its_zone_maps_and_is_converted(segments, monkeypatch):
