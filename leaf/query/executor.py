@@ -187,7 +187,7 @@ def _top_n(run: _Run, _: Step) -> None:
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
     lookup = PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards, run.tools.engine))
+    return FragmentResult(lookup.result(run.shards))
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:

@@ -1,7 +1,9 @@
 """Makes the result of a point lookup from its rows: their columns, in order and up to the limit."""
 
-from collections.abc import Sequence
-from itertools import groupby
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import groupby, islice
+from operator import call
 from typing import Final, NamedTuple, cast
 
 import numpy as np
@@ -12,13 +14,13 @@ from numpy.typing import NDArray
 from alder.catalog.field_types import ROW_COLUMN
 from alder.v1 import leaf_pb2
 from leaf.compiled import page_loops
-from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.prepared import InputColumns, PreparedFragment
 from leaf.query.selective import BRIEF_VALUES, selections
 from leaf.rows.row_ids import Streams
 from leaf.scan.checks import TAGS
 from leaf.scan.lookup_values import BoundColumn
+from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
@@ -33,29 +35,49 @@ class Matched(NamedTuple):
     streams: Streams
 
     def columns(
-        self, readers: Sequence[BoundColumn], cancellation: Cancellation
+        self, readers: Sequence[BoundColumn], reader: ValueReader
     ) -> list[pa.Array | pa.ChunkedArray]:
         """The values of at least one row. Raises AlderError(CORRUPT)."""
         rows, streams = self
         names = [one.stored for one in readers if one.stored]
-        if len(names) < len(readers) or rows.rows_count * len(names) > BRIEF_VALUES:
-            cancellation.may_take_long()
+        is_many = rows.rows_count * len(names) > BRIEF_VALUES
+        if is_many or len(names) < len(readers):
+            reader.cancellation.may_take_long()
         if isinstance(rows, SelectedRows):
             return [one.of(rows, streams) for one in readers]
-        found = rows.values(names) or []
-        if len(found) == len(readers):
-            return found
-        cancellation.may_take_long()
-        known, parts = dict(zip(names, found, strict=False)), list(selections(rows))
-        order = rows.positions.argsort()
-        places = None if (order[1:] > order[:-1]).all() else pa.array(order.argsort())
+        unread, groups = 0, [names]
+        if is_many:
+            unread = sum(one.rows for one in rows.segments if not all(map(one.has_cached, names)))
+            names = [one for one in names if not rows.prefers_decoded(one)]
+            groups = [one for one in (names[::2], names[1::2]) if one]
+        found = reader.map(rows.values, groups, unread)
+        known = {
+            name: values
+            for group, own in zip(groups, found, strict=True)
+            for name, values in zip(group, own or (), strict=False)
+        }
+        others = [one for one in readers if one.stored not in known]
+        rest = _by_segment(rows, streams, others, reader, unread)
+        return [known[one.stored] if one.stored in known else next(rest) for one in readers]
 
-        def by_segment(reader: BoundColumn) -> pa.ChunkedArray:
-            chunks = [chunk for one in parts for chunk in reader.of(one, streams).chunks]
-            column = pa.chunked_array(chunks, reader.kind)
-            return column if places is None else column.take(places)
 
-        return [known[one.stored] if one.stored in known else by_segment(one) for one in readers]
+def _by_segment(
+    rows: SegmentRows,
+    streams: Streams,
+    readers: Sequence[BoundColumn],
+    reader: ValueReader,
+    unread: int,
+) -> Iterator[pa.ChunkedArray]:
+    """Reads each column in each segment by itself; on all cores if many rows are ``unread``."""
+    reader.cancellation.may_take_long()
+    parts, order = list(selections(rows)), rows.positions.argsort()
+    places = None if (order[1:] > order[:-1]).all() else pa.array(order.argsort())
+    reads = [partial(one.of, part, streams) for one in readers for part in parts]
+    pieces = iter(reader.map(call, reads, unread))
+    for one in readers:
+        chunks = [chunk for piece in islice(pieces, len(parts)) for chunk in piece.chunks]
+        column = pa.chunked_array(chunks, one.kind)
+        yield column if places is None else column.take(places)
 
 
 class ResultColumns:
@@ -83,9 +105,7 @@ class ResultColumns:
         if not all(one.kind in TAGS for one in self._orders):
             raise Unsupported
 
-    def table(
-        self, found: Sequence[Matched], is_sorted: bool, engine: Engine, cancellation: Cancellation
-    ) -> pa.Table:
+    def table(self, found: Sequence[Matched], is_sorted: bool, reader: ValueReader) -> pa.Table:
         """The result. ``is_sorted``: the rows are the first by the first sort key, in order.
 
         Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT.
@@ -96,12 +116,12 @@ class ResultColumns:
         if len(found) > 1 or (found and isinstance(found[0].rows, SelectedRows)):
             found = _joined(found) if page_loops.are_loaded() else found
         if not (self._orders and found) or (is_sorted and len(self._orders) == 1):
-            table = self._table(found, cancellation)
+            table = self._table(found, reader)
         elif len(found) == 1 and isinstance(rows := found[0].rows, SegmentRows):
-            rows = rows.taken(self._sorted(found, cancellation))
-            table = self._table([Matched(rows, found[0].streams)], cancellation)
+            rows = rows.taken(self._sorted(found, reader))
+            table = self._table([Matched(rows, found[0].streams)], reader)
         else:
-            chosen = self._sorted(found, cancellation)
+            chosen = self._sorted(found, reader)
             begins = np.cumsum([0, *(one.rows.rows_count for one in found[:-1])])
             order = chosen.argsort()
             parts = np.split(chosen[order], chosen[order].searchsorted(begins[1:]))
@@ -110,13 +130,13 @@ class ResultColumns:
                 for one, part, begin in zip(found, parts, begins, strict=True)
                 if len(part)
             ]
-            table = self._table(found, cancellation).take(pa.array(order.argsort()))
-        return self._with_objects(table, engine, cancellation) if self._objects else table
+            table = self._table(found, reader).take(pa.array(order.argsort()))
+        return self._with_objects(table, reader) if self._objects else table
 
-    def _table(self, found: Sequence[Matched], cancellation: Cancellation) -> pa.Table:
+    def _table(self, found: Sequence[Matched], reader: ValueReader) -> pa.Table:
         schema, readers = self._schema, self._readers
         tables = [
-            pa.Table.from_arrays(one.columns(readers, cancellation), schema=schema)
+            pa.Table.from_arrays(one.columns(readers, reader), schema=schema)
             for one in found
             if one.rows.rows_count
         ]
@@ -124,19 +144,19 @@ class ResultColumns:
             return tables[0]
         return pa.concat_tables(tables) if tables else schema.empty_table()
 
-    def _with_objects(
-        self, table: pa.Table, engine: Engine, cancellation: Cancellation
-    ) -> pa.Table:
+    def _with_objects(self, table: pa.Table, reader: ValueReader) -> pa.Table:
         """The result, with the selected objects in the place of the documents that have them."""
-        found = objects_at(table[DOCUMENTS], list(self._objects.values()), engine, cancellation)
+        found = objects_at(
+            table[DOCUMENTS], list(self._objects.values()), reader.engine, reader.cancellation
+        )
         made = dict(zip(self._objects, found, strict=True))
         names = self._selection.columns
         return pa.table({name: made[name] if name in made else table[name] for name in names})
 
-    def _sorted(self, found: Sequence[Matched], cancellation: Cancellation) -> NDArray[np.int64]:
+    def _sorted(self, found: Sequence[Matched], reader: ValueReader) -> NDArray[np.int64]:
         """The indexes of the top-N rows, in order. Raises Unsupported for NaN and intervals."""
         selection, names = self._selection, [*map(str, range(len(self._orders)))]
-        parts = [one.columns(self._orders, cancellation) for one in found]
+        parts = [one.columns(self._orders, reader) for one in found]
         keys = pa.concat_tables([pa.table(one, names) for one in parts])
         for column, one in zip(keys.columns, selection.orders, strict=True):
             if pa.types.is_interval(column.type) or (column.null_count and one.nulls_first_column):

@@ -17,7 +17,6 @@ import pyarrow as pa
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array, single_array
 from alder_common.fragments.physical_plan import accepts_any_rows
-from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.index_filter import CandidateRows
 from leaf.query.lookup_result import Matched, result_columns
@@ -50,7 +49,7 @@ class PointLookup:
         # If the index terms are the whole WHERE, indexes may leave nothing to check.
         self._known_checks = None if self._terms_decide and not self._flat else self._made_checks()
 
-    def result(self, shards: Sequence[ShardAtCut], engine: Engine) -> pa.Table:
+    def result(self, shards: Sequence[ShardAtCut]) -> pa.Table:
         """The rows, or their count. Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT."""
         for shard in shards:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
@@ -73,7 +72,7 @@ class PointLookup:
                 left = None if left is None else left - selected.rows_count
         found = [one for one in found if one.rows.rows_count]
         is_sorted = len(found) == 1 and any(one.found is found[0].rows for one in shards)
-        return columns.table(found, is_sorted, engine, self._cancellation)
+        return columns.table(found, is_sorted, self._reader)
 
     def matching(
         self, shard: ShardAtCut, tasks: Iterable[ScanTask], left: int | None = None

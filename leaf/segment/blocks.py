@@ -121,23 +121,33 @@ class SegmentBlocks:
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
         """Reads several column blocks in one store call. Raises CORRUPT if any block is missing."""
-        prefix = keyspace.number_key(self.number)
-        whole_keys = [prefix + key for key in keys]
-        note_read(self.scope, len(keys))
-        is_many = len(keys) >= _LISTED_BLOCKS_MIN and self.cache_bytes >= _LISTED_CACHE_BYTES_MIN
-        if is_many and not self.is_legacy:
-            # If anything is wrong, the verified read below finds out what.
-            with suppress(AlderError):
-                found = self._store.get_many(keyspace.COLUMNS, whole_keys, verify=False)
-                if None not in found and self._directory().lists(keys, cast("list[bytes]", found)):
-                    return cast("list[bytes]", found)
-        try:
-            found = self._store.get_many(keyspace.COLUMNS, whole_keys)
-        except AlderError as error:
-            raise self._unread(error) from error
+        found = self._listed(keyspace.COLUMNS, keys)
+        if found is None:
+            prefix = keyspace.number_key(self.number)
+            note_read(self.scope, len(keys))
+            try:
+                found = self._store.get_many(keyspace.COLUMNS, [prefix + key for key in keys])
+            except AlderError as error:
+                raise self._unread(error) from error
         if None in found:
             raise corrupt(f"{self.what('a block')} is missing")
         return cast("list[bytes]", found)
+
+    def _listed(self, family: str, keys: Sequence[bytes]) -> list[bytes | None] | None:
+        """Reads many blocks and checks them against the directory, which is faster than RocksDB.
+
+        Returns None for few blocks, and if anything is wrong. A usual read then finds out what.
+        """
+        if len(keys) < _LISTED_BLOCKS_MIN or self.is_legacy:
+            return None
+        if self.cache_bytes >= _LISTED_CACHE_BYTES_MIN:
+            prefix = keyspace.number_key(self.number)
+            with suppress(AlderError):
+                found = self._store.get_many(family, [prefix + key for key in keys], verify=False)
+                if None not in found and self._directory().lists(keys, cast("list[bytes]", found)):
+                    note_read(self.scope, len(keys))
+                    return found
+        return None
 
     def get_cached(self, key: bytes) -> object | None:
         """The value cached for this segment under ``key``; None on a miss."""
@@ -232,12 +242,20 @@ class SegmentBlocks:
 
 
 def read_together(wanted: Sequence[tuple[SegmentBlocks, int, bytes]]) -> list[bytes | None]:
-    """Reads blocks of a shard's segments by kind and key, in one call for each column family."""
-    groups: dict[tuple[Store, str], list[int]] = {}
+    """Reads blocks of a shard's segments by kind and key, in few calls to the store."""
+    by_segment: dict[tuple[SegmentBlocks, str], list[int]] = {}
     for at, (blocks, part, _) in enumerate(wanted):
         family = keyspace.COLUMNS if part in COLUMN_PARTS else keyspace.POSTINGS
-        groups.setdefault((blocks._store, family), []).append(at)
+        by_segment.setdefault((blocks, family), []).append(at)
     found: list[bytes | None] = [None] * len(wanted)
+    groups: dict[tuple[Store, str], list[int]] = {}
+    for (blocks, family), places in by_segment.items():
+        is_many = len(places) >= _LISTED_BLOCKS_MIN
+        if is_many and (listed := blocks._listed(family, [wanted[at][2] for at in places])):
+            for at, data in zip(places, listed, strict=True):
+                found[at] = data
+        else:
+            groups.setdefault((blocks._store, family), []).extend(places)
     for (store, family), places in groups.items():
         first = wanted[places[0]][0]
         keys = [keyspace.number_key(wanted[at][0].number) + wanted[at][2] for at in places]

@@ -1,6 +1,6 @@
 """Fetches blocks of many segments at once, decompressed but not decoded, for the compiled loops."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
@@ -12,7 +12,7 @@ from leaf.compiled import page_source
 from leaf.compiled.page_loops import integers
 from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
 from leaf.format.dictionary import TERMS_PER_PAGE
-from leaf.format.frame import unframed
+from leaf.format.frame import all_unframed, unframed
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import HASH_PAGE, PAGE, ZONES, ColumnMeta, Index, suffix
 from leaf.rows.pushed_rows import column_type
@@ -32,6 +32,7 @@ _BLOCK_MASK: Final = (1 << BLOCK_BITS) - 1
 _PAGE_MASK: Final = (1 << PAGE_BITS) - 1
 _NO_PART: Final = NO_BLOCK >> PAGE_BITS
 _FEW: Final = 64
+_TOGETHER_MIN: Final = 8
 _ENTRY_BYTES: Final = 300
 
 
@@ -111,10 +112,13 @@ def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes
         else:
             unread.append((key, column, part, suffix(meta.number, part, page)))
     stored = read_together([(column.blocks, part, end) for _, column, part, end in unread])
+    payloads = _payloads(
+        [(one[1], data) for one, data in zip(unread, stored, strict=True) if data is not None]
+    )
     for (key, column, part, end), data in zip(unread, stored, strict=True):
         if data is None:
             column.blocks.check_absent(end, part == HASH_PAGE)
-        loaded[key] = b"" if data is None else unframed(data, column.what)
+        loaded[key] = b"" if data is None else next(payloads)
     evicts = may_evict()
     for kind, own in groupby(loaded.items(), lambda one: one[0] >> PAGE_BITS):
         blocks = columns[kind << PAGE_BITS & ~_BLOCK_MASK].blocks
@@ -124,3 +128,13 @@ def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes
         if is_needed or sum(map(itemgetter(2), entries)) <= blocks.free_cache_bytes:
             blocks.cache.put_all(entries, blocks)
     return loaded
+
+
+def _payloads(blocks: Sequence[tuple[RawColumn, bytes]]) -> Iterator[bytes]:
+    """Decompresses a column's blocks together, because each call hands over the GIL."""
+    for column, same in groupby(blocks, itemgetter(0)):
+        own = [data for _, data in same]
+        if len(own) < _TOGETHER_MIN:
+            yield from (unframed(data, column.what) for data in own)
+        else:
+            yield from map(bytes, all_unframed(own, column.what))

@@ -27,6 +27,8 @@ _TEXT_BYTES_MAX: Final = 64 << 20
 """These bound the memory of one read. Beyond them, each segment is read by itself."""
 _PICKED_MIN: Final = 64
 """With more rows in each segment, columns that are decoded already are not read again."""
+_DECODED_PER_PICKED: Final = 2
+"""Decoding so many pages of numbers costs as much as caching one page in its stored form."""
 _STRING_BYTES: Final = 64
 _STRING: Final = pa.string()
 _BOOL: Final = pa.bool_()
@@ -93,6 +95,15 @@ class SegmentRows:
         if name.startswith("float:"):
             lows, highs = lows.view(np.float64), highs.view(np.float64)
         return Zones(rows, nulls, known != 0, lows, highs)
+
+    def prefers_decoded(self, name: str) -> bool:
+        """True if decoding a column costs less than picking the rows from its stored pages."""
+        if len(self.positions) <= _PICKED_MIN * len(self.segments):
+            return False
+        unread = [one for one in self.segments if not one.has_cached(name)]
+        pages = 1 + np.count_nonzero(np.diff(self.positions // PAGE_ROWS))
+        is_cheap = sum(one.rows for one in unread) <= _DECODED_PER_PICKED * PAGE_ROWS * pages
+        return bool(is_cheap) and all(one.is_narrow(name) for one in unread)
 
     def values(self, names: Sequence[str]) -> list[pa.Array] | None:
         """The values of stored columns, by compiled loops; None if these can't read all of them."""
