@@ -1,5 +1,6 @@
 """Recognises commands. All other statements go to DuckDB's parser and must be a SELECT."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import islice
@@ -35,6 +36,7 @@ from alder.common_errors import unsupported
 from alder.sql.tokens import CHANGING_VERBS, tokens
 from alder_common.sql.postgres_dialect import PREFIX, without_prefix
 
+_STARTS_QUERY: Final = re.compile(r"\s*select\s", re.IGNORECASE | re.ASCII)
 _QUERY_WORDS: Final = frozenset({"AS", "SELECT", "VALUES"})
 _EXPLAINED_VERBS: Final = frozenset({"UPDATE", "DELETE", "TRUNCATE", "ERASE"})
 _PARSERS: Final[Sequence[Parse]] = (
@@ -113,6 +115,8 @@ def _folded(sql: str) -> str:
 
 
 def _command(sql: str) -> Command | None:
+    if _STARTS_QUERY.match(sql):
+        return None
     first = list(islice(tokens(sql), TOKENS_MAX))
     if first and first[0].word == "SUBSCRIBE":
         raise unsupported(
