@@ -6,13 +6,15 @@ then copies only the parts that have marks.
 
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
-from typing import Any
+from typing import Any, Final
 
 from google.protobuf.message import Message
 
 from aggregator.reads.plan import Plan
 from aggregator.statement.placeholders import JSON_MARK, SQL_MARK, Filling
 from alder_common.syntax import masking
+
+_KEPT_CHARACTERS_MAX: Final = 1_024
 
 Fillings = Mapping[int, Filling]
 _Fill = Callable[[Fillings], Any]
@@ -22,7 +24,21 @@ _Edit = tuple[tuple[str | int, ...], str, _Fill]
 
 def compile_template(plan: Plan) -> Callable[[Fillings], Plan]:
     """Returns the function that makes the plan for the values of the placeholders."""
-    return _compile(plan) or (lambda _: plan)
+    if (fill := _compile(plan)) is None:
+        return lambda _: plan
+    last: tuple[Fillings | None, Plan] = None, plan
+
+    def filled(values: Fillings) -> Plan:
+        """A dashboard sends the same values again, so the last plan is kept if they are short."""
+        nonlocal last
+        if values == last[0]:
+            return last[1]
+        made: Plan = fill(values)
+        if sum([len(one.sql) for one in values.values()]) <= _KEPT_CHARACTERS_MAX:
+            last = values, made
+        return made
+
+    return filled
 
 
 def _compile(value: object) -> _Fill | None:
