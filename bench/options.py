@@ -70,6 +70,7 @@ ROWS: Final = (
     "replaced-rows",
     "narrow-events",
     "selective-queries",
+    "busy-appends",
 )
 
 

@@ -82,6 +82,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "postgres-protocol": protocol.postgres,
     "authentication": clients.authenticated,
     "live-queries": small_appends.queries_during_ingest,
+    "busy-appends": small_appends.appends_on_a_busy_core,
     "append-cost": small_appends.cost_of_an_append,
     "producers": producers.producers,
     "live-freshness": small_appends.visibility_during_queries,

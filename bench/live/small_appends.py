@@ -11,6 +11,7 @@ from typing import Final
 from bench import figures
 from bench.generators import rockbench, varied
 from bench.harness.alder import SEAL_ROWS, Alder, await_rows, await_settled
+from bench.harness.busy import busy_core
 from bench.harness.versions import OTHER, OURS, labelled, versions
 from bench.harness.writer import Writer
 from bench.queries.aggregations import NAMES
@@ -24,6 +25,8 @@ _LIMITS: Final = 2.0, 3.0
 """How many times slower than on an idle server the p50 and the p95 may be."""
 _HALF_LIMITS: Final = 2.5, 6.0
 _ENOUGH_MS: Final = 10.0, 25.0
+_BUSY_PROCESSES: Final = 5
+_BUSY_ROUNDS: Final = 3
 SINGLES: Final = 200
 _STREAM: Final = "rockbench"
 _NEWEST: Final = f"SELECT did, kind, time_us FROM {COLLECTION} ORDER BY time_us DESC LIMIT 20"
@@ -74,6 +77,36 @@ def queries_during_ingest(world: World) -> Row:
                 row.compare(
                     f"p50 at {load}, beside the other version", "ms", ours, medians, [verdict]
                 )
+    return row
+
+
+def appends_on_a_busy_core(world: World) -> Row:
+    """The share of its rate that one producer keeps, beside queries and busy processes."""
+    options, rate = world.options, RATES[-1]
+    row = Row(
+        "busy-appends", f"{rate:,} events/s beside the queries of `live-queries`, on a busy core"
+    )
+    row.notes.append(f"server and clients share one core with {_BUSY_PROCESSES} endless loops")
+    seconds = options.live_s / _BUSY_ROUNDS / 4
+    events, late_s = round(rate * seconds), dict[str, float]()
+    with versions(world) as servers:
+        for alder in servers.values():
+            alder.load_file(world.file, options.events, COLLECTION)
+            _time_idle_queries(alder, 0)
+        for sent in range(0, _BUSY_ROUNDS * events, events):
+            for name, alder in servers.items():
+                writer = Writer(alder.target, COLLECTION, world.more_events(sent, events), rate)
+                with busy_core(_BUSY_PROCESSES):
+                    writer.begin()
+                    _time_queries_until(alder, writer.over)
+                late_s[name] = late_s.get(name, 0.0) + max(writer.late_s(), 0.0) / _BUSY_ROUNDS
+                await_rows(alder.plain, COLLECTION, options.events + sent + events)
+                await_settled(alder.plain, COLLECTION, SEAL_ROWS)
+    kept = {name: seconds / (seconds + late) for name, late in late_s.items()}
+    ours = kept.pop(OURS)
+    row.compare(
+        "share that the producer achieved", "", ours, kept, [Verdict(">= 0.9", ours, ours >= 0.9)]
+    )
     return row
 
 
