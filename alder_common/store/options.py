@@ -104,7 +104,7 @@ def read_options(verify: bool = True) -> ReadOptions:
     """Options for a read. Unverified blocks are not cached, because other reads trust them."""
     options = ReadOptions()
     options.set_verify_checksums(verify)
-    options.fill_cache(verify)
+    options.fill_cache(verify)  # type: ignore[call-arg]  # The stub lacks the argument.
     return options
 
 

@@ -8,13 +8,17 @@ because rows that were alive then may have been removed.
 from collections.abc import Container, Iterator, Sequence
 from itertools import chain
 from operator import attrgetter
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
+
+import numpy as np
+from numpy.typing import NDArray
 
 from alder.catalog.periods import period_text
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
+from leaf.engine.duckdb_pool import Cancellation
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
 from leaf.query.pruning import pruned
@@ -30,6 +34,14 @@ from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
 
 _BRIEF_TAIL_ROWS: Final = 1 << 17
+
+
+class _Changed(NamedTuple):
+    """Changes, with an upper bound of their rows in each segment, and their rows in the tail."""
+
+    changes: Changes
+    rows_max: NDArray[np.int64]
+    tail: Sequence[SelectedRows]
 
 
 class ShardAtCut:
@@ -68,12 +80,10 @@ class ShardAtCut:
         if except_at is None:
             filled, places, tail, self.rows_total = at.summary
         else:
-            if view.tombstones.archive.runs or view.tombstones.recent:
-                self.cancellation.may_take_long()
-            self.changes = changes = Changes.of(at, visibility_of(view, except_at))
-            self._rows_max = at.rows_max * changes.segments()
+            self.changes, self._rows_max, tail = _changed_rows(
+                view, at, except_at, self.cancellation
+            )
             filled, places = self._rows_max > 0, ()
-            tail = [one for one in map(changes.selected, view.tail) if one.rows_count]
         needed, paths = pruned(view.segments, filled, filtering.wanted, self.filter.scope)
         if needed is not filled or self.changes:
             places = () if needed is view.segments.none else needed.nonzero()[0].tolist()
@@ -199,15 +209,34 @@ class ShardAtCut:
         )
 
 
+def _changed_rows(
+    view: ShardView, at: Visibility, except_at: PositionVector, cancellation: Cancellation
+) -> _Changed:
+    """The rows that only one of two cuts has. Subscriptions ask for the same ones in turn."""
+    known: tuple[PositionVector, _Changed] | None = view.derived.get("changes")
+    if known is not None and known[1].changes.at is at and known[0].offsets == except_at.offsets:
+        return known[1]
+    if view.tombstones.archive.runs or view.tombstones.recent:
+        cancellation.may_take_long()
+    changes = Changes.of(at, visibility_of(view, except_at, keeps=False))
+    tail = [one for one in map(changes.selected, view.tail) if one.rows_count]
+    found = _Changed(changes, at.rows_max * changes.segments(), tail)
+    # Only the usual case is kept: rows were appended to the live tail.
+    if changes.except_at.is_current and not (len(changes.deleted) or found.rows_max.any()):
+        view.derived["changes"] = except_at, found
+    return found
+
+
 def _positions_of(view: ShardView) -> common_pb2.PositionVector:
     if (known := view.derived.get("positions")) is None:
         known = view.derived["positions"] = view.positions.to_proto()
     return cast(common_pb2.PositionVector, known)
 
 
-def visibility_of(view: ShardView, cut: PositionVector | None) -> Visibility:
+def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = True) -> Visibility:
     """The rows of a shard at a cut; None stands for its newest rows.
 
+    ``keeps``: the next query probably reads the same cut.
     Raises AlderError(OUT_OF_RANGE) for a cut that lies further back than history reaches.
     """
     cut = view.positions if cut is None else cut
@@ -230,6 +259,6 @@ def visibility_of(view: ShardView, cut: PositionVector | None) -> Visibility:
             **{BEFORE_HISTORY_KEY: "true"},
         )
     found = Visibility(view, ends, view.log_time.oldest_us(ends))
-    if found.is_current:
+    if keeps and found.is_current:
         view.derived["visibility"] = cut, found
     return found

@@ -46,13 +46,21 @@ class AskedShard:
             seal_now(self.shard)
 
     def ask(
-        self, asked: str | leaf_pb2.Fragment, at: int | None = None, **mode: Any
+        self,
+        asked: str | leaf_pb2.Fragment,
+        at: int | None = None,
+        since: int | None = None,
+        **mode: Any,
     ) -> list[tuple]:
-        """The rows that the leaf returns at the cut before an offset."""
+        """The rows that the leaf returns at the cut before an offset, but not at ``since``."""
         fragment = fragment_of(asked) if isinstance(asked, str) else asked
-        cut = None if at is None else PositionVector({("log", 0): at})
+        cut, earlier = (
+            None if one is None else PositionVector({("log", 0): one}) for one in (at, since)
+        )
         views, how = {0: self.shard.view}, FragmentMode(**mode)
-        result = run_fragment(views, fragment, cut, self._keyed, self.tools, Cancellation(), how)
+        result = run_fragment(
+            views, fragment, cut, self._keyed, self.tools, Cancellation(), how, except_at=earlier
+        )
         (self.scan,) = result.scans
         return rows_of(result.table)
 

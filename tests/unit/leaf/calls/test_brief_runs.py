@@ -1,16 +1,18 @@
 """A fragment runs on the event loop only while its kind has been brief."""
 
 import asyncio
+import random
 import threading
 from itertools import count
 
 import pytest
+import volume
 from asked_shard import asked_shard, fragment_of
 
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.tasks.lanes import Workers
 from leaf.calls.brief_runs import BriefRuns
-from leaf.engine.duckdb_pool import BRIEF_ROWS
+from leaf.engine.duckdb_pool import BRIEF_ROWS, Cancellation, NeedsThread
 from leaf.query.executor import run_fragment
 
 
@@ -101,3 +103,30 @@ def test_only_a_few_new_rows_are_read_on_the_loop(asked, monkeypatch, sql, rows)
 
 def test_a_slow_run_keeps_its_kind_off_the_loop(asked):
     assert places(asked, ["select n from c where word = 'w4'"] * 2, 0) == [(10, "thread")] * 2
+
+
+def test_a_run_that_stops_at_any_announcement_leaves_the_caches_right(asked, monkeypatch):
+    statements = [
+        "select word, count(*), sum(n) from c where n > 7 group by 1",
+        "select word, count(distinct n) from c group by 1",
+        "select n % 5, min(n) from c group by 1",
+    ]
+    chance, announce, stops = random.Random(1), Cancellation.will_process, []
+
+    def stopping(cancellation, rows):
+        if chance.random() < 0.3:
+            raise NeedsThread
+        announce(cancellation, rows)
+
+    for _ in range(volume.cases(30)):
+        rows = [{"n": chance.randrange(9_000), "word": f"w{chance.randrange(500)}"}] * 3
+        asked.push(rows, seal=chance.random() < 0.1)
+        for sql in statements:
+            with monkeypatch.context() as patch:
+                patch.setattr(Cancellation, "will_process", stopping)
+                try:
+                    asked.ask(sql)
+                except NeedsThread:
+                    stops.append(sql)
+            assert sorted(asked.ask(sql)) == sorted(asked.ask(sql, memoise=False)), sql
+    assert {*stops} == {*statements}

@@ -14,6 +14,7 @@ from leaf.engine.duckdb_pool import Engine
 from leaf.format.pages import PAGE_ROWS
 from leaf.kernels import aggregation
 from leaf.kernels.column_codes import ColumnCodes
+from leaf.query.diff import Changes
 from leaf.scan.batches import Batch
 
 
@@ -102,3 +103,15 @@ def test_first_rows_are_found_in_the_best_zones(
             )
             wanted = [row for row in ordered if not where or row["few"] == 1]
             assert [orjson.loads(text) for text, _ in found] == wanted[:limit]
+
+
+def test_queries_between_the_same_cuts_share_the_search_for_new_rows(shard, monkeypatch):
+    shard.push([{"n": n} for n in range(100)], seal=True)
+    for first in range(100, 130, 10):
+        shard.push([{"n": n} for n in range(first, first + 10)])
+    searches = calls_of(monkeypatch, Changes, "segments")
+    for at, since in ((130, 105), (130, 115), (125, 115), (130, 95), (130, 105)):
+        assert shard.ask("select n from c", at, since) == [(n,) for n in range(since, at)]
+        before = len(searches)
+        assert shard.ask("select count(*) from c where n >= 0", at, since) == [(at - since,)]
+        assert len(searches) - before == (since < 100), "rows of segments are not kept"

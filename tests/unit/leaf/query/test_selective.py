@@ -1,7 +1,8 @@
 """A search of all segments at once gives what a scan gives, in a fixed number of calls."""
 
 import random
-from contextlib import suppress
+from contextlib import closing, suppress
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -14,7 +15,9 @@ from shard_model import put, seal_now
 from leaf.compiled import page_loops
 from leaf.compiled.library import Library
 from leaf.format.hashing import hash_value, hash_values
-from leaf.query import few_rows, selective
+from leaf.query import few_rows, lookup_result, selective
+from leaf.scan import row_values
+from leaf.scan.threads import ScanThreads
 from leaf.segment import equalities, segment_rows
 from leaf.segment.page_cache import PageCache
 from leaf.segment.raw_blocks import fetch
@@ -93,6 +96,22 @@ def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
         some = asked.ask(f"select n from c where {where} limit 5", at)
         assert len({*some} & {*matches}) == len(some) == min(5, len(matches)), where
     assert len(searches) > 2 * count
+
+
+def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, monkeypatch):
+    rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "in_order")
+    monkeypatch.setattr(row_values, "PARALLEL_ROWS_MIN", 1)
+    monkeypatch.setattr(lookup_result, "BRIEF_VALUES", 0)
+    with closing(ScanThreads(2)) as threads:
+        monkeypatch.setattr(asked, "tools", replace(asked.tools, threads=threads))
+        for _ in range(volume.cases(40)):
+            asked.shard.view.segments[0].blocks.cache.clear()
+            monkeypatch.setattr(segment_rows, "_PICKED_MIN", rng.choice([0, 1_000]))
+            sql, _ = statement(rng, asked.rows)
+            order = list if "order by" in sql else lambda rows: sorted(rows, key=repr)
+            found = [order(asked.ask(sql)) for _ in range(2)]
+            assert found == [order(asked.ask(sql, **SCAN))] * 2, sql
+    assert len(batches) > volume.cases(40)
 
 
 def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
