@@ -119,11 +119,27 @@ class PartialBuilder:
             return partials
         codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
         counts = [_considered(*one) for one in chosen]
+        if len(runs := _runs(counts, BATCH_ROWS)) == 1:
+            self._read_arguments([part for part, _ in chosen if isinstance(part.data, Segment)])
         return partials + reader.map(
             lambda run: self._grouped(chosen[run], [own[run] for own in codes], distinct),
-            _runs(counts, BATCH_ROWS),
+            runs,
             sum(counts),
         )
+
+    def _read_arguments(self, parts: Sequence[ShardPart]) -> None:
+        """Caches stored numbers on all cores, if a single thread is going to group them."""
+        columns = self._columns
+        missing = {
+            (id(part), value.key): (part, value)
+            for part in parts
+            for call in self.plan.states
+            if (value := call.argument) and call.state.function != "count" and not value.sql
+            if not columns.has(part, value, NUMBERS)
+        }.values()
+        rows = sum(part.data.rows for part, _ in missing)
+        if len(missing) > 1 and 16 * rows <= columns.caches.segments.size_max:
+            self.reader.map(lambda one: columns.numbers(*one), list(missing), rows)
 
     def _matching(self, task: ScanTask) -> MatchingRows:
         self.reader.cancellation.check()
