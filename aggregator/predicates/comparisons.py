@@ -45,6 +45,8 @@ _PREFIX_PATTERN: Final = re.compile(r"[^%_]+%\Z", re.DOTALL)
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _DIGITS_IN_DOUBLE: Final = 15
 """A decimal literal with at most this many digits converts to the same DOUBLE by any method."""
+_WHOLE: Final = re.compile(r"(-?\d{1,15})(\.0*)?(e0)?\Z", re.ASCII)
+"""A float or decimal that equals exactly one integer, also after a cast to DOUBLE."""
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d\Z")
 _STRING_ESCAPES: Final = {ord('"'): '\\"', ord("\\"): "\\\\"}
 _Test = tuple[Expression, str, Sequence[Expression]]
@@ -114,6 +116,13 @@ def _json_value(node: Expression, sql_type: str) -> str | None:
     """
     if isinstance(node, Placeholder):
         return node.json_mark if sql_type in COLUMN_TYPES[node.kind] else None
+    match sql_type, node:
+        # A float parameter, or a literal with a point.
+        case (
+            "BIGINT" | "INTEGER",
+            Cast(Constant("STRING", text), TypeName("DOUBLE"), False) | Constant("NUMERIC", text),
+        ):
+            return str(int(whole[1])) if (whole := _WHOLE.match(text)) else None
     found = time_literal(node) if sql_type in {"TIMESTAMP", "DATE"} else tree.literal(node)
     if found is None:
         return None

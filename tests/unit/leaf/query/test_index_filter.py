@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import duckdb
 import pyarrow as pa
 import pytest
+from asked_shard import asked_shard, fragment_of
 from leaf_model import bound, rows_bytes
 from shard_model import opened, seal_now
 
@@ -164,3 +165,25 @@ def test_ids_and_times_narrow(sealed: ShardView) -> None:
         term = leaf_pb2.Term(path="_id", operator="=", values_json=[json.dumps(value)])
         asked = leaf_pb2.Fragment(columns=[bound("c0", "_id", "VARCHAR")], terms=[term])
         assert filter_by_indexes(segment, conditions(asked), scope(sealed)).rows is None
+
+
+@pytest.mark.parametrize(
+    ("values", "is_indexed"),
+    [
+        ("162e0, 66", True),
+        ("CAST('162.0' AS DOUBLE), -3.00", True),
+        ("162.5, 66", False),
+        ("9007199254740992e0, 66", False),
+    ],
+)
+def test_whole_floats_in_a_list_of_integers_use_the_index(tmp_path, values, is_indexed):
+    with asked_shard(tmp_path) as shard:
+        shard.push([{"n": n} for n in (*range(-5, 200), (1 << 53) + 1)], seal=True)
+        sql = f"select n from c where n in ({values})"
+        assert bool(fragment_of(sql).terms) == is_indexed
+        fragment = fragment_of(sql)
+        found = shard.ask(fragment)
+        fragment.ClearField("terms")
+        fragment.ClearField("selection")
+        fragment.terms_exact = False
+        assert found == shard.ask(fragment, point_lookup=False) != []
