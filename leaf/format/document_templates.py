@@ -78,6 +78,10 @@ class Slot:
     column: str
     style: Style
 
+    def texts(self, values: pa.Array) -> pa.Array:
+        """Formats values of the column. Raises pa.ArrowException if their type does not fit."""
+        return _FORMATTERS[self.style](values)
+
 
 @dataclass(frozen=True)
 class Template:
@@ -89,6 +93,11 @@ class Template:
     def columns(self) -> tuple[str, ...]:
         """The names of the columns that the template refers to."""
         return tuple(dict.fromkeys(part.column for part in self.parts if isinstance(part, Slot)))
+
+    @cached_property
+    def slots(self) -> tuple[Slot, ...]:
+        """The distinct placeholders."""
+        return tuple(dict.fromkeys(part for part in self.parts if isinstance(part, Slot)))
 
     @cached_property
     def _encoded(self) -> list[bytes | Slot]:
@@ -120,15 +129,17 @@ class Template:
         column's type does not fit the format of its placeholder, and KeyError if a column is
         missing.
         """
+        return self.filled({slot: slot.texts(columns[slot.column]) for slot in self.slots}, rows)
+
+    def filled(self, texts: Mapping[Slot, pa.Array], rows: int) -> pa.Array:
+        """Like :meth:`render`, for values that are formatted already."""
+        if not self.slots:
+            return pa.array(["".join(map(str, self.parts))] * rows, pa.string())
         parts = [
-            pa.scalar(part)
-            if isinstance(part, str)
-            else _FORMATTERS[part.style](columns[part.column])
+            texts[part] if isinstance(part, Slot) else pa.scalar(part, pa.string())
             for part in self.parts
         ]
-        if not any(isinstance(part, Slot) for part in self.parts):
-            return pa.array(["".join(map(str, self.parts))] * rows, pa.string())
-        return pc.binary_join_element_wise(*parts, pa.scalar(""))
+        return pc.binary_join_element_wise(*parts, pa.scalar("", pa.string()))
 
     def join(
         self, columns: Mapping[str, tuple[pa.DataType, Sequence[Value]]], rows: int

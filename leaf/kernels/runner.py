@@ -23,6 +23,7 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
+from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
 
@@ -104,6 +105,9 @@ class KernelJob:
         """What a run would have to build first."""
         if is_too_wide(self.fragment.aggregation):
             raise Unsupported("there are too many aggregates")
+        if DOCUMENTS in self.projected.needs.stored:
+            # For a whole segment at once, that takes seconds and can't be cancelled.
+            raise Unsupported("values must be extracted from documents")
         with self._remembering_refusal():
             builder = self._builder()
             tasks = [task for task in self.tasks if isinstance(task.shard_part.data, Segment)]

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 
 import numpy as np
 import pyarrow as pa
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from alder.common_errors import corrupt
 from alder_common.records.row_layout import LAYOUT_START, LAYOUTS
-from leaf.format.document_templates import Template
+from leaf.format.document_templates import Slot, Template
 from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
@@ -185,32 +185,62 @@ class DocumentReader:
     def _made(self, rows: Rows) -> pa.Array:
         """Builds documents with Arrow, one template at a time, and returns them in row order."""
         codes = pa.concat_arrays(self._pages.compact(TEMPLATES, rows))
-        numbers = np.asarray(codes.fill_null(_NONE))
-        parts, places = [pa.array([], pa.string())], [np.empty(0, dtype=np.int64)]
-        for number in np.unique(numbers).tolist():
-            place = np.flatnonzero(numbers == number)
-            if number == _NONE:
-                part = self._kept(rows[place])
-            else:
-                part = self._rendered(number, rows[place])
-            if len(place) == len(rows):
-                return part
-            parts.append(part)
-            places.append(place)
+        used, groups, counts = np.unique(
+            np.asarray(codes.fill_null(_NONE)), return_inverse=True, return_counts=True
+        )
+        groups = groups.astype(np.min_scalar_type(len(used)))  # Such integers sort in linear time.
+        numbers = used.tolist()
+        parts = [self._kept(rows[groups == 0])] if numbers[0] == _NONE else []
+        with self._using():
+            inputs = self._inputs(numbers, rows, groups, counts.tolist())
+            for number, own, count in zip(numbers, inputs, counts.tolist(), strict=True):
+                if number == _NONE:
+                    continue
+                if isinstance(template := self._template(number), Template):
+                    parts.append(template.filled(own, count))
+                else:
+                    parts.append(template.render(own, count))
+        if len(parts) == 1:
+            return parts[0]
         order = np.empty(len(rows), dtype=np.int64)
-        order[np.concatenate(places)] = np.arange(len(rows))
+        order[groups.argsort(kind="stable")] = np.arange(len(rows))
         return pa.concat_arrays(parts).take(pa.array(order))
+
+    def _inputs(
+        self, numbers: Sequence[int], rows: Rows, groups: NDArray[np.integer], counts: Sequence[int]
+    ) -> list[dict[Any, pa.Array]]:
+        """For each template, its rows' texts by placeholder or, if it is typed, values by column.
+
+        ``groups`` has the index of each row's template. There may be hundreds of templates, so
+        what several of them need is read and formatted once.
+        """
+        users: dict[Slot | str, list[int]] = {}
+        for at, number in enumerate(numbers):
+            if number != _NONE:
+                template = self._template(number)
+                for key in (
+                    template.slots if isinstance(template, Template) else self._needs(number)
+                ):
+                    users.setdefault(key, []).append(at)
+        inputs: list[dict[Any, pa.Array]] = [{} for _ in numbers]
+        for key, some in users.items():
+            is_used = np.zeros(len(numbers), np.bool_)
+            is_used[some] = True
+            chosen = is_used[groups]
+            values = self._column(key.column if isinstance(key, Slot) else key, rows[chosen])
+            values = key.texts(values) if isinstance(key, Slot) else values
+            if len(some) > 1:
+                values = values.take(groups[chosen].argsort(kind="stable"))
+            begin = 0
+            for at in some:
+                inputs[at][key] = values.slice(begin, counts[at])
+                begin += counts[at]
+        return inputs
 
     def _kept(self, rows: Rows) -> pa.Array:
         if DOCUMENTS not in self._columns:
             return pa.nulls(len(rows), pa.string())
         return self._column(DOCUMENTS, rows)
-
-    def _rendered(self, number: int, rows: Rows) -> pa.Array:
-        template = self._template(number)
-        columns = {name: self._column(name, rows) for name in self._needs(number)}
-        with self._using():
-            return template.render(columns, len(rows))
 
     def _column(self, name: str, rows: Rows) -> pa.Array:
         parts = self._pages.column(name, rows)
@@ -226,6 +256,8 @@ class DocumentReader:
         """Converts an error from filling in a template to AlderError(CORRUPT)."""
         try:
             yield
+        except MemoryError:
+            raise
         except (pa.ArrowException, ValueError, TypeError) as error:
             raise corrupt(f"{self._what()} can't be applied: {error}") from error
 

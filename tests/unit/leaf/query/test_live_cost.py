@@ -14,6 +14,7 @@ from leaf.engine.duckdb_pool import Engine
 from leaf.format.pages import PAGE_ROWS
 from leaf.kernels import aggregation
 from leaf.kernels.column_codes import ColumnCodes
+from leaf.query import kernel_choice
 from leaf.query.diff import Changes
 from leaf.scan.batches import Batch
 
@@ -115,3 +116,10 @@ def test_queries_between_the_same_cuts_share_the_search_for_new_rows(shard, monk
         before = len(searches)
         assert shard.ask("select count(*) from c where n >= 0", at, since) == [(at - since,)]
         assert len(searches) - before == (since < 100), "rows of segments are not kept"
+
+
+def test_the_kernels_never_rebuild_the_documents_of_large_segments(shard, monkeypatch):
+    monkeypatch.setattr(kernel_choice, "BUILT_ROWS_MAX", 10)
+    shard.push(documents(100), seal=True)
+    assert shard.ask("select count(_doc) from c", defers_builds=True) == [(100,)]
+    assert "kernels skipped: values must be extracted from documents" in shard.scan.operators

@@ -13,6 +13,7 @@ import orjson
 import pyarrow as pa
 import pytest
 import volume
+from asked_shard import calls_of
 from github_events import github_events
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -346,3 +347,18 @@ def test_templates_do_not_depend_on_how_the_rows_are_chunked() -> None:
     )
     assert chunked == whole
     assert chunked.texts.drop_null().to_pylist() == table["_doc"].to_pylist()[::7]
+
+
+def test_documents_of_many_templates_read_each_column_once(tmp_path, monkeypatch):
+    chance = Random(1)
+    texts = [
+        json.dumps({f"c{at}": chance.choice([n, f"s{n}", None]) for at in range(4)})
+        for n in range(2_000)
+    ]
+    with files_in(tmp_path) as (files, store):
+        files.write(number := files.new_number(), seal([table_of(texts)]).blocks)
+        segment = opened(store, number)
+        reads = calls_of(monkeypatch, document_text.DocumentReader, "_column")
+        assert segment.column("_doc", None).to_pylist() == texts
+        assert 8 <= len(reads) <= 9
+        check_documents(segment, texts)
