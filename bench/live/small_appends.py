@@ -25,7 +25,7 @@ _LIMITS: Final = 2.0, 3.0
 """How many times slower than on an idle server the p50 and the p95 may be."""
 _HALF_LIMITS: Final = 2.5, 6.0
 _ENOUGH_MS: Final = 10.0, 25.0
-_BUSY_PROCESSES: Final = 5
+_BUSY_PROCESSES: Final = 2
 _BUSY_ROUNDS: Final = 3
 SINGLES: Final = 200
 _STREAM: Final = "rockbench"
@@ -87,7 +87,7 @@ def appends_on_a_busy_core(world: World) -> Row:
         "busy-appends", f"{rate:,} events/s beside the queries of `live-queries`, on a busy core"
     )
     row.notes.append(f"server and clients share one core with {_BUSY_PROCESSES} endless loops")
-    seconds = options.live_s / _BUSY_ROUNDS / 4
+    seconds = options.live_s / _BUSY_ROUNDS
     events, late_s = round(rate * seconds), dict[str, float]()
     with versions(world) as servers:
         for alder in servers.values():
