@@ -3,7 +3,13 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import PROTOCOL_CONNECTORS, PROTOCOL_DELETIONS, Node, Snapshot
+from alder.catalog.model import (
+    PROTOCOL_CONNECTORS,
+    PROTOCOL_COPIES,
+    PROTOCOL_DELETIONS,
+    Node,
+    Snapshot,
+)
 from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
@@ -36,6 +42,11 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
         raise unsupported(
             f"{node.node_id} runs a release that can't follow PostgreSQL or growing files; upgrade "
             "it, because this cluster has such a source"
+        )
+    is_old = node.live and node.protocol < PROTOCOL_COPIES
+    if is_old and any(one.table for one in snapshot.collections.values()):
+        raise unsupported(
+            f"{node.node_id} runs a release that copies PostgreSQL tables differently; upgrade it"
         )
     known = snapshot.nodes.get(node.node_id)
     if known is None:

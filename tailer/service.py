@@ -46,7 +46,7 @@ from tailer.discovery.reach import gaps_of
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
 from tailer.partition.fence import Fence
-from tailer.partition.key_search import offsets_of_keys
+from tailer.partition.key_search import offsets_of_keys, with_earlier_copies
 from tailer.partition.lanes import PartitionLanes
 from tailer.partition.leaf_calls import PositionCalls
 from tailer.partition.ownership import CatalogChanges, partitions_of
@@ -104,12 +104,13 @@ class Tailer:
         self._is_replay = is_replay
         self._drivers = drivers or Drivers(self._settings, log)
         self._trials = Trials(self._settings)
-        self._connectors = Connectors(node_id, self._drivers, appends)
         self._ends = EndOffsets(self._drivers, self._settings)
         self._executor = ThreadPoolExecutor(self._settings.worker_threads, "tailer")
         self._workload = Workload(self._settings)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
         self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
+        has_indexed = self._positions.have_reached
+        self._connectors = Connectors(node_id, self._drivers, appends, catalog, has_indexed)
         self._verdicts = VerdictStore(
             catalog, self._positions, self._settings.ask_timeout_s, read_only=is_replay
         )
@@ -205,6 +206,8 @@ class Tailer:
         """Finds the records of keys in the sources. Raises the errors of the sources."""
         collection = self._known(request.collection, request.collection_id)
         executor = self._workload.build_executor(collection, self._executor)
+        if collection.copy_begin:
+            collection = with_earlier_copies(collection)
         keys, found = pa.array(request.keys, pa.string()), []
         for key, end in PositionVector.from_proto(request.at).offsets.items():
             with self._rereading(collection, *key, frozenset(), is_redrive=False) as what:
@@ -249,6 +252,13 @@ class Tailer:
         for source in collection.with_found([request.source]):
             await self._connectors.release(collection, source)
         return tailer_pb2.ReleaseSourceResponse()
+
+    async def list_tables(
+        self, request: catalog_pb2.TableSelection, timeout_s: float | None = None
+    ) -> catalog_pb2.MirrorResponse:
+        """Lists tables of a database. Raises AlderError."""
+        tables = await self._drivers.of(Source("", request.url)).tables(request)
+        return catalog_pb2.MirrorResponse(tables=tables)
 
     def _with_other_errors(
         self, reports: Iterable[tailer_pb2.PartitionProgress]

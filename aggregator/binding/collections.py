@@ -11,7 +11,7 @@ from aggregator.statement.member_schema import MemberSchema
 from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, time_zones, types, wide_numbers
+from aggregator.values import coercions, followed, time_zones, types, wide_numbers
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
@@ -74,6 +74,8 @@ class CollectionTable(Table):
         return self.columns()
 
     def all_fields(self) -> Subtree | None:
+        if any(one.default for one in self._names.followed.values()):
+            return None
         return self._subtree(None, tree.NULL)
 
     def find(self, parts: Sequence[str]) -> Found | None:
@@ -126,8 +128,15 @@ class CollectionTable(Table):
         if known.schema and not any(tag.startswith("list") for tag in tags - {EMPTY_LIST}):
             lists = StoredLists(self._reference, self._bindings)
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
-        found = time_zones.from_utc(found) if self._zoned else found
         is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
+        if column := self._names.followed.get(entry.path):
+            if column.warning:
+                self._bindings.warn(column.warning, self._bindings.column(self._reference, entry))
+            found = followed.typed(found, column)
+            if column.default:
+                offset = self._column(Field("_offset", SYSTEM_TYPES["_offset"]))
+                found, is_whole = followed.with_default(found, column, offset), False
+        found = time_zones.from_utc(found) if self._zoned else found
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
 
     def _subtree(self, entry: Field | None, node: Expression) -> Subtree | None:

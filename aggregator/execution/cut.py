@@ -17,6 +17,7 @@ from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.database_cut import database_cut
 from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
+from aggregator.execution.table_copies import check_in_copy
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
@@ -160,6 +161,8 @@ class CutSelector:
             else newest[one.collection_id]
             for name, one in covered.items()
         }
+        for name in as_of_cuts:
+            check_in_copy(covered[name], positions[name], as_of_cuts[name].except_at)
         earlier = frozenset(
             name
             for name in chosen_by_user
@@ -216,6 +219,7 @@ class CutSelector:
         """The cut of each collection to which the request's ``min_lsn`` applies."""
         found = await database_cut(
             run.request.min_lsn,
+            run.request.exact_lsn,
             collections.values(),
             _min_positions(run.request, collections, {}),
             self.lag_sources,

@@ -9,6 +9,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import EngineSettings, Input
+from aggregator.execution.table_copies import copy_warnings
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
@@ -223,14 +224,15 @@ class Answered:
         A schema does not say when each type arrived. No field is named, as a view may hide it.
         """
         plan, at = self.prepared.plan, self.prepared.at
+        found = [*plan.warnings, *copy_warnings(at.collections, at.positions)]
         if not at.earlier:
-            return plan.warnings
+            return found
         reads = (read for read in plan.reads if read.collection in at.earlier)
         columns = (column for read in reads for column in read.fragment.columns)
         if not any(len(column.types) + len(column.other_types) > 1 for column in columns):
-            return plan.warnings
+            return found
         return [
-            *plan.warnings,
+            *found,
             "AS OF uses the current types of fields, and this query reads a field with several "
             "types; if one of them arrived after that position, the result may differ from the "
             "original one",

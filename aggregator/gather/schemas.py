@@ -14,6 +14,7 @@ from functools import reduce
 from typing import Final
 
 from alder.catalog.model import Collection, DeclaredColumn
+from alder.catalog.table_copy import TableCopy
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
@@ -58,6 +59,7 @@ class _CollectionState:
     )
     newest: Schema = field(default_factory=Schema)
     declared: tuple[DeclaredColumn, ...] = ()
+    table: TableCopy = field(default_factory=TableCopy)
 
 
 class Schemas:
@@ -77,11 +79,15 @@ class Schemas:
         # Columns are only ever added, and a query that began earlier may still have fewer.
         if len(settings.columns) > len(known.declared):
             known.declared, known.unions = settings.columns, LruCache(ROUTES_MAX)
+        if collection.table and collection.table.version > known.table.version:
+            known.table, known.unions = collection.table, LruCache(ROUTES_MAX)
         union = known.unions.get(tuple(parts))
         if union is None:
             merged = reduce(Schema.merged, (one.schema for one in parts), Schema())
             if known.declared and not settings.converts_records:  # They describe the records.
                 merged = merged.with_declared({one.name: one.sql_type for one in known.declared})
+            if known.table.columns:
+                merged = merged.with_followed(known.table.columns)
             if _columns(merged) != _columns(known.newest):
                 known.newest = replace(merged, version=next(self._versions))
             union = known.newest
@@ -95,4 +101,5 @@ class Schemas:
 
 
 def _columns(schema: Schema) -> object:
-    return schema.fields, schema.overflow, schema.in_order(), schema.is_empty, schema.declared
+    stored = schema.fields, schema.overflow, schema.in_order(), schema.is_empty
+    return stored, schema.declared, schema.followed

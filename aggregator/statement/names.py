@@ -15,7 +15,7 @@ from typing import Final
 
 from alder.catalog import paths
 from alder.catalog.definitions import BoundTable
-from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, sql_type
+from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, declared_tags, sql_type
 from alder.errors import AlderError, Reason
 from alder_common.catalog.schema import Schema
 from alder_common.sql.integer_widths import LONG
@@ -108,6 +108,7 @@ class Names:
         self.overflow = schema.overflow
         self.are_open = schema.is_empty
         self.hides_fields = False
+        self.followed = schema.followed
         self.respelled = {
             paths.split(one)[0] for one in schema.declared if one not in schema.fields
         }
@@ -158,7 +159,7 @@ class Names:
                 for path in sorted(ranks, key=ranks.__getitem__)
             }
             schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
-            names = Names(schema, self._changes)
+            names = Names(replace(schema, followed=self.followed), self._changes)
             names.hides_fields = len(fields) < len(self._paths)
             self._restricted[bound] = names
         return self._restricted[bound]
@@ -362,6 +363,18 @@ class Names:
         if key.inside or not key.types:
             return Field(path, "JSON")
         overflow = self.overflow and path not in paths.RECORD_FIELDS
+        column = None if overflow else self.followed.get(path)
+        if column and column.is_exact_decimal:
+            own = declared_tags(column.sql_type)
+            return Field(path, column.sql_type, tuple(own), others=tuple(sorted(key.types - own)))
+        if column and "float" in key.types <= {
+            "float",
+            "int",
+            "decimal(38,0)",
+            column.sql_type.lower(),
+        }:
+            # As mixed values, NaN and the infinities would count as NULL.
+            return Field(path, "DOUBLE", tuple(sorted(key.types)))
         return Field(path, sql_type(key.types), tuple(sorted(key.types)), overflow)
 
 

@@ -14,7 +14,7 @@ from aggregator.statement import instants, placeholders, templates
 from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, nested, ordering, time_zones, types, wide_numbers
+from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -56,6 +56,10 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         found = compare_values(context, operator, others, right)
         return _for_objects(found, left, right, operator)
     left, right = _narrow_types([left, right], is_equality(operator))
+    if (column := left.type.column) and right.is_string_literal:
+        right = followed.literal(right, column, is_equality(operator))
+        if not is_equality(operator) and followed.has_order(context, column):
+            return followed.compare_label(operator, left, right, column)
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
@@ -147,6 +151,8 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     if stored := _without_objects(value, others, EQUAL):
         return _for_objects(among(context, stored, others), value, others[0], EQUAL)
     value, *others = _narrow_types([value, *others], True)
+    if column := value.type.column:
+        others = [followed.literal(one, column, True) for one in others]
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):
@@ -204,7 +210,8 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
         sides = sorted(both, key=lambda one: any(isinstance(at, tuple) for at in one.origins))
         if not all(text_times.has_times(context.spellings(one.origins)) for one in sides):
             origins = frozenset()
-    return replace(types.TEXT if Kind.TEXT in kinds else types.JSON, origins=origins)
+    column = None if equality else left.column or right.column
+    return replace(types.TEXT if Kind.TEXT in kinds else types.JSON, origins=origins, column=column)
 
 
 def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
@@ -226,6 +233,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         )
     if target.kind is Kind.MIXED and not equality:
         return ordering.sort_key(context, Value(coercions.json(value), types.JSON))
+    if target.column and (rank := followed.rank(context, value, target.column)):
+        return rank
     if target.kind in {Kind.TEXT, Kind.MIXED}:
         is_text = target.kind is Kind.TEXT
         string = coercions.text(value) if is_text else _equal_text(value)

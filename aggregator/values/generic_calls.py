@@ -31,6 +31,13 @@ from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
+_INTERVAL_PARTS: Final = (
+    "year(a0) * 12 + month(a0)",
+    "day(a0)",
+    "hour(a0) * 3600000000 + minute(a0) * 60000000 + microsecond(a0)",
+)
+"""DuckDB can't add up intervals, so their three parts are summed."""
+_INTERVAL: Final = "to_months(a0::INTEGER) + to_days(a1::INTEGER) + to_microseconds(a2::BIGINT)"
 _RULES: Final = Rules(nested_calls.RULES)
 _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
 _BETWEEN: Final = (
@@ -205,6 +212,9 @@ def _unless_only_strings(call: Call, result: Expression, any_value: Expression) 
 def _sums(context: Context, call: Call) -> Value:
     """As in DuckDB, the sum of booleans counts those that are true."""
     value = call.arguments[0]
+    if value.kind is Kind.INTERVAL and not call.distinct:
+        parts = (Value(fill_template(one, value.node), types.BIGINT) for one in _INTERVAL_PARTS)
+        return Value(fill_template(_INTERVAL, *(call.build([one]) for one in parts)), value.type)
     rest = coercions.sent_rest(value) if value.kind is Kind.MIXED else None
     if rest is None:
         return by_signature(context, call)

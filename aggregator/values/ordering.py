@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, nested, time_zones, types, wide_numbers
+from aggregator.values import coercions, followed, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
@@ -134,6 +134,8 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
     value = coercions.coerce_for_order(value)
     if value.type.is_plain:
         return value
+    if value.type.column and (rank := followed.rank(context, value, value.type.column)):
+        return rank
     if value.kind is Kind.TEXT:
         node = text_key(context, value.node, value.type.origins)
         return value if node is value.node else Value(node, types.TEXT)

@@ -16,6 +16,7 @@ from duckdb.sqltypes import DuckDBPyType
 from aggregator.statement.member_schema import MemberSchema
 from alder.catalog.field_types import NULL_TYPE
 from alder.catalog.paths import matching
+from alder.catalog.table_copy import TableColumn
 from alder.common_errors import over_limit
 from alder_common.catalog import members
 from alder_common.sql.inner_strings import JSON_SCALARS
@@ -74,6 +75,8 @@ class Type:
     known about them and their members. ``scalar``: the SQL type that all of them have, if any.
     ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
     were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
+
+    ``column``: the column of a database table whose own rules compare these strings.
     """
 
     kind: Kind
@@ -92,6 +95,7 @@ class Type:
     integers: frozenset[tuple[str, str]] | None = None
     numeric: bool = False
     decimals: bool = False
+    column: TableColumn | None = None
 
     @property
     def is_dynamic(self) -> bool:
@@ -130,7 +134,12 @@ class Type:
     @property
     def is_plain(self) -> bool:
         """True if DuckDB's own order and equality are right for these values."""
-        return not (self.has_dynamic or self.may_hold_times)
+        return not (self.has_dynamic or self.may_hold_times or self.has_column)
+
+    @property
+    def has_column(self) -> bool:
+        """True if the values, or values inside them, follow the rules of a table's column."""
+        return self.column is not None or any(one.has_column for one in self._inner())
 
     @property
     def string_origins(self) -> frozenset[Origin]:
@@ -412,6 +421,7 @@ def common_type(types: Iterable[Type]) -> Type:
         coerced = any(one.coerced for one in known)
         # What is known about the keys and values of one map does not hold for the others.
         first = known[0]._as_stored() if known[0].has_members else known[0]
+        first = replace(first, column=next((one.column for one in known if one.column), None))
         return replace(first, sql=sql, origins=origins, coerced=coerced, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]

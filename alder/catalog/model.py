@@ -9,7 +9,7 @@ epoch of a collection increases when its shards move to other leaves.
 import enum
 import re
 from collections.abc import Callable, Container, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 from alder.auth.access_list import AccessList
@@ -21,6 +21,7 @@ from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
 from alder.catalog.sources import Source
+from alder.catalog.table_copy import TableCopy
 from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
@@ -29,12 +30,14 @@ LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 7
 """The rules version that new collections get; see :attr:`Collection.rules`."""
-PROTOCOL: Final = 3
+PROTOCOL: Final = 4
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 PROTOCOL_DELETIONS: Final = 2
 """The first version of that protocol with deletion and erasure records."""
 PROTOCOL_CONNECTORS: Final = 3
 """The first version of that protocol with sources that append to the log."""
+PROTOCOL_COPIES: Final = 4
+"""The first version of that protocol with :mod:`alder.catalog.table_copy`."""
 COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
 HISTORY_SHARE: Final = 8
@@ -167,6 +170,7 @@ class Collection:
     - ``erasures``: the running and the most recent erasures, oldest first.
     - ``backup_stores``: where backups of the collection were written.
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
+    - ``table``: the copy of a database table that it holds, if any.
     """
 
     name: str
@@ -191,6 +195,7 @@ class Collection:
     erasures: tuple[Erasure, ...] = ()
     backup_stores: tuple[str, ...] = ()
     backed_up_us: int = 0
+    table: TableCopy | None = None
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -208,6 +213,7 @@ class Collection:
             verdicts=tuple(map(Verdict.from_proto, message.verdicts)),
             erasures=tuple(map(Erasure.from_proto, message.erasures)),
             backup_stores=tuple(message.backup_stores),
+            table=TableCopy.from_proto(message.table) if message.HasField("table") else None,
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -221,6 +227,21 @@ class Collection:
             in_transit=[one.to_proto() for one in self.in_transit],
             verdicts=[one.to_proto() for one in self.verdicts],
             erasures=[one.to_proto() for one in self.erasures],
+            table=self.table and self.table.to_proto(),
+        )
+
+    @property
+    def copy_begin(self) -> int:
+        """Identifies the copy of a table whose records it reads."""
+        return self.table.begin if self.table else 0
+
+    def outdated(self, is_outdated: bool = True) -> "Collection":
+        """The collection with the mark that its table is being copied again, or without it."""
+        table = self.table or TableCopy(end=0)
+        if table.is_outdated == is_outdated:
+            return self
+        return replace(
+            self, table=replace(table, is_outdated=is_outdated, version=table.version + 1)
         )
 
     @property

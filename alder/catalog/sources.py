@@ -70,6 +70,7 @@ class Source:
     - ``first_partitions``: how many partitions a log or topic had when the collection began to read
       it; 0 if that is unknown.
     - ``confined``: True if symbolic links may not lead out of the source's folder.
+    - ``copies_requested``: how often users have asked for a new copy of a table.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -85,6 +86,7 @@ class Source:
     found_by: str = ""
     first_partitions: int = 0
     confined: bool = False
+    copies_requested: int = 0
 
     @property
     def kind(self) -> SourceKind:

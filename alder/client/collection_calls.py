@@ -15,6 +15,7 @@ from alder.errors import Reason
 from alder.v1 import catalog_pb2, query_pb2
 
 CATALOG_TIMEOUT_S: Final = 30.0
+MIRROR_TIMEOUT_S: Final = 300.0
 
 
 class CollectionCalls(Calls):
@@ -146,6 +147,7 @@ class CollectionCalls(Calls):
         add_urls: Iterable[str] = (),
         keep_slots: bool = False,
         remove_sources: Sequence[str] = (),
+        copy_again: bool = False,
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
         """Adds, removes, pauses, resumes or seeks sources, and returns the collection.
@@ -154,7 +156,7 @@ class CollectionCalls(Calls):
         ``paused`` is True to pause, False to resume, or None to do neither. ``add_urls`` lists new
         sources to read. ``remove_sources`` names sources in which no file or partition was found
         yet; :meth:`rebuild` removes the others. With ``keep_slots``, a PostgreSQL source is removed
-        without dropping its replication slot.
+        without dropping its replication slot. With ``copy_again``, its table gets a new snapshot.
 
         ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
         ``epoch``. Pass the collection's epoch from the time when the shards reported their current
@@ -168,6 +170,7 @@ class CollectionCalls(Calls):
             epoch=epoch,
             add_urls=add_urls,
             keep_slots=keep_slots,
+            copy_again=copy_again,
             remove_sources=remove_sources,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)
@@ -176,7 +179,41 @@ class CollectionCalls(Calls):
             raise errors.NotSupportedError(
                 Reason.UNSUPPORTED, "the server is too old to remove sources; upgrade it"
             )
+        if copy_again and not changed.table:
+            raise errors.NotSupportedError(
+                Reason.UNSUPPORTED, "the server is too old to copy a table again; upgrade it"
+            )
         return changed
+
+    def mirror(
+        self,
+        url: str,
+        *,
+        schemas: Sequence[str] = (),
+        tables: Sequence[str] = (),
+        excluded: Sequence[str] = (),
+        prefix: str = "",
+        shards: int | None = None,
+        replicas: int | None = None,
+        history_us: int = 0,
+        timeout_s: float = MIRROR_TIMEOUT_S,
+    ) -> list[catalog_pb2.MirroredTable]:
+        """Follows tables of the database ``postgres://user@host/database`` through one slot.
+
+        Without ``schemas`` and ``tables``, all tables are selected. ``excluded`` has columns to
+        leave out, as ``table.column``. Each table that is not followed yet gets a collection, whose
+        name starts with ``prefix``. Returns each table's ``name``, ``collection`` and ``problem``.
+        """
+        request = catalog_pb2.MirrorRequest(
+            tables=catalog_pb2.TableSelection(
+                url=url, schemas=schemas, tables=tables, excluded=excluded
+            ),
+            prefix=prefix,
+            shards=checked_count("shards", shards),
+            replicas=checked_count("replicas", replicas),
+            history_us=history_us,
+        )
+        return list(self._open_channel().unary("Catalog.mirror", request, timeout_s).tables)
 
     def drop_collection(self, name: str, timeout_s: float = CATALOG_TIMEOUT_S) -> None:
         """Drops a collection with all its documents."""

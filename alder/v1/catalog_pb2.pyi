@@ -110,7 +110,7 @@ class SkippedRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class Source(_message.Message):
-    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "confined")
+    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "confined", "copies_requested")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -121,6 +121,7 @@ class Source(_message.Message):
     FOUND_BY_FIELD_NUMBER: _ClassVar[int]
     FIRST_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     CONFINED_FIELD_NUMBER: _ClassVar[int]
+    COPIES_REQUESTED_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     topic_id: str
@@ -131,7 +132,8 @@ class Source(_message.Message):
     found_by: str
     first_partitions: int
     confined: bool
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., confined: _Optional[bool] = ...) -> None: ...
+    copies_requested: int
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., confined: _Optional[bool] = ..., copies_requested: _Optional[int] = ...) -> None: ...
 
 class Shard(_message.Message):
     __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "other_leaves")
@@ -208,7 +210,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -231,6 +233,7 @@ class Collection(_message.Message):
     ERASURES_FIELD_NUMBER: _ClassVar[int]
     BACKUP_STORES_FIELD_NUMBER: _ClassVar[int]
     BACKED_UP_US_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -253,7 +256,112 @@ class Collection(_message.Message):
     erasures: _containers.RepeatedCompositeFieldContainer[_erasure_pb2.Erasure]
     backup_stores: _containers.RepeatedScalarFieldContainer[str]
     backed_up_us: int
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ...) -> None: ...
+    table: TableCopy
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ...) -> None: ...
+
+class TableCopy(_message.Message):
+    __slots__ = ("begin", "end", "columns", "exact_from", "version", "is_outdated")
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    EXACT_FROM_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    IS_OUTDATED_FIELD_NUMBER: _ClassVar[int]
+    begin: int
+    end: int
+    columns: _containers.RepeatedCompositeFieldContainer[TableColumn]
+    exact_from: int
+    version: int
+    is_outdated: bool
+    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., exact_from: _Optional[int] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
+
+class TableColumn(_message.Message):
+    __slots__ = ("name", "sql_type", "labels", "is_padded", "default", "added_at", "warning", "order_warning")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
+    LABELS_FIELD_NUMBER: _ClassVar[int]
+    IS_PADDED_FIELD_NUMBER: _ClassVar[int]
+    DEFAULT_FIELD_NUMBER: _ClassVar[int]
+    ADDED_AT_FIELD_NUMBER: _ClassVar[int]
+    WARNING_FIELD_NUMBER: _ClassVar[int]
+    ORDER_WARNING_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    sql_type: str
+    labels: _containers.RepeatedScalarFieldContainer[str]
+    is_padded: bool
+    default: str
+    added_at: int
+    warning: str
+    order_warning: str
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., is_padded: _Optional[bool] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., warning: _Optional[str] = ..., order_warning: _Optional[str] = ...) -> None: ...
+
+class DeclareTableRequest(_message.Message):
+    __slots__ = ("collection", "topic_id", "source", "table", "swap_id")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FIELD_NUMBER: _ClassVar[int]
+    SWAP_ID_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    topic_id: str
+    source: str
+    table: TableCopy
+    swap_id: int
+    def __init__(self, collection: _Optional[str] = ..., topic_id: _Optional[str] = ..., source: _Optional[str] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., swap_id: _Optional[int] = ...) -> None: ...
+
+class DeclareTableResponse(_message.Message):
+    __slots__ = ("collection",)
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    collection: Collection
+    def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ...) -> None: ...
+
+class TableSelection(_message.Message):
+    __slots__ = ("url", "schemas", "tables", "excluded")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    TABLES_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDED_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    schemas: _containers.RepeatedScalarFieldContainer[str]
+    tables: _containers.RepeatedScalarFieldContainer[str]
+    excluded: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, url: _Optional[str] = ..., schemas: _Optional[_Iterable[str]] = ..., tables: _Optional[_Iterable[str]] = ..., excluded: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class MirrorRequest(_message.Message):
+    __slots__ = ("tables", "prefix", "shards", "replicas", "history_us")
+    TABLES_FIELD_NUMBER: _ClassVar[int]
+    PREFIX_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    REPLICAS_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_US_FIELD_NUMBER: _ClassVar[int]
+    tables: TableSelection
+    prefix: str
+    shards: int
+    replicas: int
+    history_us: int
+    def __init__(self, tables: _Optional[_Union[TableSelection, _Mapping]] = ..., prefix: _Optional[str] = ..., shards: _Optional[int] = ..., replicas: _Optional[int] = ..., history_us: _Optional[int] = ...) -> None: ...
+
+class MirroredTable(_message.Message):
+    __slots__ = ("name", "path", "excluded", "problem", "collection", "is_new")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PATH_FIELD_NUMBER: _ClassVar[int]
+    EXCLUDED_FIELD_NUMBER: _ClassVar[int]
+    PROBLEM_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    IS_NEW_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    path: _containers.RepeatedScalarFieldContainer[str]
+    excluded: _containers.RepeatedScalarFieldContainer[str]
+    problem: str
+    collection: str
+    is_new: bool
+    def __init__(self, name: _Optional[str] = ..., path: _Optional[_Iterable[str]] = ..., excluded: _Optional[_Iterable[str]] = ..., problem: _Optional[str] = ..., collection: _Optional[str] = ..., is_new: _Optional[bool] = ...) -> None: ...
+
+class MirrorResponse(_message.Message):
+    __slots__ = ("tables",)
+    TABLES_FIELD_NUMBER: _ClassVar[int]
+    tables: _containers.RepeatedCompositeFieldContainer[MirroredTable]
+    def __init__(self, tables: _Optional[_Iterable[_Union[MirroredTable, _Mapping]]] = ...) -> None: ...
 
 class RecordBackupRequest(_message.Message):
     __slots__ = ("collection_ids",)
@@ -594,7 +702,7 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots", "copy_again")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
@@ -604,6 +712,7 @@ class ChangeSourcesRequest(_message.Message):
     LISTED_FIELD_NUMBER: _ClassVar[int]
     REMOVE_SOURCES_FIELD_NUMBER: _ClassVar[int]
     KEEP_SLOTS_FIELD_NUMBER: _ClassVar[int]
+    COPY_AGAIN_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
@@ -613,7 +722,8 @@ class ChangeSourcesRequest(_message.Message):
     listed: ListedTopics
     remove_sources: _containers.RepeatedScalarFieldContainer[str]
     keep_slots: bool
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ...) -> None: ...
+    copy_again: bool
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
     __slots__ = ("source", "topics")

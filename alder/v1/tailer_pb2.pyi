@@ -45,14 +45,16 @@ class FindCommitRequest(_message.Message):
     def __init__(self, topic_id: _Optional[str] = ..., source: _Optional[str] = ..., lsn: _Optional[int] = ..., next_offset: _Optional[int] = ..., earliest: _Optional[bool] = ...) -> None: ...
 
 class FindCommitResponse(_message.Message):
-    __slots__ = ("lsn", "next_offset", "server")
+    __slots__ = ("lsn", "next_offset", "server", "table_version")
     LSN_FIELD_NUMBER: _ClassVar[int]
     NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SERVER_FIELD_NUMBER: _ClassVar[int]
+    TABLE_VERSION_FIELD_NUMBER: _ClassVar[int]
     lsn: int
     next_offset: int
     server: str
-    def __init__(self, lsn: _Optional[int] = ..., next_offset: _Optional[int] = ..., server: _Optional[str] = ...) -> None: ...
+    table_version: int
+    def __init__(self, lsn: _Optional[int] = ..., next_offset: _Optional[int] = ..., server: _Optional[str] = ..., table_version: _Optional[int] = ...) -> None: ...
 
 class ReleaseSourceRequest(_message.Message):
     __slots__ = ("collection", "source")

@@ -6,12 +6,13 @@ Fields are sorted by where they first occur in the log (:class:`FirstSeen`). So 
 depend on which shard, partition or tailer happened to process a field first.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from alder.catalog import paths
 from alder.catalog.field_types import declared_tags, split_column_name
+from alder.catalog.table_copy import TableColumn
 from alder.v1 import common_pb2
 
 
@@ -39,7 +40,8 @@ class Schema:
 
     ``declared`` has the types of the declared columns that have no value yet. Those that
     documents have in another letter case are not among the ``fields``. ``only_declared``: there
-    are no other fields, and no row has had even these.
+    are no other fields, and no row has had even these. ``followed`` has the columns of a database
+    table, by path.
     """
 
     version: int = 0
@@ -48,6 +50,7 @@ class Schema:
     first_seen: Mapping[str, FirstSeen] = field(default_factory=dict)
     declared: Mapping[str, frozenset[str]] = field(default_factory=dict)
     only_declared: bool = False
+    followed: Mapping[str, TableColumn] = field(default_factory=dict)
 
     @property
     def is_empty(self) -> bool:
@@ -138,6 +141,11 @@ class Schema:
             declared=declared,
             only_declared=not self.fields,
         )
+
+    def with_followed(self, columns: Sequence[TableColumn]) -> "Schema":
+        """Returns the schema as queries see it, given the columns of a database table."""
+        found = self.with_declared({one.name: one.sql_type for one in columns})
+        return replace(found, followed={paths.join([one.name]): one for one in columns})
 
     def merged(self, other: "Schema") -> "Schema":
         """Returns the union of two schemas.

@@ -47,6 +47,14 @@ class TailersReach:
         request = tailer_pb2.ReleaseSourceRequest(collection=collection.to_proto(), source=source)
         await self._directory.tailer(owner).release_source(request, timeout_s)
 
+    async def tables(
+        self, selection: catalog_pb2.TableSelection, timeout_s: float | None
+    ) -> catalog_pb2.MirrorResponse:
+        """Lists tables of a database. Raises AlderError."""
+        tailers = self._follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
+        owner = connector_owner((selection.url,), [one.node_id for one in tailers])
+        return await self._directory.tailer(owner).list_tables(selection, timeout_s)
+
     async def _reach(
         self, collection: Collection, timeout_s: float | None, since: PositionVector | None
     ) -> tailer_pb2.ReachResponse:

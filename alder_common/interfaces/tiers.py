@@ -166,6 +166,14 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.ChangeSourcesRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ChangeSourcesResponse: ...
 
+    async def mirror(
+        self, request: catalog_pb2.MirrorRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.MirrorResponse: ...
+
+    async def declare_table(
+        self, request: catalog_pb2.DeclareTableRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.DeclareTableResponse: ...
+
     async def heartbeat(
         self, request: catalog_pb2.HeartbeatRequest, timeout_s: float | None = None
     ) -> catalog_pb2.HeartbeatResponse: ...
@@ -313,6 +321,10 @@ class TailerClient(Protocol):
         self, request: tailer_pb2.ReleaseSourceRequest, timeout_s: float | None = None
     ) -> tailer_pb2.ReleaseSourceResponse: ...
 
+    async def list_tables(
+        self, request: catalog_pb2.TableSelection, timeout_s: float | None = None
+    ) -> catalog_pb2.MirrorResponse: ...
+
 
 class SourceReach(Protocol):
     """Finds out which records a collection's topics and files still have."""
@@ -338,6 +350,12 @@ class SourceReach(Protocol):
 
     async def release(self, collection: Collection, source: str, timeout_s: float) -> None:
         """Frees what a database holds for a source that is being removed. Raises AlderError."""
+        ...
+
+    async def tables(
+        self, selection: catalog_pb2.TableSelection, timeout_s: float | None
+    ) -> catalog_pb2.MirrorResponse:
+        """Lists tables of a database. Raises AlderError."""
         ...
 
 

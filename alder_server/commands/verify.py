@@ -13,6 +13,7 @@ from alder.catalog.positions import PositionVector
 from alder.cli.connecting import wait_until_listening
 from alder.cli.options import format_option, plain, print_json, print_table, server_option
 from alder.errors import AlderError
+from alder_server.commands.verify_table import verify_table
 from alder_server.verify.coverage import OFFSETS_FULL_MAX, Wanted
 from alder_server.verify.model import EXIT_EQUAL, Finding, Report, ShardResult
 from alder_server.verify.run import VerifySettings, prove
@@ -98,6 +99,13 @@ def _positions(
     type=click.Path(exists=True, dir_okay=False),
     help="File with Kafka broker credentials, the same as kafka.config_file of the tailers.",
 )
+@click.option(
+    "--table",
+    "with_table",
+    is_flag=True,
+    help="Compare with the PostgreSQL table that the collection follows, instead of its log.",
+)
+@click.option("--repair", is_flag=True, help="With --table: copy the table again if it differs.")
 @format_option
 @server_option
 @click.pass_context
@@ -113,6 +121,8 @@ def verify(
     scratch_mb: int,
     timeout_s: float,
     kafka_config_file: str | None,
+    with_table: bool,
+    repair: bool,
     form: str,
     server: str | None,
 ) -> None:
@@ -127,6 +137,14 @@ def verify(
     That happens if a leaf is down, or if the log no longer has the necessary records.
     """
     os.nice(NICENESS)
+    if repair and not with_table:
+        raise click.UsageError("--repair needs --table")
+    if with_table:
+        if fraction or shards or at:
+            raise click.UsageError(
+                "--table compares all rows; leave out --sample, --shard and --at"
+            )
+        context.exit(verify_table(server, name, repair, form, scratch, scratch_mb << 20, timeout_s))
     settings = VerifySettings(
         server=wait_until_listening(server),
         collection=name,

@@ -110,6 +110,10 @@ def _create(caller: Identity, name: str, request: catalog_pb2.CreateCollectionRe
     _check_sources(caller, request.source_urls)
 
 
+def _mirror(caller: Identity, name: str, request: catalog_pb2.MirrorRequest) -> None:
+    _check_sources(caller, [request.tables.url])
+
+
 def _change_sources(caller: Identity, name: str, request: catalog_pb2.ChangeSourcesRequest) -> None:
     caller.require(OPERATE, name)
     _check_sources(caller, request.add_urls)
@@ -185,6 +189,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.ChangeSources": Rule(
         _change_sources, "collection", is_change=True, trim=visible.collection
     ),
+    "Catalog.Mirror": Rule(_mirror, is_change=True),
+    "Catalog.DeclareTable": NODES_ONLY,
     "Catalog.CreateAlert": Rule(_define, "name", is_change=True),
     "Catalog.DropAlert": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.ListAlerts": ANY_USER,  # The controller lists only what the caller may see.
@@ -230,4 +236,5 @@ RULES: Final[Mapping[str, Rule]] = {
     "Tailer.CheckRecords": NODES_ONLY,
     "Tailer.FindCommit": NODES_ONLY,
     "Tailer.ReleaseSource": NODES_ONLY,
+    "Tailer.ListTables": NODES_ONLY,
 }

@@ -1,14 +1,22 @@
 """The conditions for adding and removing sources whose records a tailer appends to the log."""
 
-from collections.abc import Container, Iterable
+from collections.abc import Container, Iterator, Sequence
 from typing import Final
 
-from alder.catalog.model import DEBEZIUM, LOG_SOURCE, PROTOCOL_CONNECTORS, Collection, Snapshot
+from alder.catalog.model import (
+    DEBEZIUM,
+    LOG_SOURCE,
+    PROTOCOL_CONNECTORS,
+    PROTOCOL_COPIES,
+    Collection,
+    Snapshot,
+)
+from alder.catalog.postgres_url import TableUrl
 from alder.catalog.source_kinds import kind_of
 from alder.common_errors import conflict, invalid, unsupported
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
-from alder_common.cluster.connectors import slot_name
+from alder_common.cluster.connectors import connector_id, slot_name
 from alder_common.interfaces.tiers import SourceReach
 
 _RECORD_KEY: Final = "_key"
@@ -36,7 +44,7 @@ def complete_request(request: catalog_pb2.CreateCollectionRequest) -> None:
     request.key_path, kept.envelope = _RECORD_KEY, kept.envelope or DEBEZIUM
 
 
-def check_added(snapshot: Snapshot, collection: Collection, urls: Iterable[str]) -> None:
+def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str]) -> None:
     """Raises AlderError if a collection can't have its new sources, which have these URLs."""
     nodes = snapshot.nodes.values()
     old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
@@ -49,6 +57,27 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Iterable[str])
     fits &= collection.rules >= _RULES_MIN and collection.source(LOG_SOURCE).is_sole(0)
     if not fits or len(collection.sources) > 2:
         raise invalid(_OWN_COLLECTION)
+    for source in (one for one in collection.sources if one.url in urls):
+        check_upgraded(snapshot)
+        other = next(_sharing_slot(snapshot, collection, source.name), source.url)
+        if not TableUrl.parse(other).shares_slot_with(TableUrl.parse(source.url)):
+            raise invalid("the URLs of a mirror may differ only in the options table and exclude")
+
+
+def check_upgraded(snapshot: Snapshot) -> None:
+    """Raises AlderError(UNSUPPORTED) if a live node would mix the copies of a table."""
+    nodes = snapshot.nodes.values()
+    if old := [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_COPIES]:
+        raise unsupported(f"{min(old)} runs a release that copies tables differently; upgrade it")
+
+
+def _sharing_slot(snapshot: Snapshot, collection: Collection, source: str) -> Iterator[str]:
+    """The URLs of the other collections' sources that use the slot of this one."""
+    key = connector_id(collection, source)
+    for other in snapshot.collections.values():
+        if other.log_topic != collection.log_topic:
+            tables = (one for one in other.sources if one.kind.is_database)
+            yield from (one.url for one in tables if connector_id(other, one.name) == key)
 
 
 def check_none_removed(collection: Collection, names: Container[str]) -> None:
@@ -61,13 +90,18 @@ def check_none_removed(collection: Collection, names: Container[str]) -> None:
             )
 
 
-async def release(reach: SourceReach | None, collection: Collection, names: Container[str]) -> None:
+async def release(
+    reach: SourceReach | None, snapshot: Snapshot, collection: Collection, names: Container[str]
+) -> None:
     """Drops the replication slots of the named sources. Raises AlderError(CONFLICT) if it can't.
 
     A forgotten slot would fill the database's disk, so the source must stay until it is dropped.
+    A slot that other tables use stays, and its connector takes the table out of the publication.
     """
     for source in collection.with_found(names):
         if reach is None or not source.kind.is_database:
+            continue
+        if any(_sharing_slot(snapshot, collection, source.name)):
             continue
         try:
             await reach.release(collection, source.name, _RELEASE_S_MAX)

@@ -5,6 +5,8 @@ from dataclasses import replace
 from typing import Final
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, LogTrimming, Snapshot
+from alder.catalog.source_kinds import kind_of
+from alder.catalog.table_copy import TableCopy
 from alder.catalog.time_paths import stored_time_path
 from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
@@ -57,9 +59,23 @@ def created(
         replicas=replicas,
         rules=RULES_NEWEST,
         log_trimming=LogTrimming.EXPIRED,
+        table=TableCopy() if any(kind_of(url).is_database for url in request.source_urls) else None,
     )
     connectors.check_added(state.snapshot, collection, request.source_urls)
     return (PutCollection(collection),)
+
+
+def all_created(
+    state: CatalogState,
+    topics: Sequence[tuple[catalog_pb2.CreateCollectionRequest, log_pb2.CreateTopicResponse]],
+    settings: ControllerSettings,
+) -> Sequence[Change]:
+    """Like :func:`created` for several collections, each of which is placed beside the others."""
+    changes: list[Change] = []
+    for request, topic in topics:
+        changes += (own := created(state, request, topic, settings))
+        state = state.applied(own)
+    return changes
 
 
 def check_replacement(

@@ -95,6 +95,7 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
     """
     known = state.snapshot.collections.get(next_name(wanted.name))
     if known is not None:
+        check_no_table_copy(wanted, known)
         definition = attrgetter("settings", "time_path", "removed_sources")
         if definition(known) != definition(wanted):
             raise conflict(
@@ -108,8 +109,13 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
                 f"that rebuild first with `alder rebuild {wanted.name} --abort`"
             )
         return ()
+    return (PutCollection(copy_of(state, wanted)),)
+
+
+def copy_of(state: CatalogState, wanted: Collection) -> Collection:
+    """The empty collection that is filled beside the serving one."""
     placed = place_shards(state.snapshot, len(wanted.shards), wanted.replicas)
-    built = replace(
+    return replace(
         wanted,
         name=next_name(wanted.name),
         collection_id=state.next_collection_id,
@@ -127,7 +133,14 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
         rules=RULES_NEWEST,
         verdicts=(),
     )
-    return (PutCollection(built),)
+
+
+def check_no_table_copy(serving: Collection, built: Collection | None) -> None:
+    """Raises AlderError(CONFLICT) if it is a connector that fills the new copy."""
+    if built and built.copy_begin != serving.copy_begin:
+        raise conflict(
+            f"the table of {serving.name} is being copied again; wait until that is done"
+        )
 
 
 def finished(state: CatalogState, serving: Collection, collection_id: int) -> Sequence[Change]:

@@ -6,7 +6,8 @@ a crash between them leaves a consistent state.
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Container, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from typing import Final
 
@@ -16,6 +17,7 @@ from alder.catalog.model import (
     Snapshot,
     next_name,
 )
+from alder.catalog.postgres_url import TableUrl
 from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid, unsupported
 from alder.v1 import catalog_pb2, common_pb2, erasure_pb2, log_pb2
@@ -31,12 +33,14 @@ from controller.collections import (
     deletions,
     erasures,
     log_trimming,
+    mirrors,
     rebuild,
     requests,
     sources,
+    table_copies,
     verdicts,
 )
-from controller.collections.creation import check_replacement, created
+from controller.collections.creation import all_created, check_replacement
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
 from controller.collections.transformations import checked_ordinal_bits
@@ -56,6 +60,7 @@ class CollectionRequests:
         self._log = log
         self._settings = settings
         self._defining = asyncio.Lock()
+        self._releasing = asyncio.Lock()
         self._reach: SourceReach | None = None
         self._guard: LogValidator | None = None
 
@@ -110,17 +115,52 @@ class CollectionRequests:
         request.settings.ordinal_bits = bits
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)
-        create = self._create
         if request.or_replace and (old := self.snapshot.collections.get(request.name)):
             check_replacement(self._catalog.state, request, self._settings)
             # The topic exists, so the log only checks the number of partitions.
             await self._create_topic(request, timeout_s)
-            await connectors.release(self._reach, old, [one.name for one in old.sources])
-            create = self._replace
-        collection, revision = await self._catalog.uninterrupted(create(request, timeout_s))
+            async with self._released(old, [one.name for one in old.sources]):
+                made = await self._catalog.uninterrupted(self._replace(request, timeout_s))
+        else:
+            made = await self._catalog.uninterrupted(self._create([request], timeout_s))
         return catalog_pb2.CreateCollectionResponse(
-            collection=collection.to_proto(), revision=revision
+            collection=made.collections[request.name].to_proto(), revision=made.revision
         )
+
+    async def mirror(
+        self, request: catalog_pb2.MirrorRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.MirrorResponse:
+        """Creates the collections for tables in one change, so that they get one snapshot.
+
+        Raises the errors of :meth:`create_collection` and of the database.
+        """
+        self._catalog.check_open()
+        TableUrl.parse_database(request.tables.url)
+        if self._reach is None:
+            raise unsupported("this controller can't reach sources")
+        listed = await self._reach.tables(request.tables, timeout_s)
+        await self._wait_for_leaf(timeout_s)
+        async with self._releasing:
+            tables, creations = mirrors.planned(self.snapshot, request, listed.tables)
+            for creation in creations:
+                connectors.complete_request(creation)
+                requests.check_create(creation, self._settings)
+            await self._catalog.uninterrupted(self._create(creations, timeout_s))
+        return catalog_pb2.MirrorResponse(tables=tables)
+
+    async def declare_table(
+        self, request: catalog_pb2.DeclareTableRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.DeclareTableResponse:
+        """Stores what a connector knows about its table; see :func:`table_copies.declared`."""
+        self._catalog.check_open()
+        name = request.collection
+        state = await self._redefine(
+            lambda now: table_copies.declared(now, self._collection(now, name), request)
+        )
+        serving = self._collection(state, name)
+        is_served = serving.copy_begin == request.table.begin
+        reader = serving if is_served else self._collection(state, next_name(name))
+        return catalog_pb2.DeclareTableResponse(collection=reader.to_proto())
 
     async def drop_collection(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None = None
@@ -134,8 +174,8 @@ class CollectionRequests:
         """
         self._catalog.check_open()
         collection = self._droppable(request)
-        await connectors.release(self._reach, collection, [one.name for one in collection.sources])
-        revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
+        async with self._released(collection, [one.name for one in collection.sources]):
+            revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
         return catalog_pb2.DropCollectionResponse(revision=revision)
 
     async def add_columns(
@@ -209,6 +249,9 @@ class CollectionRequests:
 
                 def decide(state: CatalogState) -> Sequence[Change]:
                     now = self._collection(state, request.name)
+                    rebuild.check_no_table_copy(
+                        now, state.snapshot.collections.get(next_name(now.name))
+                    )
                     return rebuild.finished(state, now, request.collection_id)
 
             case catalog_pb2.REBUILD_STEP_ABORT:
@@ -338,29 +381,42 @@ class CollectionRequests:
             return sources.changed(state, collection, request, self._settings)
 
         # A request that will be refused must not drop a slot.
-        if request.remove_sources and not request.keep_slots and decide(self._catalog.state):
-            collection = self._collection(self._catalog.state, request.collection)
-            await connectors.release(self._reach, collection, request.remove_sources)
-        state = await self._redefine(decide)
+        drops = request.remove_sources and not request.keep_slots and decide(self._catalog.state)
+        collection = self._collection(self._catalog.state, request.collection)
+        async with self._released(collection, request.remove_sources if drops else ()):
+            state = await self._redefine(decide)
         return catalog_pb2.ChangeSourcesResponse(
             collection=self._collection(state, request.collection).to_proto(),
             revision=state.snapshot.revision,
         )
 
+    @asynccontextmanager
+    async def _released(self, collection: Collection, names: Container[str]) -> AsyncIterator[None]:
+        """Drops the slots of sources that the block removes.
+
+        The lock makes sure that one of several removals knows that it is the last user of a slot.
+        """
+        if not any(one.kind.is_database for one in collection.with_found(names)):
+            yield
+            return
+        async with self._releasing:
+            await connectors.release(self._reach, self.snapshot, collection, names)
+            yield
+
     async def _create(
-        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
-    ) -> tuple[Collection, int]:
+        self, creations: Sequence[catalog_pb2.CreateCollectionRequest], timeout_s: float | None
+    ) -> Snapshot:
         async with self._defining:
-            if request.name in self.snapshot.collections:
-                raise requests.already_exists(request.name)
-            definitions.check_unused(self.snapshot, request.name)
-            names = {one.log_topic for one in self.snapshot.collections.values()}
-            IDENTITY.get().check_count("collections", names)
-            topic = await self._create_topic(request, timeout_s)
-            state = await self._catalog.change(
-                lambda state: created(state, request, topic, self._settings)
-            )
-        return state.snapshot.collections[request.name], state.snapshot.revision
+            names, topics = {one.log_topic for one in self.snapshot.collections.values()}, []
+            for request in creations:
+                if request.name in self.snapshot.collections:
+                    raise requests.already_exists(request.name)
+                definitions.check_unused(self.snapshot, request.name)
+                IDENTITY.get().check_count("collections", names)
+                names.add(request.name)
+                topics.append((request, await self._create_topic(request, timeout_s)))
+            state = await self._catalog.change(lambda now: all_created(now, topics, self._settings))
+        return state.snapshot
 
     async def _create_topic(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
@@ -371,10 +427,10 @@ class CollectionRequests:
 
     async def _replace(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
-    ) -> tuple[Collection, int]:
+    ) -> Snapshot:
         drop = catalog_pb2.DropCollectionRequest(name=request.name, keep_readers=True)
         await self._drop(drop, timeout_s)
-        return await self._create(request, timeout_s)
+        return await self._create([request], timeout_s)
 
     async def _drop(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None

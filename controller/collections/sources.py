@@ -18,7 +18,7 @@ from alder.catalog.shards import ReplicaState
 from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import catalog_pb2
-from controller.changes import CatalogState, Change, PutCollection
+from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import connectors
 from controller.collections.added_sources import with_topics, with_urls
 from controller.collections.requests import check_source_count, found_source
@@ -47,7 +47,8 @@ def changed(
     is not paused, for a seek that is based on an outdated epoch, or for the removal of a source
     that has partitions; ALREADY_EXISTS for a duplicate URL; LIMIT.
     """
-    if next_name(collection.name) in state.snapshot.collections or collection.topic:
+    built = state.snapshot.collections.get(next_name(collection.name))
+    if collection.topic or (built and built.copy_begin == collection.copy_begin):
         raise conflict(
             f"{collection.log_topic} is being rebuilt from the same sources; wait until the "
             f"rebuild is done, or abort it with `alder rebuild {collection.log_topic} --abort`"
@@ -72,7 +73,25 @@ def changed(
             )
     after = _extended(without_sources(after, request.remove_sources), request, settings)
     connectors.check_added(state.snapshot, after, request.add_urls)
-    return () if after == collection else (PutCollection(after),)
+    if request.copy_again:
+        connectors.check_upgraded(state.snapshot)
+        after = _with_copy_requested(after)
+    elif not any(one.kind.is_database for one in after.sources):
+        after = after.outdated(False)
+    if after == collection:
+        return ()
+    # A new copy of its table has the old sources, so the connector must begin that again.
+    return *([RemoveCollection(built.name)] if built else []), PutCollection(after)
+
+
+def _with_copy_requested(collection: Collection) -> Collection:
+    sources = tuple(
+        replace(one, copies_requested=one.copies_requested + one.kind.is_database)
+        for one in collection.sources
+    )
+    if sources == collection.sources:
+        raise invalid(f"{collection.name} follows no PostgreSQL table; see `alder rebuild`")
+    return replace(collection.outdated(), sources=sources)
 
 
 def _extended(

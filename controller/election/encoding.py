@@ -17,11 +17,13 @@ from alder.v1.election_pb2 import StoredCatalog
 from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from controller.changes import CatalogState
 
-SHARED_FORMAT: Final = 3
-"""The format version of a catalog that has alerts.
+SHARED_FORMAT: Final = 4
+"""The format version of a catalog that has copies of database tables.
 
-Older releases reject this version. Otherwise they would silently drop the alerts.
+Older releases reject each later version. Otherwise they would silently drop what it adds.
 """
+_WITH_ALERTS: Final = 3
+"""The format version of a catalog that has alerts, but no copies."""
 _WITH_ACCESS: Final = 2
 """The format version of a catalog that has users or roles, but no alerts."""
 _FIRST: Final = 1
@@ -70,8 +72,14 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
             auto_balance=state.auto_balance,
             alerts=state.alerts.values(),
         ),
-        SHARED_FORMAT if state.alerts else _WITH_ACCESS if state.snapshot.access else _FIRST,
+        _format_of(state),
     )
+
+
+def _format_of(state: CatalogState) -> int:
+    if any(one.table for one in state.snapshot.collections.values()):
+        return SHARED_FORMAT
+    return _WITH_ALERTS if state.alerts else _WITH_ACCESS if state.snapshot.access else _FIRST
 
 
 def decode_state(data: bytes, url: str) -> CatalogState:

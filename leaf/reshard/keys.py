@@ -24,6 +24,7 @@ from leaf.format import keyspace
 from leaf.reshard.parent import Parent, too_far_apart
 from leaf.reshard.writer import ChildWriter
 from leaf.rows import key_map
+from leaf.rows.duplicate_rows import pushed_key
 from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
 from leaf.rows.merge_patches import KeyDocument, name_prefix
 from leaf.rows.row_ids import RowIds, streams_of
@@ -88,7 +89,11 @@ class KeyCopier:
             self._copy_documents(stream)
 
     def _inherited(self, by_key: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
-        return dict(compress(by_key.items(), self._parent.inherited_mask(slots_of_keys(by_key))))
+        return dict(
+            compress(
+                by_key.items(), self._parent.inherited_mask(slots_of_keys(map(pushed_key, by_key)))
+            )
+        )
 
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:
         """Copies those key map entries in ``chunk`` whose keys belong to the new shard.

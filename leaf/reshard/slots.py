@@ -13,6 +13,7 @@ from alder.common_errors import unsupported
 from alder_common.catalog.slots import slots_of_keys, slots_of_offsets
 from alder_common.interfaces.tiers import DocumentColumns, MakeDocumentColumns
 from leaf.reshard.parent import Slots
+from leaf.rows.duplicate_rows import pushed_key
 from leaf.rows.row_ids import RowIds, Streams, streams_of
 
 
@@ -66,5 +67,7 @@ def _of_offsets(streams: Streams, row_ids: RowIds) -> Slots:
 
 def _of_texts(texts: pa.Array) -> Slots:
     encoded = texts.cast(pa.binary()).dictionary_encode()
-    slots: Slots = slots_of_keys(encoded.dictionary.to_pylist())[encoded.indices.to_numpy()]
+    slots: Slots = slots_of_keys(map(pushed_key, encoded.dictionary.to_pylist()))[
+        encoded.indices.to_numpy()
+    ]
     return slots

@@ -29,9 +29,11 @@ from alder_common.records.change_events import (
     BEFORE,
     FIRST_PLACEHOLDERS,
     PLACEHOLDERS,
+    TYPES,
     UPDATE,
     Placeholders,
 )
+from leaf.rows.duplicate_rows import have_no_key, with_numbered_keys
 from leaf.rows.key_map import UNNUMBERED, distinct_keys
 from leaf.rows.merge_patches import (
     NOT_UPDATED,
@@ -48,6 +50,11 @@ from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, SYSTEM_COLUMNS, PushedRows
 
 _UPDATE_ADVICE: Final = (
     "set capture.mode=change_streams_update_full in the connector, and take a new snapshot"
+)
+_OWN: Final = BEFORE + TYPES
+_NO_EARLIER: Final = (
+    f"{NOT_UPDATED}: it omits large values, and the row's previous version is in quarantine; write "
+    "these values again in the database"
 )
 _TAGS: Final = ("date", "time", "timestamp", "float")
 """The types whose values a change event can have as strings."""
@@ -72,6 +79,7 @@ class UnsentValues:
 
         Raises AlderError(CORRUPT) if a stored previous document is damaged.
         """
+        rows = with_numbered_keys(rows, lambda keys: self.read(stored_names(stream, keys)))
         documents = rows.table.column("_doc").combine_chunks()
         forms = PLACEHOLDERS if self.documents.exact_changes else FIRST_PLACEHOLDERS
         lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
@@ -103,6 +111,9 @@ class UnsentValues:
                     value = orjson.dumps(_members(document.decode()) | {"change": Fragment(change)})
                     refusals[place] = f"{NOT_UPDATED}: {error}; {_UPDATE_ADVICE}", value
                     continue
+            elif is_part and state.text is None and (change or "").startswith(_OWN):
+                refusals[place] = _NO_EARLIER, document
+                continue
             elif is_part:
                 earlier = None if is_late else state.text
                 document = completed[place] = _completed(document, earlier, change, forms)
@@ -144,6 +155,13 @@ class UnsentValues:
         types = None
         if self.documents.exact_changes:
             types = _declared_types(changed.table, _TAGS if self.documents.typed_changes else ())
+        if (
+            changed.changes is not None
+            and (is_own := pc.starts_with(changed.changes, _OWN)).true_count
+        ):
+            # The placeholders have no types, so the columns of these rows don't show them all.
+            sent = pc.utf8_slice_codeunits(changed.changes, len(_OWN), -len("}}"))
+            types = pc.if_else(is_own.fill_null(False), sent, types)
         changed = replace(changed, table=changed.table.select(own))
         texts = pa.array(documents, pa.binary()).cast(pa.string())
         changed, overflow = with_documents(changed, texts, self.documents, types)
@@ -156,11 +174,12 @@ class UnsentValues:
 
 
 def is_partial(rows: PushedRows) -> NDArray[np.bool_]:
-    """A mask of the rows that are truncations, or only describe an update."""
-    if rows.changes is None:
-        return np.zeros(len(rows.places), dtype=bool)
-    is_whole = pc.fill_null(pc.starts_with(rows.changes, BEFORE), True)
-    mask: NDArray[np.bool_] = ~is_whole.to_numpy(zero_copy_only=False)
+    """A mask of the rows that are truncations, lack a key, or only describe an update."""
+    mask = have_no_key(rows)
+    if rows.changes is not None:
+        is_whole = pc.fill_null(pc.starts_with(rows.changes, BEFORE), True)
+        is_own = pc.fill_null(pc.starts_with(rows.changes, _OWN), False)
+        mask = mask | np.asarray(pc.or_(pc.invert(is_whole), is_own))
     return mask
 
 

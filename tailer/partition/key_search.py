@@ -7,15 +7,19 @@ erased, a rebuild would make an old version current again.
 import asyncio
 from collections.abc import AsyncIterator
 from concurrent.futures import Executor
+from dataclasses import replace
 from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.model import Collection
+from alder.catalog.table_copy import TableCopy
 from alder.errors import AlderError, Reason
 from alder_common.records.change_events import CHANGE, TRUNCATE
 from alder_common.records.erasures import Offsets
 from tailer.partition.redrive import RedrivenPartition
+from tailer.rows.table_copies import EVERY_COPY
 
 _WAIT_MS: Final = 1_000
 
@@ -46,3 +50,12 @@ async def offsets_of_keys(
                     found = found.filter(pc.not_equal(found[CHANGE], TRUNCATE).fill_null(True))
                 yield found["_offset"].to_numpy()
                 offset = rows.range.end
+
+
+def with_earlier_copies(collection: Collection) -> Collection:
+    """The collection as if it read every copy of its table, all of which are in the log."""
+    sources = (
+        replace(one, partitions=tuple(replace(entry, skipped=()) for entry in one.partitions))
+        for one in collection.sources
+    )
+    return replace(collection, sources=tuple(sources), table=TableCopy(begin=EVERY_COPY))

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from alder.catalog.model import Collection
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
@@ -68,6 +68,15 @@ class PositionCalls:
         return joined(
             await asyncio.gather(*(self.ask(collection, one, replicas) for one in leaves))
         )
+
+    async def have_reached(self, collection: Collection, offset: int) -> bool:
+        """True if every shard responds, and all replicas that do have the log up to an offset."""
+        replicas = (one for shard in collection.shards for one in shard.replicas)
+        found = await self.ask_all(
+            collection, frozenset(ReplicaId(r.shard, r.leaf) for r in replicas)
+        )
+        has_all = {one.shard for one in found.positions} >= {one.shard for one in collection.shards}
+        return has_all and all(one[LOG_SOURCE, 0] >= offset for one in found.positions.values())
 
     async def ask(
         self, collection: Collection, leaf: str, replicas: Replicas, patient: bool = False

@@ -11,6 +11,7 @@ from tailer.rows.failing_records import QuarantiningBuilder
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
 from tailer.rows.rules import rules_of
+from tailer.rows.table_copies import OfOneCopy
 from tailer.rows.transformed import TransformingBuilder
 from tailer.settings import TailerSettings
 
@@ -68,7 +69,9 @@ def builder_of(
         )
 
     name = f"{collection.name}/{source}/{partition}"
-    builder = QuarantiningBuilder(make_builder, paths, name, settings)
+    builder: Builder = QuarantiningBuilder(make_builder, paths, name, settings)
+    if kept.envelope and source == LOG_SOURCE:
+        builder = OfOneCopy(builder, collection.copy_begin)
     return _of_source(collection, source, partition, builder)
 
 

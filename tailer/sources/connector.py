@@ -6,11 +6,15 @@ once, whichever process is killed, and even if two tailers run the same connecto
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
 from typing import Final
 
 import pyarrow as pa
 
+from alder.catalog.model import Collection
+from alder.catalog.sources import Source
+from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unsupported
 from alder.conversion.arrow_ipc import to_bytes
 from alder.v1 import log_pb2, tailer_pb2
@@ -60,9 +64,21 @@ class ConnectorLog:
         return response.token.positions[0].next_offset
 
 
-class Connector(ABC):
-    """The connector of one source. Its attributes appear in the status and the metrics."""
+@dataclass(eq=False, slots=True)
+class Target:
+    """A source of a collection, for which a connector appends.
 
+    ``collection`` and ``source`` follow the catalog. The rest appears in the status and metrics.
+    """
+
+    collection: Collection
+    source: Source
+    log: ConnectorLog
+    declare: Callable[[TableCopy], Awaitable[Collection]]
+    """Stores a copy of a table in the catalog, and returns the collection that reads it.
+
+    That replaces the serving one once it has indexed the snapshot. Raises AlderError.
+    """
     problem: str = ""
     """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
     warning: str = ""
@@ -74,21 +90,22 @@ class Connector(ABC):
     current_at_s: float | None = None
     """The log has everything that the source had at this monotonic time."""
 
+
+class Connector(ABC):
+    """Appends for its targets. Only that of a database has several, which come and go."""
+
     @abstractmethod
-    async def run(self, log: ConnectorLog) -> None:
-        """Appends from ``log.state`` on, until cancelled. After an error it is called again."""
+    async def run(self) -> None:
+        """Runs until cancelled, also for paused targets. After an error it is called again."""
 
-    async def measure(self) -> None:  # noqa: B027
-        """Watches the source while the connector is paused or failing. Raises AlderError.
-
-        It updates ``backlog_bytes``, and removes whatever of Alder's has begun to harm the source.
-        """
+    def notify(self) -> None:  # noqa: B027
+        """Says that the targets or their sources have changed."""
 
     async def release(self) -> None:  # noqa: B027
         """Frees what the source holds for this stopped connector. Raises AlderError."""
 
     async def find_commit(
-        self, request: tailer_pb2.FindCommitRequest
+        self, target: Target, request: tailer_pb2.FindCommitRequest
     ) -> tailer_pb2.FindCommitResponse:
         """Waits for a point between two transactions of a database."""
         raise unsupported(f"the source {request.source} has no log sequence numbers")

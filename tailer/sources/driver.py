@@ -4,7 +4,7 @@ Each kind has a class ``Driver`` in ``tailer/sources/KIND/driver.py``. A kind wi
 implements :meth:`SourceDriver.open`; any other implements :meth:`SourceDriver.connector`.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Set
 from concurrent.futures import Executor
 from dataclasses import dataclass
 from importlib import import_module
@@ -15,9 +15,10 @@ from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import unsupported
 from alder.errors import AlderError
 from alder.states.lag import EndsSeen
+from alder.v1 import catalog_pb2
 from alder_common.interfaces.tiers import CatalogClient, LogReader
 from tailer.settings import TailerSettings
-from tailer.sources.connector import Connector
+from tailer.sources.connector import Connector, Target
 from tailer.sources.model import PartitionSource, ReadLimits
 from tailer.sources.skipped import WithoutSkipped
 
@@ -89,9 +90,15 @@ class SourceDriver:
         """Creates the reader of a partition, without any I/O. Raises AlderError for a bad URL."""
         raise _unsupported(what.source)
 
-    def connector(self, collection: Collection, source: Source) -> Connector:
-        """Creates the connector of a source, without any I/O."""
-        raise _unsupported(source)
+    def connector(self, targets: Set[Target]) -> Connector:
+        """Creates a connector, without any I/O. The caller keeps the set up to date."""
+        raise _unsupported(next(iter(targets)).source)
+
+    async def tables(
+        self, selection: catalog_pb2.TableSelection
+    ) -> list[catalog_pb2.MirroredTable]:
+        """Lists the tables of a database. Raises AlderError."""
+        raise unsupported("only a database has tables")
 
     def discovery(
         self, catalog: CatalogClient, collection: str, source: Source

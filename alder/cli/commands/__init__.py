@@ -21,6 +21,7 @@ CLIENT_COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "status": LazyCommand(f"{__name__}.status", "Show problems, collections and lag."),
     "doctor": LazyCommand(f"{__name__}.doctor", "Check disks, clocks, ports and more."),
     "source": LazyCommand(f"{__name__}.source", "Add, pause, resume or seek sources."),
+    "mirror": LazyCommand(f"{__name__}.mirror", "Follow the tables of a PostgreSQL database."),
     "quarantine": LazyCommand(f"{__name__}.quarantine", "Show, redrive or drop rejected records."),
     "rebuild": LazyCommand(f"{__name__}.rebuild", "Rebuild a collection from its log."),
     "shards": LazyCommand(f"{_CLUSTER}.placement", "Show where the replicas of shards are."),

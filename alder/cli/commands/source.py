@@ -142,6 +142,16 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
 
 
 @source.command()
+@server_option
+@click.pass_obj
+def copy(name: str, server: str | None) -> None:
+    """Copy the PostgreSQL table again. Queries read the old copy until the new one is complete."""
+    with connect(server) as connection:
+        connection.change_sources(name, copy_again=True)
+    click.echo(f"copying the table of {name} again; see `alder status`")
+
+
+@source.command()
 @click.argument("source_name", metavar="SOURCE")
 @click.argument("position", metavar="POSITION")
 @click.option(

@@ -2,15 +2,14 @@
 
 import asyncio
 import time
+from collections.abc import Set
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from alder.catalog.file_url import FileUrl
-from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
-from alder.catalog.sources import Source
 from alder.common_errors import unavailable
-from tailer.sources.connector import Connector, ConnectorLog
+from tailer.sources.connector import Connector, ConnectorLog, Target
 from tailer.sources.driver import SourceDriver
 from tailer.sources.followed.batches import Batches
 from tailer.sources.followed.follower import Follower
@@ -23,20 +22,24 @@ _PROBLEMS_SHOWN: Final = 3
 class Driver(SourceDriver):
     """The driver of files that grow."""
 
-    def connector(self, collection: Collection, source: Source) -> Connector:
-        return _FollowedFiles(source, self.limits)
+    def connector(self, targets: Set[Target]) -> Connector:
+        return _FollowedFiles(next(iter(targets)), self.limits)
 
 
 class _FollowedFiles(Connector):
-    def __init__(self, source: Source, limits: ReadLimits) -> None:
-        self._url = source.url
-        self._confined = source.confined
+    def __init__(self, target: Target, limits: ReadLimits) -> None:
+        self._target = target
+        self._url = target.source.url
         self._limits = limits
 
-    async def run(self, log: ConnectorLog) -> None:
+    async def run(self) -> None:
+        source, log = self._target.source, self._target.log
+        if source.paused:
+            return
+        await log.load()
         options = ReadOptions.parse(FileUrl.parse(self._url).options)
         follower = Follower(
-            self._url, Batches(options, self._limits), log.state, confined=self._confined
+            self._url, Batches(options, self._limits), log.state, confined=source.confined
         )
         # With one thread, the files are closed only after a cancelled read has ended.
         thread = ThreadPoolExecutor(1, "followed-files")
@@ -59,9 +62,9 @@ class _FollowedFiles(Connector):
             self._report(follower)
         self._report(follower)
         if follower.is_current:
-            self.current_at_s = begun_s
+            self._target.current_at_s = begun_s
 
     def _report(self, follower: Follower) -> None:
-        self.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
-        self.warning = follower.warning
-        self.backlog_bytes = follower.unread_bytes()
+        self._target.problem = "; ".join(follower.problems[:_PROBLEMS_SHOWN])
+        self._target.warning = follower.warning
+        self._target.backlog_bytes = follower.unread_bytes()

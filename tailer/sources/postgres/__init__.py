@@ -1,1 +1,1 @@
-"""A PostgreSQL table as a source: a snapshot, then its changes by logical replication."""
+"""PostgreSQL tables as sources: a snapshot, then their changes by logical replication."""

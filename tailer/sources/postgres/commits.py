@@ -15,25 +15,25 @@ class Commits:
 
     def __init__(self) -> None:
         self._points: list[Point] = []
-        self.newest: Point | None = None
+        self._lsn = 0
 
-    def add(self, points: Iterable[Point], exact_from: int) -> None:
-        """Adds the next points. Rows are not exact before ``exact_from``, which leaves a gap."""
+    def add(self, points: Iterable[Point]) -> None:
+        """Adds the next points."""
         for point in points:
-            if point[0] < exact_from:
-                self._points, self.newest = [], None
-                continue
             if not self._points or self._points[-1][1] != point[1]:
                 self._points.append(point)
-            self.newest = point
+            self._lsn = point[0]
         if len(self._points) > POINTS_MAX:
             del self._points[: POINTS_MAX // 2]
 
-    def find(self, lsn: int, offset: int, earliest: bool) -> Point | None:
-        """The newest or the earliest known point that is not before ``lsn`` and ``offset``."""
-        if self.newest is None or self.newest[0] < lsn or self.newest[1] < offset:
-            return None
-        at = bisect_right(self._points, lsn, key=itemgetter(0))
-        if earliest and at and self._points[at - 1][1] >= offset:
-            return lsn, self._points[at - 1][1]
-        return self.newest
+    def find(self, lsn: int, offset: int, earliest: bool, exact: range) -> Point | None:
+        """The newest or the earliest known point that is not before ``lsn`` and ``offset``.
+
+        Only at the LSNs in ``exact`` are the rows those of the database.
+        """
+        first, last = max(lsn, exact.start), min(self._lsn, exact.stop - 1)
+        for wanted in (first, last) if earliest else (last,):
+            at = bisect_right(self._points, wanted, key=itemgetter(0))
+            if first <= last and at and self._points[at - 1][1] >= offset:
+                return wanted, self._points[at - 1][1]
+        return None

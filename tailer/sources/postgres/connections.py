@@ -1,6 +1,6 @@
 """Opens connections to PostgreSQL, with settings that fix the text of values."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import Any, Final
 
@@ -15,11 +15,16 @@ APPLICATION: Final = "alder"
 _SETTINGS: Final = {
     "DateStyle": "ISO",
     "TimeZone": "UTC",
-    "IntervalStyle": "iso_8601",
+    "IntervalStyle": "postgres",
     "extra_float_digits": "3",
     "bytea_output": "hex",
     "statement_timeout": "0",
+    "transaction_timeout": "0",
+    "lock_timeout": "0",
+    "idle_session_timeout": "0",
     "idle_in_transaction_session_timeout": "0",
+    "synchronous_commit": "local",
+    "jit": "off",
     # Replication ignores row policies, so a snapshot must fail rather than leave rows out.
     "row_security": "off",
 }
@@ -35,22 +40,42 @@ _PARAMETERS: Final = {
 
 
 @asynccontextmanager
-async def connected(url: TableUrl, **parameters: str) -> AsyncIterator[Connection]:
+async def connected(
+    url: TableUrl, replicates: bool = False, **settings: str
+) -> AsyncIterator[Connection]:
     """Yields a connection. Errors of the driver, also within the block, become AlderError."""
+    parameters = {"replication": "database"} if replicates else {}
+    pairs = ", ".join(f"('{name}', '{value}')" for name, value in (_SETTINGS | settings).items())
     try:
         connection = await Connection.connect(
             make_conninfo(**_PARAMETERS, **url.connection, **parameters), autocommit=True
         )
         try:
-            await connection.execute("; ".join(f"SET {k} = '{v}'" for k, v in _SETTINGS.items()))
+            # Older servers lack some of the settings.
+            await connection.execute(
+                f"SELECT set_config(name, value, false) FROM (VALUES {pairs}) given(name, value) "
+                "WHERE current_setting(name, true) IS NOT NULL"
+            )
             yield connection
         finally:
             await connection.close()
     except psycopg.Error as error:
-        text = " ".join(str(error).split())
+        text = message_of(error)
         if "password" in text:
             text += "; the password belongs in ~/.pgpass, or in the file of the option passfile"
         raise unavailable(f"PostgreSQL at {url.connection['host']}: {text}") from error
+
+
+def message_of(error: psycopg.Error) -> str:
+    """The text of an error, on one line."""
+    return " ".join(str(error).split())
+
+
+async def all_rows(
+    connection: Connection, query: str, values: Sequence[object] | Mapping[str, object]
+) -> list[Any]:
+    """Runs a query and returns its rows."""
+    return await (await connection.execute(query, values)).fetchall()
 
 
 async def first_row(connection: Connection, query: str, *values: object) -> tuple[Any, ...]:

@@ -1,51 +1,47 @@
-"""Keeps a collection equal to a PostgreSQL table.
-
-The server may discard its log only up to an LSN that is stored in Alder's log. So a slot
-that is ahead of the stored LSN shows that changes are missing, for example after a restore.
-Whenever changes can't continue from the stored state, the connector appends a truncation and a new
-snapshot.
+"""Keeps collections equal to PostgreSQL tables, through one replication slot.
 
 If ``synchronous_standby_names`` matches Alder, confirming changes would make commits wait for Alder
 in place of a real standby. The connector then ends the stream now and then to advance the slot.
 """
 
 import asyncio
-import logging
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
-from dataclasses import replace
-from typing import Final
-
-import pyarrow as pa
+from functools import partial
+from typing import Final, NamedTuple
 
 from alder.catalog.postgres_url import TableUrl
 from alder.common_errors import unavailable
-from alder.states.lag import US_PER_S, EndsSeen
+from alder.states.lag import US_PER_S
 from alder.v1 import tailer_pb2
 from alder_common.tasks.signal import Signal
-from tailer.sources.connector import BATCH_BYTES, Connector, ConnectorLog
+from tailer.decode.model import DecodeLimits
+from tailer.sources.connector import BATCH_BYTES, Connector, Target
 from tailer.sources.model import ReadLimits
-from tailer.sources.postgres.commits import Commits
 from tailer.sources.postgres.connections import connected
-from tailer.sources.postgres.database import BlocksWrites, Database, Slot
-from tailer.sources.postgres.pgoutput import ChangeReader, Changes, described_width
-from tailer.sources.postgres.records import added_bytes, columns_of_csv, columns_of_rows, records
+from tailer.sources.postgres.cursor import UNSENT, Cursor, Doubt
+from tailer.sources.postgres.database import Database
+from tailer.sources.postgres.member import Member
+from tailer.sources.postgres.pgoutput import ChangeReader
+from tailer.sources.postgres.records import Batch, added_bytes
 from tailer.sources.postgres.replication import Replication
-from tailer.sources.postgres.state import NeedsSnapshot, State, Table
+from tailer.sources.postgres.roster import Roster, each
 
-logger = logging.getLogger(__name__)
 _CHECK_S: Final = 1.0
-"""How often the table's definition and the lag are read, and an idle slot is advanced."""
+"""How often the definitions and the lag are read."""
+_STORES_PER_S: Final = 20
+"""How many idle tables store their LSN each second, so that the slot can advance."""
 _ADVANCE_S: Final = 30.0
 _ADVANCE_FACTOR: Final = 20
 """A stream that can't advance the slot ends after this time, or this multiple of the last advance.
 
 Both the advance and the next stream decode the retained log again, which can take long.
 """
-_VISIBLE_S_MAX: Final = 5.0
-"""A commit is sent before other sessions see it. A column missing for longer was dropped."""
+_LOCK_WAIT: Final = "2s"
+_FLUSH_S: Final = 0.1
+"""How long a query waits for a silent stream before the server is made to flush its log."""
 _FETCH_BYTES: Final = 4_096
 """What a query for one row counts in a batch, so that the server gets its reply in time."""
 _ROUND_S_MIN: Final = 0.02
@@ -58,45 +54,49 @@ So a pause is a multiple of the last round, and batches grow when the machine is
 """
 
 
-class TableConnector(Connector):
-    """The connector of one table."""
+class _Awaited(NamedTuple):
+    target: Target
+    lsn: int
+    since_s: float
 
-    def __init__(self, url: TableUrl, slot: str, limits: ReadLimits) -> None:
-        self._url = url
+
+class SlotConnector(Connector):
+    """The connector of the tables that share a slot."""
+
+    def __init__(
+        self, targets: Collection[Target], slot: str, limits: ReadLimits, documents: DecodeLimits
+    ) -> None:
+        self._targets = targets
+        self._url = TableUrl.parse(next(iter(targets)).source.url)
         self._slot = slot
-        self._limits = limits
-        self._state = State()
-        self._ends = EndsSeen()
-        self._commits = Commits()
-        self._checked_lsn = 0
-        """No ALTER TABLE up to this LSN has changed rows without events."""
-        self._may_be_synchronous = False
-        self._awaited: list[int] = []
+        self._limits, self._documents = limits, documents
+        self._roster: Roster | None = None
+        self._check_s = 0.0
+        self._awaited: list[_Awaited] = []
         self._wake = asyncio.Event()
         self._asked = Signal()
         self._progressed = Signal()
 
-    async def run(self, log: ConnectorLog) -> None:
-        self._state = State.decode(log.state)
-        while True:
-            self._commits, self._checked_lsn = Commits(), 0
-            try:
-                await self._run(log)
-            except NeedsSnapshot as why:
-                logger.warning("copying the table %s again, because %s", self._url.table, why)
-                self._state = State(records=self._state.records)
+    def notify(self) -> None:
+        self._check_s = 0.0
+        self._wake.set()
+        self._asked.notify()
 
-    async def measure(self) -> None:
-        async with connected(self._url) as connection:
-            database = Database(connection, self._url, self._slot)
-            await self._read_slot(database)
+    async def run(self) -> None:
+        async with connected(self._url, lock_timeout=_LOCK_WAIT) as plain:
+            roster = Roster(plain, self._url, self._slot, self._targets, self._limits, self.notify)
+            await roster.database.check_server()
+            self._roster = roster
             try:
-                await database.table()
-            except BlocksWrites:
-                # A migration can cause this at any time, also while the source is paused.
-                if not self._url.publication:
-                    await database.drop_publication()
-                    await database.drop_slot()
+                while True:
+                    await self._check(roster)
+                    if roster.streamed:
+                        await self._follow(roster)
+                    elif (wait_s := self._check_s - time.monotonic()) > 0:
+                        await self._sleep(wait_s)
+            finally:
+                self._roster = None
+                await roster.close()
 
     async def release(self) -> None:
         async with connected(self._url) as connection:
@@ -105,198 +105,215 @@ class TableConnector(Connector):
             await database.drop_publication()
 
     async def find_commit(
-        self, request: tailer_pb2.FindCommitRequest
+        self, target: Target, request: tailer_pb2.FindCommitRequest
     ) -> tailer_pb2.FindCommitResponse:
-        wanted = request.lsn, request.next_offset, request.earliest
-        self._awaited.append(request.lsn)
+        self._awaited.append(awaited := _Awaited(target, request.lsn, time.monotonic()))
         self._wake.set()
-        self._asked.notify()
+        if self._roster and self._roster.streamed:
+            self._asked.notify()
         try:
-            while self._checked_lsn < request.lsn or not (found := self._commits.find(*wanted)):
+            while True:
+                member = self._roster.members.get(target) if self._roster else None
+                if member and (found := member.find(request)):
+                    return found
                 await self._progressed.wait()
         finally:
-            self._awaited.remove(request.lsn)
-        return tailer_pb2.FindCommitResponse(
-            lsn=found[0], next_offset=found[1], server=self._state.server
-        )
+            self._awaited.remove(awaited)
 
-    async def _run(self, log: ConnectorLog) -> None:
-        url = self._url
-        async with connected(url) as plain, connected(url, replication="database") as special:
-            database = Database(plain, url, self._slot)
-            replication = Replication(special, self._slot, self._wake)
-            await database.check_server()
-            server = await replication.server()
-            table = self._state.table or await self._copy(database, replication, log, server)
-            slot = await self._read_slot(database)
-            if slot.confirmed is None:
-                raise NeedsSnapshot("its replication slot is lost")
-            if server != self._state.server or slot.end < self._state.lsn:
-                raise NeedsSnapshot("the database has failed over or was restored")
-            # This fails if another tailer has appended meanwhile, and so has advanced the slot.
-            end = await self._append(log, None, self._state)
-            if slot.confirmed > self._state.lsn:
-                raise NeedsSnapshot("the log lacks changes that the replication slot has passed")
-            if not self._state.partial:
-                self._commits.add([(self._state.lsn, end)], self._state.exact_from)
-            table, begun_s = await self._checked(database, table), time.monotonic()
-            if slot.may_be_synchronous and slot.confirmed < self._state.lsn:
-                await database.advance_slot(self._state.lsn)
+    async def _check(self, roster: Roster) -> None:
+        now_s = time.monotonic()
+        self._check_s = now_s + _CHECK_S
+        await roster.check()
+        # The longer a new copy has been indexed, the less often the leaves are asked about it.
+        for member in (one for one in roster.settled if one.cursor and not one.is_served):
+            wait_s = max((now_s - member.copied_s) / 4, _ROUND_S_MIN)
+            self._check_s = min(self._check_s, time.monotonic() + wait_s)
+            member.target.activity = "indexing the new copy"
+
+    async def _follow(self, roster: Roster) -> None:
+        """Appends changes. Returns if the stream must start at another LSN, or the slot advance."""
+        is_typed = all(cursor.table.is_typed for cursor in _cursors(roster.streamed))
+        style = {} if is_typed else {"IntervalStyle": "iso_8601"}
+        async with connected(self._url, True, **style) as special:
+            replication, database = Replication(special, self._wake), roster.database
+            server, started = await replication.server()
+            others = (one for one in roster.streamed if one.state.server != server)
+            await each(
+                others, lambda one: one.invalidate("the database has failed over or was restored")
+            )
+            if not (members := roster.streamed):
+                return
+            lsn, begun_s = _start_of(members, started, roster.slot.confirmed or 0), time.monotonic()
+            if roster.slot.may_be_synchronous and (roster.slot.confirmed or 0) < roster.stored_lsn:
+                await database.advance_slot(roster.stored_lsn)
+                await roster.check()
             stream_s = max(_ADVANCE_S, _ADVANCE_FACTOR * (time.monotonic() - begun_s))
-            await self._follow(database, replication, log, table, time.monotonic() + stream_s)
+            start = partial(replication.stream, self._slot, lsn, database.publication)
+            await database.with_free_slot(start)
+            reader = ChangeReader(_cursors(members), lsn, self._documents)
+            await self._stream(roster, replication, reader, started, time.monotonic() + stream_s)
 
-    async def _copy(
-        self, database: Database, replication: Replication, log: ConnectorLog, server: str
-    ) -> Table:
-        self._ends, self.current_at_s = EndsSeen(), None
-        await database.table()
-        # From here on, removing the source has to release it.
-        await self._append(log, None, self._state)
-        table = await database.published_table()
-        await database.drop_slot()
-        self.problem, self.activity = "", "waiting for open transactions in PostgreSQL"
-        lsn = await replication.begin_snapshot(table)
-        # COPY now holds a lock. To an older snapshot, a rewritten table would seem empty.
-        if await database.table() != table:
-            raise NeedsSnapshot("it was altered while the snapshot began")
-        width, copied, check_s = len(table.columns), 0, 0.0
-        truncation = await self._records(table, columns_of_rows([[None] * width]), ["t"])
-        await self._append(log, truncation, self._state)
-        while replication.is_copying:
-            self.activity = f"snapshot: {copied:,} rows so far"
-            if lines := await replication.receive(added_bytes(table.columns), _CHECK_S):
-                texts = await asyncio.to_thread(columns_of_csv, b"".join(lines), width)
-                events = await self._records(table, texts, ["r"] * len(lines))
-                await self._append(log, events, self._state)
-                copied += len(lines)
-            if time.monotonic() >= check_s:
-                check_s = time.monotonic() + _CHECK_S
-                await self._read_slot(database)
-                if await database.is_awaited(table):
-                    raise NeedsSnapshot("the snapshot held up a statement that locks the table")
-        await replication.end_snapshot()
-        await self._append(log, None, replace(self._state, table=table, server=server, lsn=lsn))
-        self.activity = ""
-        return table
+    async def _stream(
+        self,
+        roster: Roster,
+        replication: Replication,
+        reader: ChangeReader,
+        started: str,
+        advance_at_s: float,
+    ) -> None:
+        messages: deque[bytes] = deque()
+        store_s = heard_s = 0.0
+        added = max(map(added_bytes, reader.tables.values()))
+        while (members := roster.streamed) and reader.tables.keys() >= set(_cursors(members)):
+            reader.follow(_cursors(members))
+            if not messages:
+                wait_s = min(
+                    self._check_s - time.monotonic(), _FLUSH_S if self._awaited else _CHECK_S
+                )
+                messages += await replication.receive(added, wait_s)
+                if not replication.is_copying:
+                    raise unavailable("PostgreSQL has ended the replication; reconnecting")
+            begun_s, before = time.monotonic(), reader.lsn
+            await self._read(roster.database, replication, reader, messages)
+            if is_due := begun_s >= store_s or reader.wants_reply:
+                store_s = begun_s + max(_CHECK_S, len(members) / _STORES_PER_S)
+            has_appended = await self._store(members, started, is_due)
+            await self._check_migrations(roster, replication, reader, members)
+            self._progressed.notify()
+            if has_appended or is_due:
+                flushed = 0 if roster.slot.may_be_synchronous else roster.stored_lsn
+                replication.confirm(reader.lsn, flushed)
+                if reader.wants_reply and flushed < reader.lsn:
+                    # A server that shuts down waits for the flush position, if there is one.
+                    replication.confirm(reader.lsn, 0)
+                reader.wants_reply = False
+            is_behind = (roster.slot.confirmed or 0) < roster.stored_lsn
+            if roster.slot.may_be_synchronous and is_behind and begun_s >= advance_at_s:
+                return
+            _note_progress(roster)
+            heard_s = begun_s if reader.lsn > before else heard_s
+            if replication.is_drained and not messages:
+                if stuck := self._stuck_at(roster, heard_s):
+                    await roster.database.flush(stuck)
+                    heard_s = time.monotonic()
+                await self._pause(time.monotonic() - begun_s)
 
-    async def _follow(
+    async def _read(
         self,
         database: Database,
         replication: Replication,
-        log: ConnectorLog,
-        table: Table,
-        advance_at_s: float,
+        reader: ChangeReader,
+        messages: deque[bytes],
     ) -> None:
-        """Appends the changes. Returns only if the slot has to be advanced outside the stream."""
-        await replication.stream(self._state.lsn, database.publication)
-        reader = ChangeReader(self._state, self._url.only_inserts)
-        messages: deque[bytes] = deque()
-        end, check_s = 0, 0.0
-        while True:
-            if not messages:
-                wait_s = check_s - time.monotonic()
-                messages += await replication.receive(added_bytes(table.columns), wait_s)
-                if not replication.is_copying:
-                    raise unavailable("PostgreSQL has ended the replication; reconnecting")
-                if width := described_width(messages, table.oid):
-                    table = await self._checked(database, table, width)
-            begun_s = time.monotonic()
-            changes, exact_from = await self._changes(
-                database, replication, table, reader, messages
+        """Moves up to a batch of changes into the cursors."""
+        fetched_bytes = 0
+        reader.is_described = False
+        while messages and fetched_bytes < BATCH_BYTES and not reader.is_described:
+            await asyncio.to_thread(reader.read, messages)
+            if reader.unfilled:
+                await _wait_until_visible(database, replication, reader)
+            for cursor, part, key, row in reader.unfilled:
+                places = [at for at, value in enumerate(row) if value is UNSENT]
+                until, exists = await database.fill_in(cursor.table, part, row, reader.xid)
+                if until and exists:
+                    cursor.doubts[key] = Doubt(cursor.commit[0], until, places)
+                elif until:
+                    cursor.exact_from = max(cursor.exact_from, until)
+                fetched_bytes += _FETCH_BYTES + sum(map(len, filter(None, row)))
+
+    async def _store(self, members: Sequence[Member], started: str, is_due: bool) -> bool:
+        """Appends the cursors' changes. Returns whether there were any."""
+
+        def build() -> dict[Member, Batch]:
+            return {one: one.batch(started) for one in members}
+
+        has_rows = any(one.changes.rows for one in _cursors(members))
+        batches = await asyncio.to_thread(build) if has_rows else build()
+        awaited = {one.target for one in self._awaited}
+
+        async def advance(member: Member) -> None:
+            batch = batches[member]
+            await member.advance(
+                batch, member.target in awaited or (is_due and batch.state != member.state)
             )
-            events = None
-            if changes.rows:
-                texts = await asyncio.to_thread(columns_of_rows, changes.rows)
-                events = await self._records(table, texts, changes.operations)
-            is_due = begun_s >= check_s
-            if is_due or any(self._checked_lsn < lsn <= reader.lsn for lsn in self._awaited):
-                table = await self._checked(database, table)
-                self._checked_lsn = reader.lsn
-            if events or is_due or changes.wants_reply:
-                state = replace(self._state, table=table, lsn=reader.lsn, partial=reader.partial)
-                if state != self._state or self._awaited or not end:
-                    end = await self._append(log, events, replace(state, exact_from=exact_from))
-                replication.confirm(reader.lsn, not self._may_be_synchronous)
-            begin = end - len(changes.rows)
-            points = [(lsn, begin + count) for lsn, count in changes.commits]
-            # Others may append too, so the offset of the newest LSN can grow without a commit.
-            self._commits.add(points + [(reader.lsn, end)] * (not reader.partial), exact_from)
-            self._progressed.notify()
-            if is_due:
-                check_s = begun_s + _CHECK_S
-                slot = await self._read_slot(database)
-                if slot.may_be_synchronous:
-                    replication.confirm(reader.lsn, advances_slot=False)
-                    is_behind = (slot.confirmed or 0) < reader.lsn and not reader.partial
-                    if is_behind and begun_s >= advance_at_s:
-                        return
-            self._note_progress(reader.lsn, has_appended=bool(events))
-            if replication.is_drained and not messages:
-                await self._pause(time.monotonic() - begun_s)
+            if batch.records and member.cursor:
+                member.succeed()
+
+        await each(members, advance)
+        return has_rows
+
+    async def _check_migrations(
+        self,
+        roster: Roster,
+        replication: Replication,
+        reader: ChangeReader,
+        members: Sequence[Member],
+    ) -> None:
+        """Reads the definitions if the stream, a query or the clock calls for that."""
+        lsns = {one.target: (one, one.cursor.lsn) for one in members if one.cursor}
+        asked = ((*lsns[one.target], one.lsn) for one in self._awaited if one.target in lsns)
+        is_asked = any(one.checked_lsn < wanted <= lsn for one, lsn, wanted in asked)
+        if reader.is_described:
+            await _wait_until_visible(roster.database, replication, reader)
+        if time.monotonic() >= self._check_s or len(lsns) < len(members):
+            await self._check(roster)
+        elif is_asked or reader.is_described:
+            await roster.check_definitions()
+        else:
+            return
+        for member, lsn in lsns.values():
+            member.checked_lsn = lsn if member.cursor in reader.tables else 0
+
+    def _stuck_at(self, roster: Roster, heard_s: float) -> int:
+        """An LSN for which a query has waited in vain for some time; 0 if there is none."""
+        for target, lsn, since_s in self._awaited:
+            member = roster.members.get(target)
+            cursor = member.cursor if member else None
+            is_late = time.monotonic() - max(since_s, heard_s) >= _FLUSH_S
+            if cursor and is_late and (wanted := max(lsn, cursor.sure_from)) > cursor.lsn:
+                return wanted
+        return 0
 
     async def _pause(self, round_s: float) -> None:
         """Lets changes accumulate, unless a query waits for them."""
         await asyncio.sleep(_ROUND_S_MIN - round_s)
         if not self._awaited:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(min(_PAUSE_FACTOR * round_s, _PAUSE_S_MAX)):
-                    await self._asked.wait()
+            await self._sleep(min(_PAUSE_FACTOR * round_s, _PAUSE_S_MAX))
 
-    async def _changes(
-        self,
-        database: Database,
-        replication: Replication,
-        table: Table,
-        reader: ChangeReader,
-        messages: deque[bytes],
-    ) -> tuple[Changes, int]:
-        """Takes up to a batch of changes. Also returns the LSN from which all rows are exact."""
-        changes, exact_from, fetched_bytes = Changes(), self._state.exact_from, 0
-        while messages and fetched_bytes < BATCH_BYTES:
-            if xid := await asyncio.to_thread(reader.read, messages, table, changes):
-                row = changes.rows[-1]
-                if not fetched_bytes:
-                    # This waits for the commit, which must not wait for Alder in turn if
-                    # synchronous_standby_names has changed since the last check.
-                    replication.confirm(self._state.lsn, advances_slot=False)
-                exact_from = max(exact_from, await database.fill_in(table, row, xid))
-                fetched_bytes += _FETCH_BYTES + sum(map(len, filter(None, row)))
-        return changes, exact_from
+    async def _sleep(self, seconds: float) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._asked.wait()
 
-    async def _records(
-        self, table: Table, texts: Sequence[pa.Array], operations: Sequence[str]
-    ) -> pa.Table:
-        given = table.columns, texts, operations, self._state.records, self._limits
-        return await asyncio.to_thread(records, *given)
 
-    async def _append(self, log: ConnectorLog, events: pa.Table | None, state: State) -> int:
-        state = replace(state, records=state.records + len(events or ()))
-        end = await log.append(events, state.encode())
-        self._state = state
-        return end
+def _cursors(members: Sequence[Member]) -> list[Cursor]:
+    return [one.cursor for one in members if one.cursor]
 
-    async def _checked(self, database: Database, before: Table, width: int = 0) -> Table:
-        """Reads the definition again, and waits a while for it to have ``width`` columns."""
-        until_s = time.monotonic() + _VISIBLE_S_MAX
-        while True:
-            table = await database.table()
-            table.check_continues(before)
-            if len(table.columns) >= width or time.monotonic() >= until_s:
-                return table
-            await asyncio.sleep(_ROUND_S_MIN)
 
-    async def _read_slot(self, database: Database) -> Slot:
-        asked_s = time.monotonic()
-        slot = await database.slot()
-        self._ends.saw(slot.end, asked_s)
-        self.backlog_bytes, self._may_be_synchronous = slot.retained_bytes, slot.may_be_synchronous
-        return slot
+def _start_of(members: Sequence[Member], started: str, confirmed: int) -> int:
+    """Where the stream starts. After a restart of the server, it repeats what the slot retains."""
+    for member in members:
+        if member.cursor and member.cursor.commit and member.state.started != started:
+            member.cursor.replay(confirmed)
+    return min(confirmed if one.is_replaying else one.lsn for one in _cursors(members))
 
-    def _note_progress(self, lsn: int, has_appended: bool) -> None:
-        now_s = time.monotonic()
-        polls = self._ends.ages_us(now_s)
-        if ages_us := [age_us for end, age_us in polls if end <= lsn]:
-            self.current_at_s = now_s - min(ages_us) / US_PER_S
-        # A connection alone does not clear the problem, because the same change may fail again.
-        if has_appended or len(ages_us) == len(polls):
-            self.problem = ""
+
+async def _wait_until_visible(
+    database: Database, replication: Replication, reader: ChangeReader
+) -> None:
+    # The commit must not wait for Alder in turn, if synchronous_standby_names has just changed.
+    replication.confirm(reader.lsn, 0)
+    await database.wait_until_visible(reader.xid)
+
+
+def _note_progress(roster: Roster) -> None:
+    now_s = time.monotonic()
+    polls = roster.ends.ages_us(now_s)
+    for member in roster.streamed:
+        if member.cursor and member.is_served and not member.cursor.is_replaying:
+            member.target.activity = ""
+            if ages_us := [age_us for end, age_us in polls if end <= member.cursor.lsn]:
+                member.target.current_at_s = now_s - min(ages_us) / US_PER_S
+            # A connection alone does not clear the problem, because the same change may fail again.
+            if len(ages_us) == len(polls):
+                member.succeed()

@@ -1,8 +1,11 @@
-"""The ordinary SQL of a connector: the table's definition, its publication and its slot."""
+"""The ordinary SQL of a connector: its publication, its slot, and values that the stream omits."""
 
 import asyncio
 import re
-from dataclasses import dataclass, replace
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import psycopg
@@ -10,52 +13,21 @@ from psycopg import sql
 
 from alder.catalog.postgres_url import TableUrl, lsn_text, parse_lsn
 from alder.common_errors import conflict, invalid, unsupported
-from alder.errors import AlderError, Reason
-from tailer.sources.postgres.connections import APPLICATION, Connection, first_row, identifier
-from tailer.sources.postgres.pgoutput import UNSENT, Row
-from tailer.sources.postgres.state import Column, Table
+from tailer.sources.postgres.connections import (
+    APPLICATION,
+    Connection,
+    all_rows,
+    first_row,
+    identifier,
+    message_of,
+)
+from tailer.sources.postgres.cursor import UNSENT, Row
+from tailer.sources.postgres.tables import Part, Table
 
 _VERSION_MIN: Final = 13
-_TABLE: Final = """
-SELECT c.relkind, c.oid, quote_ident(n.nspname) || '.' || quote_ident(c.relname), c.relfilenode,
-  coalesce((
-    SELECT concat(p.oid, '/', p.xmin, '/', r.oid)
-    FROM pg_publication p
-    LEFT JOIN pg_publication_rel r ON r.prpubid = p.oid AND r.prrelid = c.oid
-    WHERE p.pubname = %s AND p.pubinsert AND p.pubtruncate AND (%s OR p.pubupdate AND p.pubdelete)
-      AND (p.puballtables OR r.oid IS NOT NULL) AND NOT (p.pubviaroot AND c.relispartition)
-      AND c.relpersistence = 'p' AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n'
-      AND coalesce(to_jsonb(r) ->> 'prqual', to_jsonb(r) ->> 'prattrs') IS NULL
-  ), ''),
-  (
-    SELECT json_agg(json_build_array(
-      a.attnum, a.attname, a.atttypid::int8, a.atttypmod, v.name, v.modifier, v.is_array,
-      coalesce(a.attnum = ANY ((i.indkey::int2[])[0:i.indnkeyatts - 1]), false),
-      a.atthasmissing, a.xmin::text
-    ) ORDER BY a.attnum)
-    FROM pg_attribute a, LATERAL (
-      WITH RECURSIVE inside(id, modifier, is_array, depth) AS (
-        SELECT a.atttypid, a.atttypmod, false, 0
-        UNION ALL
-        SELECT CASE t.typtype WHEN 'd' THEN t.typbasetype ELSE t.typelem END,
-          greatest(modifier, t.typtypmod), is_array OR t.typtype <> 'd', depth + 1
-        FROM inside JOIN pg_type t ON t.oid = id
-        WHERE t.typtype = 'd'
-          OR t.typoutput = 'array_out'::regproc AND t.typdelim = ',' AND NOT is_array
-      )
-      SELECT CASE WHEN t.typnamespace = 'pg_catalog'::regnamespace THEN t.typname ELSE '' END
-        AS name, modifier, is_array
-      FROM inside JOIN pg_type t ON t.oid = id ORDER BY depth DESC LIMIT 1
-    ) v
-    WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated = ''
-  ), i.indnkeyatts,
-  c.relreplident = 'f' AND current_setting('server_version_num')::int >= 180000 AND EXISTS (
-    SELECT FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped AND attgenerated <> ''
-  )
-FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-LEFT JOIN pg_index i ON i.indrelid = c.oid AND i.indimmediate AND i.indisvalid
-  AND CASE c.relreplident WHEN 'i' THEN i.indisreplident WHEN 'n' THEN false ELSE i.indisprimary END
-WHERE c.oid = to_regclass(%s)
+_PUBLISHED: Final = """
+SELECT prrelid, prrelid::regclass::text
+FROM pg_publication p LEFT JOIN pg_publication_rel ON prpubid = p.oid WHERE pubname = %s
 """
 _SLOT: Final = """
 SELECT pg_current_wal_flush_lsn()::text, s.confirmed_flush_lsn::text, s.restart_lsn::text,
@@ -69,17 +41,14 @@ FROM pg_current_snapshot() s, LATERAL (SELECT pg_snapshot_xmax(s)::text::int8 AS
 """The stream has the lower 32 bits of a transaction id; the rest follows from the newest id."""
 _IS_AWAITED: Final = """
 SELECT true FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
-WHERE relation = %s AND mode = 'AccessExclusiveLock' AND NOT granted
+WHERE relation = ANY (%s::oid[]) AND mode = 'AccessExclusiveLock' AND NOT granted
+"""
+_FLUSH: Final = """
+SELECT pg_logical_emit_message(true, 'alder', '') FROM pg_current_wal_insert_lsn() AS inserted
+WHERE %s::pg_lsn <= inserted AND pg_current_wal_flush_lsn() < inserted
 """
 _MATCHES_ALDER: Final = re.compile(rf'\*|(?<![^\s,("]){APPLICATION}(?![^\s,)"])', re.IGNORECASE)
 _SLOT_ATTEMPTS: Final = 50
-
-
-class BlocksWrites(AlderError):
-    """PostgreSQL may refuse the table's updates and deletions for as long as it is published."""
-
-    def __init__(self, message: str) -> None:
-        super().__init__(Reason.INVALID_ARGUMENT, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,60 +83,56 @@ class Database:
                 "logical there, and restart it"
             )
 
-    async def table(self) -> Table:
-        """Reads the table's definition. Raises AlderError if it can't be followed."""
-        url = self._url
-        given = self.publication, url.only_inserts, url.table
-        if not (found := await first_row(self._connection, _TABLE, *given)):
-            raise invalid(
-                f"the database {url.connection['dbname']} has no table {url.table}; write its "
-                "name as in SQL, with its schema"
-            )
-        kind, oid, name, file, published, listed, key_width, has_generated_identity = found
-        if kind != "r" or not listed:
-            raise unsupported(
-                f"{name} is not an ordinary table with columns; of a partitioned table, follow "
-                "each partition in a collection of its own"
-            )
-        columns = tuple(Column(*one) for one in listed)
-        if url.only_inserts:
-            columns = tuple(replace(one, is_key=False) for one in columns)
-        elif sum(one.is_key for one in columns) != key_width:
-            raise BlocksWrites(
-                f"{name} has no key that replication can use; give it a primary key that is not "
-                "deferrable or generated and the default replica identity, or add "
-                "&changes=inserts to the URL"
-            )
-        elif has_generated_identity:
-            raise BlocksWrites(
-                f"{name} has REPLICA IDENTITY FULL and a generated column, so PostgreSQL would "
-                f"refuse its updates and deletions if it were published; run ALTER TABLE {name} "
-                "REPLICA IDENTITY DEFAULT, which is enough for Alder"
-            )
-        return Table(oid, name, file, published, columns)
+    async def published(self) -> dict[int, str] | None:
+        """The names of the relations in the connector's own publication; None if it is absent."""
+        found = await all_rows(self._connection, _PUBLISHED, [self._slot])
+        return {oid: name for oid, name in found if oid} if found else None
 
-    async def published_table(self) -> Table:
-        """Reads the table's definition, after creating its publication if necessary."""
-        if (table := await self.table()).published:
-            return table
-        if self._url.publication:
-            raise invalid(
-                f"the publication {self.publication} must exist, and publish all changes, rows "
-                f"and columns of {table.name}, by FOR TABLE or FOR ALL TABLES"
-            )
+    async def publish(self, names: Sequence[str], exists: bool) -> None:
+        """Adds relations to the connector's own publication. Raises AlderError if it can't."""
+        tables = ", ".join(f"ONLY {name}" for name in names)
         sent = "insert, truncate" + ("" if self._url.only_inserts else ", update, delete")
+        statement = f"ALTER PUBLICATION {self._slot} ADD TABLE {tables}"
+        if not exists:
+            tables = tables and f"FOR TABLE {tables}"
+            statement = f"CREATE PUBLICATION {self._slot} {tables} WITH (publish = '{sent}')"
         try:
-            await self._connection.execute(
-                f"DROP PUBLICATION IF EXISTS {self._slot}; CREATE PUBLICATION {self._slot} "
-                f"FOR TABLE ONLY {table.name} WITH (publish = '{sent}')"
-            )
-        except psycopg.errors.InsufficientPrivilege as error:
+            await self._connection.execute(statement, prepare=False)
+        except psycopg.Error as error:
+            if self._connection.broken:
+                raise
             raise invalid(
-                f"the user may not publish {table.name}; let its owner run CREATE PUBLICATION "
-                f"alder FOR TABLE {table.name} WITH (publish = '{sent}'), and add "
-                "&publication=alder to the URL"
+                f"it can't be published: {message_of(error)}; the user needs CREATE on the "
+                "database, or the option publication"
             ) from error
-        return await self.table()
+
+    async def unpublish(self, name: str) -> bool:
+        """Removes a relation from that publication. Returns False if it is locked."""
+        try:
+            statement = f"ALTER PUBLICATION {self._slot} DROP TABLE ONLY {name}"
+            await self._connection.execute(statement, prepare=False)
+        except (psycopg.errors.LockNotAvailable, psycopg.ProgrammingError):
+            return False
+        return True
+
+    async def lsn_if_empty(self, parts: Sequence[Part]) -> int | None:
+        """An LSN at which these relations had no rows, not even uncommitted ones; else None."""
+        query = (
+            "SELECT pg_current_wal_insert_lsn()::text FROM unnest(%s::oid[]) one "
+            "HAVING sum(pg_relation_size(one)) = 0"
+        )
+        found = await first_row(self._connection, query, [one.oid for one in parts])
+        return parse_lsn(found[0]) if found else None
+
+    async def flush(self, lsn: int) -> None:
+        """Makes the server flush its log, which an open transaction can delay for many seconds."""
+        with suppress(psycopg.errors.InsufficientPrivilege, psycopg.errors.ReadOnlySqlTransaction):
+            await self._connection.execute(_FLUSH, [lsn_text(lsn)])
+
+    async def wait_until_visible(self, xid: int) -> None:
+        """A commit is sent before other sessions see it, as while it waits for a standby."""
+        while await first_row(self._connection, _IS_VISIBLE, xid) != (True,):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
     async def slot(self) -> Slot:
         """Reads the state of the replication slot."""
@@ -180,7 +145,7 @@ class Database:
 
     async def is_awaited(self, table: Table) -> bool:
         """True if a session waits to lock the table, and all of its writers therefore wait too."""
-        return bool(await first_row(self._connection, _IS_AWAITED, table.oid))
+        return bool(await first_row(self._connection, _IS_AWAITED, table.oids))
 
     async def advance_slot(self, lsn: int) -> None:
         """Advances the slot while nothing streams from it. Raises AlderError(CONFLICT)."""
@@ -190,12 +155,11 @@ class Database:
         """Drops the slot if it exists. Raises AlderError(CONFLICT) if it stays in use."""
         await self._with_slot("pg_drop_replication_slot(slot_name)")
 
-    async def _with_slot(self, call: str) -> None:
+    async def with_free_slot(self, call: Callable[[], Awaitable[object]]) -> None:
+        """Repeats a call while the slot is in use. Raises AlderError(CONFLICT) if it stays so."""
         for _ in range(_SLOT_ATTEMPTS):
             try:
-                await self._connection.execute(
-                    f"SELECT {call} FROM pg_replication_slots WHERE slot_name = %s", [self._slot]
-                )
+                await call()
                 return
             except psycopg.errors.ObjectInUse:
                 # The server process of a closed connection needs a moment to end.
@@ -205,33 +169,33 @@ class Database:
             "installation; see pg_stat_replication"
         )
 
+    async def _with_slot(self, call: str) -> None:
+        query = f"SELECT {call} FROM pg_replication_slots WHERE slot_name = %s"
+        await self.with_free_slot(partial(self._connection.execute, query, [self._slot]))
+
     async def drop_publication(self) -> None:
         """Drops the connector's own publication, if it has one."""
         await self._connection.execute(f"DROP PUBLICATION IF EXISTS {self._slot}")
 
-    async def fill_in(self, table: Table, row: Row, xid: int) -> int:
-        """Reads the unsent values of a row whose key the transaction ``xid`` has changed.
+    async def fill_in(self, table: Table, part: Part, row: Row, xid: int) -> tuple[int, bool]:
+        """Reads the unsent values of a row that the visible transaction ``xid`` has moved.
 
         Leaves can't supply them, because the old key may be in another shard. If the row has
-        changed again, this reads later values, and returns the LSN from which they are right.
-        Otherwise it returns 0.
+        changed again, this reads later values, and returns the LSN from which they are surely
+        right; otherwise 0. It also returns whether the row still exists.
         """
-        # A commit is sent before other sessions see it, for example while it waits for a standby.
-        while await first_row(self._connection, _IS_VISIBLE, xid) != (True,):  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
         unsent = [at for at, value in enumerate(row) if value is UNSENT]
         wanted = ", ".join(identifier(table.columns[at].name) for at in unsent)
         key = " AND ".join(
-            f"{identifier(column.name)} = {sql.quote((value or b'').decode(), self._connection)}"
-            for column, value in zip(table.columns, row, strict=True)
-            if column.is_key
+            f"{identifier(name)} = {sql.quote((row[at] or b'').decode(), self._connection)}"
+            for name, at in zip(part.key, table.places(part.key), strict=True)
         )
-        query = f"SELECT xmin, {wanted} FROM ONLY {table.name} WHERE {key}"
+        query = f"SELECT xmin, {wanted} FROM {table.name} WHERE {key} AND tableoid = {part.oid}"
         found = (await self._connection.execute(query, prepare=False)).pgresult
         assert found is not None
         for number, at in enumerate(unsent, 1):
             row[at] = found.get_value(0, number) if found.ntuples else None
         if found.ntuples and found.get_value(0, 0) == b"%d" % xid:
-            return 0
+            return 0, True
         (end,) = await first_row(self._connection, "SELECT pg_current_wal_insert_lsn()::text")
-        return parse_lsn(end)
+        return parse_lsn(end), bool(found.ntuples)

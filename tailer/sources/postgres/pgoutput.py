@@ -1,4 +1,4 @@
-"""Parses a logical replication stream into the changes of one table. Does no I/O.
+"""Parses a logical replication stream into the changes of tables. Does no I/O.
 
 The messages are those of ``pgoutput``, version 1, with values as text
 (https://www.postgresql.org/docs/current/protocol-logicalrep-message-formats.html). That version
@@ -7,150 +7,247 @@ sends only committed transactions, one after the other, in the order of their co
 
 import struct
 from collections import deque
-from collections.abc import Iterable
-from dataclasses import dataclass, field
-from typing import Final
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, NamedTuple
 
-from tailer.sources.postgres.state import NeedsSnapshot, State, Table
+from tailer.decode.model import DecodeLimits
+from tailer.sources.postgres.cursor import UNSENT, Cursor, Key, Row
+from tailer.sources.postgres.tables import Part, Table
+from tailer.sources.postgres.values import JSONS
 
-UNSENT: Final = b"\0"
-"""Stands for a large value that an update did not change. No text of PostgreSQL contains NUL."""
-Row = list[bytes | None]
 _KIND_AT: Final = 25
 """The size of the header of a data message: its type, two LSNs and a time."""
+_BODY_AT: Final = _KIND_AT + 1
 _U16: Final = struct.Struct(">H").unpack_from
 _U32: Final = struct.Struct(">I").unpack_from
 _U64: Final = struct.Struct(">Q").unpack_from
+_BEGIN: Final = struct.Struct(">QqI").unpack_from
 _TYPE: Final = struct.Struct(">Ii").unpack_from
 _TEXT, _NULL = b"tn"
+_ESCAPED_BYTES_MAX: Final = 6
+
+
+class Unfilled(NamedTuple):
+    """A row that replaces a deleted one, and lacks the values that were not sent."""
+
+    cursor: Cursor
+    part: Part
+    key: Key
+    row: Row
+
+
+class _Relation(NamedTuple):
+    """How the stream describes a relation. ``types`` has the id and modifier of each column."""
+
+    is_full: bool
+    types: dict[str, tuple[int, ...]]
+    key: set[str]
 
 
 @dataclass(slots=True)
-class Changes:
-    """Consecutive changes. ``operations`` has Debezium's letter for each of the ``rows``.
+class _Route:
+    """Where the rows of a relation go. ``places`` is None if they don't fit the table."""
 
-    ``commits`` has points between transactions: an LSN, and the number of changes before it.
-    """
+    cursor: Cursor
+    part: Part
+    places: list[int] | None
+    key: list[int]
+    template: Row
+    has_json: bool
 
-    operations: list[str] = field(default_factory=list)
-    rows: list[Row] = field(default_factory=list)
-    commits: list[tuple[int, int]] = field(default_factory=list)
-    wants_reply: bool = False
-
-
-def described_width(messages: Iterable[bytes], oid: int) -> int:
-    """The most columns that these messages give the table; 0 if none of them describes it."""
-    start = b"R" + oid.to_bytes(4)
-    found = (one for one in messages if one.startswith(start, _KIND_AT))
-    return max((_U16(one, _columns_at(one))[0] for one in found), default=0)
+    def key_of(self, row: Row) -> Key:
+        return row[-1], *(row[at] for at in self.key)
 
 
 class ChangeReader:
-    """Reads one stream. ``lsn`` and ``partial`` are as in :class:`State`."""
+    """Reads one stream into cursors. All transactions up to ``lsn`` have been read.
 
-    def __init__(self, state: State, only_inserts: bool) -> None:
-        self.lsn, self.partial = state.lsn, state.partial
-        self._row_kinds = (b"I",) if only_inserts else (b"I", b"U", b"D")
-        self._seen = 0
-        self._xid: int | None = None
+    After :meth:`read`, the caller has to complete the rows in ``unfilled``. If ``is_described`` is
+    set, the transaction ``xid`` needs the current definitions, and :meth:`follow` with them.
+    """
 
-    def read(self, messages: deque[bytes], table: Table, found: Changes) -> int | None:
-        """Moves messages into ``found``. Raises NeedsSnapshot if they don't fit the table.
+    def __init__(self, cursors: Sequence[Cursor], lsn: int, limits: DecodeLimits) -> None:
+        self.lsn, self.xid = lsn, 0
+        self.wants_reply = self.is_described = False
+        self.unfilled: list[Unfilled] = []
+        self._limits = limits
+        self._commit: tuple[int, int] | None = None
+        self._seen: dict[Cursor, int] = {}
+        """The changes of each table in this transaction; negative if it is skipped."""
+        self._relations: dict[int, _Relation] = {}
+        self._routes: dict[int, list[_Route]] = {}
+        self._owners: dict[int, list[tuple[Cursor, Part]]] = {}
+        self.tables: dict[Cursor, Table] = {}
+        self.follow(cursors)
 
-        It stops after a row that has a new key and unsent values, and then returns the id of its
-        transaction. The caller has to complete that row.
-        """
-        body = _KIND_AT + 1
-        keys = [at for at, one in enumerate(table.columns) if one.is_key]
-        while messages:
+    def follow(self, cursors: Sequence[Cursor]) -> None:
+        """Goes on with some of the cursors, whose tables may have changed."""
+        if len(cursors) == len(self.tables) and all(self.tables[c] is c.table for c in cursors):
+            return
+        self.tables, self._owners, self._routes = {one: one.table for one in cursors}, {}, {}
+        self._seen = {one: count for one, count in self._seen.items() if one in self.tables}
+        for cursor in cursors:
+            for part in cursor.table.parts:
+                self._owners.setdefault(part.oid, []).append((cursor, part))
+
+    def read(self, messages: deque[bytes]) -> None:
+        """Moves messages into the cursors, until the caller has to act."""
+        self.unfilled, self.is_described = [], False
+        while messages and not (self.unfilled or self.is_described):
             data = messages.popleft()
-            kind = data[_KIND_AT:body]
-            if kind in self._row_kinds:
-                is_wanted = _U32(data, body)[0] == table.oid
-                if is_wanted and self._read_row(found, kind, data, len(table.columns), keys):
-                    return self._xid
+            kind = data[_KIND_AT:_BODY_AT]
+            if kind in (b"I", b"U", b"D"):
+                for route in self._routes_of(_U32(data, _BODY_AT)[0]):
+                    is_wanted = kind == b"I" or not route.cursor.table.only_inserts
+                    if is_wanted and self._takes(route.cursor):
+                        self._read_row(route, kind, data)
             elif kind == b"B":
-                self._xid, self._seen = _U32(data, body + 16)[0], 0
+                lsn, time_us, self.xid = _BEGIN(data, _BODY_AT)
+                self._commit = lsn, time_us
             elif kind == b"C":
-                self._xid, self.partial = None, 0
-                self._reach(found, _U64(data, body + 9)[0])
+                self.lsn, self._commit = max(self.lsn, _U64(data, _BODY_AT + 9)[0]), None
+                for cursor, count in self._seen.items():
+                    if count >= 0:
+                        cursor.end(self.lsn)
+                self._seen = {}
             elif kind == b"T":
-                if table.oid in struct.unpack_from(f">{_U32(data, body)[0]}I", data, body + 5):
-                    self._add(found, "t", [None] * len(table.columns))
+                self._truncate(
+                    struct.unpack_from(f">{_U32(data, _BODY_AT)[0]}I", data, _BODY_AT + 5)
+                )
             elif kind == b"R":
-                if _U32(data, body)[0] == table.oid:
-                    _check_relation(data, table)
+                self._describe(_U32(data, _BODY_AT)[0], _relation(data))
             elif data.startswith(b"k"):
                 # A keepalive says how far the server has read, also through other tables' changes.
-                found.wants_reply |= data[17] != 0
-                if self._xid is None and not self.partial:
-                    self._reach(found, _U64(data, 1)[0])
-        return None
+                self.wants_reply |= data[17] != 0
+                if self._commit is None:
+                    self.lsn = max(self.lsn, _U64(data, 1)[0])
+        for cursor in self.tables:
+            cursor.reach(self.lsn)
 
-    def _reach(self, found: Changes, lsn: int) -> None:
-        if lsn > self.lsn:
-            self.lsn = lsn
-            found.commits.append((lsn, len(found.rows)))
+    def _describe(self, oid: int, relation: _Relation) -> None:
+        self._relations[oid] = relation
+        self._routes.pop(oid, None)
+        if oid not in self._owners:
+            self.is_described = any(one.partitioned for one in self.tables.values())
+        for cursor, part in self._owners.get(oid, ()):
+            table, types = cursor.table, relation.types
+            self.is_described |= tuple(types) != table.sent_by(part) or any(
+                types[one.name] != (one.type_id, one.modifier) for one in table.columns
+            )
 
-    def _read_row(
-        self, found: Changes, kind: bytes, data: bytes, width: int, keys: list[int]
-    ) -> bool:
-        first, end = _row(data, _KIND_AT + 6, width)
-        if end == len(data):
-            if any(first[at] is UNSENT for at in keys):
-                raise NeedsSnapshot("the server did not send a very long key")
-            self._add(found, "c" if kind == b"I" else "u" if kind == b"U" else "d", first)
-            return False
-        # The first row is the old one: its key, or with REPLICA IDENTITY FULL all of it.
-        pairs = zip(first, _row(data, end + 1, width)[0], strict=True)
-        row = [old if new is UNSENT and old is not None else new for old, new in pairs]
-        if all(first[at] == row[at] for at in keys):
-            self._add(found, "u", row)
-            return False
-        self._add(found, "d", first)
-        return self._add(found, "c", row) and UNSENT in row
+    def _routes_of(self, oid: int) -> list[_Route]:
+        if (found := self._routes.get(oid)) is None:
+            owners = self._owners.get(oid, ())
+            found = self._routes[oid] = [_route(*one, self._relations[oid]) for one in owners]
+        return found
 
-    def _add(self, found: Changes, operation: str, row: Row) -> bool:
+    def _takes(self, cursor: Cursor) -> bool:
+        if (count := self._seen.get(cursor)) is None:
+            assert self._commit is not None
+            count = self._seen[cursor] = 0 if cursor.begin(self._commit, self.lsn) else -1
+        return count >= 0
+
+    def _truncate(self, oids: Sequence[int]) -> None:
+        owners = (cursor for oid in oids for cursor, _ in self._owners.get(oid, ()))
+        for cursor in filter(self._takes, dict.fromkeys(owners)):
+            if not {one.oid for one in cursor.table.parts} <= {*oids}:
+                cursor.stale = "only some of its partitions or children were truncated"
+            for key in list(cursor.doubts):
+                cursor.check_doubt(key, None)
+            self._add(cursor, "t", [None] * (len(cursor.table.columns) + 1))
+
+    def _read_row(self, route: _Route, kind: bytes, data: bytes) -> None:
+        cursor = route.cursor
+        if route.places is None:
+            cursor.stale = "a column or the key has changed"
+            return
+        old, end = _row(data, _KIND_AT + 6, route.places, route.template)
+        row, is_moved = old, False
+        if end < len(data):
+            # The first row is the old one: its key, or with REPLICA IDENTITY FULL all of it.
+            pairs = zip(old, _row(data, end + 1, route.places, route.template)[0], strict=True)
+            row = [one if new is UNSENT and one is not None else new for one, new in pairs]
+            is_moved = not route.key or route.key_of(old) != route.key_of(row)
+        if kind == b"I":
+            self._add(cursor, "c", row)
+            return
+        if UNSENT in row and UNSENT in route.key_of(row):
+            cursor.stale = "the server did not send a very long key"
+        # If the new version goes to quarantine, the old one must not stay.
+        is_moved = kind == b"U" and (is_moved or self._may_be_refused(route, data))
+        if cursor.doubts:
+            cursor.check_doubt(route.key_of(old), None if is_moved or kind == b"D" else row)
+        if not is_moved:
+            self._add(cursor, "u" if kind == b"U" else "d", row)
+            return
+        self._add(cursor, "d", old.copy())
+        if self._add(cursor, "c", row) and UNSENT in row:
+            self.unfilled.append(Unfilled(cursor, route.part, route.key_of(row), row))
+
+    def _may_be_refused(self, route: _Route, data: bytes) -> bool:
+        """True for all rows beyond the limits of a document, and for some others."""
+        limits = self._limits
+        if len(data) * _ESCAPED_BYTES_MAX > limits.document_size_bytes_max:
+            return True
+        return route.has_json and (
+            data.count(b"{") + data.count(b"[") >= limits.depth_max
+            or data.count(b":") + len(route.template) > limits.document_fields_max
+            or b"\\u" in data
+        )
+
+    def _add(self, cursor: Cursor, operation: str, row: Row) -> bool:
         """Adds a change, unless the log has it from before a restart within its transaction."""
-        self._seen += 1
-        if self._seen <= self.partial:
+        count = self._seen[cursor] = self._seen[cursor] + 1
+        if count <= cursor.partial:
             return False
-        self.partial = self._seen
-        found.operations.append(operation)
-        found.rows.append(row)
+        cursor.partial = count
+        cursor.changes.operations.append(operation)
+        cursor.changes.rows.append(row)
         return True
 
 
-def _row(data: bytes, at: int, width: int) -> tuple[Row, int]:
-    """Parses a row, and returns it with its end. Columns that were added later are null."""
-    row: Row = [None] * width
-    (count,) = _U16(data, at)
+def _row(data: bytes, at: int, places: Sequence[int], template: Row) -> tuple[Row, int]:
+    """Parses a row, and returns it with its end. Columns added later get their default."""
+    row = template.copy()
     at += 2
-    for number in range(count):
+    for place in places:
         if data[at] == _TEXT:
             begin = at + 5
             at = begin + _U32(data, at + 1)[0]
-            row[number] = data[begin:at]
+            row[place] = data[begin:at]
         else:
-            row[number] = None if data[at] == _NULL else UNSENT
+            row[place] = None if data[at] == _NULL else UNSENT
             at += 1
+    row[-1] = template[-1]  # Excluded columns have gone here.
     return row, at
 
 
-def _columns_at(relation: bytes) -> int:
-    """Skips the table's id, schema, name and replica identity."""
-    return relation.index(0, relation.index(0, _KIND_AT + 5) + 1) + 2
-
-
-def _check_relation(data: bytes, table: Table) -> None:
-    at = _columns_at(data)
+def _relation(data: bytes) -> _Relation:
+    at = data.index(0, data.index(0, _KIND_AT + 5) + 1) + 2  # Skips its id, schema and name.
+    found = _Relation(data[at - 1 : at] == b"f", {}, set())
     (count,) = _U16(data, at)
     at += 2
-    if count > len(table.columns):
-        raise NeedsSnapshot("a column was dropped")
-    for column in table.columns[:count]:
+    for _ in range(count):
         end = data.index(0, at + 1)
-        sent = data[at + 1 : end].decode(), *_TYPE(data, end + 1)
-        if sent != column.as_sent or (column.is_key and not data[at] & 1):
-            raise NeedsSnapshot("a column or the key has changed")
+        name = data[at + 1 : end].decode()
+        found.types[name] = _TYPE(data, end + 1)
+        if data[at] & 1:
+            found.key.add(name)
         at = end + 9
+    return found
+
+
+def _route(cursor: Cursor, part: Part, relation: _Relation) -> _Route:
+    table, names = cursor.table, tuple(relation.types)
+    has_key = relation.key >= {*part.key} if part.key else relation.is_full or table.only_inserts
+    fits = has_key and table.sent_by(part)[: len(names)] == names
+    defaults = [None if one.default is None else one.default.encode() for one in table.columns]
+    return _Route(
+        cursor,
+        part,
+        table.places(names) if fits else None,
+        table.places(part.key),
+        [*defaults, b"%d" % part.oid],
+        any(one.value_type in JSONS for one in table.columns),
+    )

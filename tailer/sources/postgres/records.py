@@ -1,37 +1,38 @@
 """Turns rows in PostgreSQL's text format into change events for the log. Does no I/O.
 
-Snapshots and changes both come here as columns of strings, so a row gives the same document either
-way. The events are Debezium envelopes. A record's key lists the key columns, as in ``(7,"a")``.
-It is not JSON, which the tailer would have to normalize row by row.
+Snapshots and changes both come here as columns of strings, followed by one with the oid of each
+row's part. So a row gives the same document either way. The events are Debezium envelopes. A
+record's key lists the key columns, as in ``(7,"a")``. It is not JSON, which the tailer would have
+to normalize row by row.
 """
 
-import re
-from collections.abc import Sequence
-from typing import Final
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
 
 import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv as arrow_csv
+import xxhash
 
 from alder.catalog import paths
 from alder.conversion import log_records
-from alder_common.records.change_events import PLACEHOLDER_JSON
+from alder_common.records.change_events import COPY, NO_KEY, PLACEHOLDER_JSON, TYPES
 from tailer.sources.model import ReadLimits
-from tailer.sources.postgres.pgoutput import UNSENT, Row
-from tailer.sources.postgres.state import Column
+from tailer.sources.postgres import decimals
+from tailer.sources.postgres.cursor import Row
+from tailer.sources.postgres.decimals import UNSENT_TEXT
+from tailer.sources.postgres.state import State
+from tailer.sources.postgres.tables import Table
+from tailer.sources.postgres.values import INTEGERS, joined, quoted, tag_of, to_json
 
-_INTEGERS: Final = frozenset({"int2", "int4", "int8", "oid"})
-_AS_IS: Final = _INTEGERS | {"json", "jsonb"}
-_FLOATS: Final = frozenset({"float4", "float8"})
-_DATES: Final = {"date": "date", "timestamp": "timestamp", "timestamptz": "timestamp"}
-_TAGS: Final = _DATES | dict.fromkeys(_FLOATS, "float") | {"time": "time"}
-_DIGITS_MAX: Final = 38
-_DEFAULT_SCALE: Final = 9
-_DOUBLE_DIGITS: Final = 15
-_ELEMENT: Final = re.compile(r'("(?:[^"\\]++|\\.)*+"|[^{},]+)', re.DOTALL)
-_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
-_BRACKETS: Final = str.maketrans("{}", "[]")
+
+class Batch(NamedTuple):
+    """Records, and the state after them. It is not current if the table needs other scales."""
+
+    records: pa.Table | None
+    state: State
 
 
 def columns_of_rows(rows: Sequence[Row]) -> list[pa.Array]:
@@ -56,120 +57,95 @@ def columns_of_csv(data: bytes, width: int) -> list[pa.Array]:
     return [one.combine_chunks() for one in table.columns]
 
 
-def records(
-    columns: Sequence[Column],
-    texts: Sequence[pa.Array],
-    operations: Sequence[str],
-    first_number: int,
-    limits: ReadLimits,
-) -> pa.Table:
-    """Builds the log records. Without key columns, rows are numbered from ``first_number``."""
-    members: list[str | pa.Array] = []
-    for column, values in zip(columns, texts, strict=True):
-        is_unsent = pc.equal(values, UNSENT.decode())
-        values = _json(column, pc.if_else(is_unsent, None, values))
-        values = pc.if_else(is_unsent, PLACEHOLDER_JSON, values).fill_null("null")
-        members += [f"{',' if members else '{'}{orjson.dumps(column.name).decode()}:", values]
-    letters = pa.array(operations)
-    has_no_row = pc.is_in(letters, pa.array(["d", "t"]))
-    after = pc.if_else(has_no_row, "null", _joined(*members, "}"))
-    events = _joined('{"op":"', letters, '","after":', after, "}").cast(pa.binary())
-    parts = [
-        values if one.value_type in _INTEGERS and not one.is_array else _quoted(values)
-        for one, values in zip(columns, texts, strict=True)
-        if one.is_key
-    ]
-    parts = parts or [pa.arange(first_number, first_number + len(events)).cast(pa.string())]
-    keys = _joined("(", pc.binary_join_element_wise(*parts, ","), ")").cast(pa.binary())
-    found = {log_records.VALUE: events, log_records.KEY: keys}
+def batch_of(
+    state: State, texts: Sequence[pa.Array], operations: Sequence[str], limits: ReadLimits
+) -> Batch:
+    """Builds the log records that follow a state."""
+    table = state.table
+    assert table is not None
+    masks = decimals.misfit_masks(table, texts)
+    if masks and state.is_current and (other := decimals.rescaled(table, texts, masks)) != table:
+        return Batch(None, replace(state, table=other, is_current=False))
+    rows, letters = documents(table, texts), pa.array(operations)
+    types = _types(table, masks)
+    head = f'{COPY}{state.begin},"op":"' if state.begin else '{"op":"'
+    after = pc.if_else(pc.is_in(letters, pa.array(["d", "t"])), "null", rows)
+    if (is_partial := pc.match_substring(after, PLACEHOLDER_JSON)).true_count and table.is_typed:
+        before = pc.if_else(is_partial, joined(',"before":', TYPES, types, "}"), "")
+        after = joined(after, before)
+    events = joined(head, letters, '","after":', after, "}").cast(pa.binary())
+    keys = _keys(table, texts, rows, state.records)
+    found = {log_records.VALUE: events, log_records.KEY: keys.cast(pa.binary())}
     sizes = pc.add(pc.binary_length(events), pc.binary_length(keys).fill_null(0)).cast(pa.int64())
     if (is_large := pc.greater(sizes, limits.record_size_bytes_max)).true_count:
         prefixes = pc.binary_slice(events, 0, limits.prefix_bytes_max)
         found[log_records.VALUE] = pc.if_else(is_large, prefixes, events)
         found[log_records.ORIGINAL_SIZE_BYTES] = pc.if_else(is_large, sizes, None)
-    if types := _types(columns):
+    if not isinstance(types, str):
+        found[log_records.TYPES.name] = types
+    elif types != "{}":
         found[log_records.TYPES.name] = pa.repeat(types, len(events))
-    return pa.table(found)
+    misfits = decimals.tracked(state.misfits, table, texts, masks, operations, keys)
+    state = replace(state, records=state.records + len(events), misfits=misfits)
+    return Batch(pa.table(found), state)
 
 
-def added_bytes(columns: Sequence[Column]) -> int:
+def documents(table: Table, texts: Sequence[pa.Array]) -> pa.Array:
+    """The JSON of each row."""
+    members: list[str | pa.Array] = []
+    for column, values in zip(table.columns, texts[:-1], strict=True):
+        if (is_unsent := pc.equal(values, UNSENT_TEXT)).true_count:
+            sent = to_json(column, pc.if_else(is_unsent, None, values))
+            values = pc.if_else(is_unsent, PLACEHOLDER_JSON, sent)
+        else:
+            values = to_json(column, values)
+        name = orjson.dumps(column.name).decode()
+        members += [f"{',' if members else '{'}{name}:", values.fill_null("null")]
+    return joined(*members, "}")
+
+
+def added_bytes(table: Table) -> int:
     """About how much larger a record is than the values of its row."""
-    return 64 + len(_types(columns)) + sum(len(one.name.encode()) + 8 for one in columns)
+    names = sum(len(one.name.encode()) + 8 for one in table.columns)
+    return 96 + len(_types(table, {})) + names
 
 
-def _types(columns: Sequence[Column]) -> str:
-    tags = {
-        paths.join([one.name]): _TAGS.get(one.value_type) or f"decimal({_DIGITS_MAX},{_scale(one)})"
-        for one in columns
-        if not one.is_array and (one.value_type in _TAGS or one.value_type == "numeric")
-    }
-    return orjson.dumps(tags).decode() if tags else ""
+def _keys(table: Table, texts: Sequence[pa.Array], rows: pa.Array, first_number: int) -> pa.Array:
+    """Only within a part is a key unique, so that of a partition or child begins with its oid."""
+    if table.only_inserts:
+        return joined("(", pa.arange(first_number, first_number + len(rows)).cast(pa.string()), ")")
+    by_key: dict[tuple[str, ...], list[str]] = {}
+    for part in table.parts:
+        by_key.setdefault(part.key, []).append(str(part.oid))
+    oids, found = texts[-1], pa.nulls(len(rows), pa.string())
+    for key, owners in by_key.items():
+        if key:
+            values = (
+                texts[at] if one.value_type in INTEGERS and not one.is_array else quoted(texts[at])
+                for at in table.places(key)
+                for one in [table.columns[at]]
+            )
+            start = pc.if_else(pc.equal(oids, str(table.oid)), "(", joined("(", oids, ":"))
+            keys = joined(start, pc.binary_join_element_wise(*values, ","), ")")
+        else:
+            hashes = map(xxhash.xxh3_128_hexdigest, rows.cast(pa.binary()).to_pylist())
+            keys = joined(NO_KEY, pa.array(hashes, pa.string()), ")")
+        found = (
+            keys if len(by_key) == 1 else pc.if_else(pc.is_in(oids, pa.array(owners)), keys, found)
+        )
+    return found
 
 
-def _scale(column: Column) -> int:
-    if column.value_modifier < 0:
-        return _DEFAULT_SCALE
-    scale = ((column.value_modifier - 4) & 0x7FF ^ 0x400) - 0x400  # Eleven bits with a sign.
-    return min(max(scale, 0), _DIGITS_MAX - 1)
-
-
-def _json(column: Column, texts: pa.Array) -> pa.Array:
-    if column.is_array:
-        return _arrays(column.value_type, texts)
-    values = _scalars(column.value_type, texts)
-    if column.value_type != "numeric":
-        return values
-    # Unwrapping an envelope rounds its numbers to doubles, but a decimal can be read from a string.
-    scale = _scale(column)
-    fits = rf"^-?\d{{1,{_DIGITS_MAX - scale}}}(\.\d{{0,{scale}}}0*)?$"
-    is_long = pc.greater(pc.binary_length(texts), _DOUBLE_DIGITS)
-    is_text = pc.and_(is_long, pc.match_substring_regex(texts, fits))
-    return pc.if_else(is_text, _joined('"', texts, '"'), values)
-
-
-def _scalars(kind: str, texts: pa.Array) -> pa.Array:
-    if kind in _AS_IS:
-        return texts
-    if kind == "bool":
-        return pc.if_else(pc.equal(texts, "t"), "true", "false")
-    if kind in _FLOATS or kind == "numeric":
-        if kind in _FLOATS:
-            is_whole = pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-"))
-            texts = pc.if_else(is_whole, _joined(texts, ".0"), texts)
-        is_word = pc.is_in(texts, pa.array(["NaN", "Infinity", "-Infinity"]))
-        return pc.if_else(is_word, _joined('"', texts, '"'), texts)
-    if kind in _DATES:
-        last = "9999-12-31" if kind == "date" else "9999-12-31 23:59:59.999999"
-        texts = pc.if_else(pc.equal(texts, "infinity"), last, texts)
-        texts = pc.if_else(pc.equal(texts, "-infinity"), "0001-01-01", texts)
-        if pc.ends_with(texts, "BC").true_count:
-            texts = pc.replace_substring_regex(texts, r"^(\S+)(.*) BC$", r"\1 (BC)\2")
-    return _quoted(texts)
-
-
-def _arrays(kind: str, texts: pa.Array) -> pa.Array:
-    """Converts array literals such as ``[0:1]={a,"b c"}``. Their lower bounds are dropped."""
-    # Each literal becomes a list in which punctuation and elements alternate.
-    split = [one and _ELEMENT.split(one[one.index("{") :]) for one in texts.to_pylist()]
-    elements = [
-        _ESCAPE.sub(r"\1", one[1:-1]) if one[0] == '"' else None if one == "NULL" else one
-        for parts in filter(None, split)
-        for one in parts[1::2]
-    ]
-    values = iter(_scalars(kind, pa.array(elements, pa.string())).fill_null("null").to_pylist())
-    for parts in filter(None, split):
-        parts[:] = (next(values) if n % 2 else s.translate(_BRACKETS) for n, s in enumerate(parts))
-    return pa.array([parts and "".join(parts) for parts in split], pa.string())
-
-
-def _quoted(texts: pa.Array) -> pa.Array:
-    quoted = _joined('"', texts, '"')
-    needs_escapes = pc.match_substring_regex(texts, r'["\\\x00-\x1f]').fill_null(False)
-    if not needs_escapes.true_count:
-        return quoted
-    escaped = pa.array(map(orjson.dumps, texts.filter(needs_escapes).to_pylist()), pa.string())
-    return pc.replace_with_mask(quoted, needs_escapes, escaped)
-
-
-def _joined(*parts: str | pa.Array) -> pa.Array:
-    return pc.binary_join_element_wise(*parts, "")
+def _types(table: Table, misfits: Mapping[str, pa.Array]) -> str | pa.Array:
+    """The declaration of the types that JSON lacks. It differs by row if there are misfits."""
+    members: list[str | pa.Array] = []
+    for column in table.columns:
+        tag = tag_of(column)
+        if tag not in {"", "int", "bool", "string"} and (table.is_typed or not column.is_array):
+            name = orjson.dumps(paths.join([column.name])).decode()
+            is_misfit = None if column.is_array else misfits.get(column.name)
+            own = tag if is_misfit is None else pc.if_else(is_misfit, "float", tag)
+            members += [f'{"," * bool(members)}{name}:"', own, '"']
+    if all(isinstance(one, str) for one in members):
+        return f"{{{''.join(members)}}}"
+    return joined("{", *members, "}")

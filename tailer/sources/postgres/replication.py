@@ -1,22 +1,28 @@
-"""The replication connection: creates the slot, copies the snapshot, and streams changes.
+"""The replication connection: creates a slot and copies its snapshot, or streams changes.
 
 See https://www.postgresql.org/docs/current/protocol-replication.html. psycopg has no interface for
 the stream, so this module calls libpq through it.
 """
 
 import asyncio
+import secrets
 import struct
 import time
+from collections.abc import AsyncIterator
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 import psycopg
+import pyarrow as pa
 from psycopg.pq import ExecStatus
 
 from alder.catalog.postgres_url import lsn_text, parse_lsn
 from tailer.sources.connector import BATCH_BYTES
+from tailer.sources.postgres import decimals
 from tailer.sources.postgres.connections import Connection, first_row, identifier
-from tailer.sources.postgres.state import Table
+from tailer.sources.postgres.records import added_bytes, columns_of_csv
+from tailer.sources.postgres.tables import Table
 
 _STATUS: Final = struct.Struct(">cQQQq?")
 _YEAR_2000_S: Final = 946_684_800
@@ -25,41 +31,77 @@ _YEAR_2000_S: Final = 946_684_800
 class Replication:
     """One replication connection. Setting ``wake`` ends the wait in :meth:`receive`."""
 
-    def __init__(self, connection: Connection, slot: str, wake: asyncio.Event) -> None:
+    def __init__(self, connection: Connection, wake: asyncio.Event | None = None) -> None:
         self._connection = connection
         self._libpq = connection.pgconn
-        self._slot = slot
-        self._wake = wake
+        self._wake = wake or asyncio.Event()
         self.is_copying = False
         self.is_drained = False
         """Whether the last batch had all messages that had arrived."""
 
-    async def server(self) -> str:
-        """Identifies the history that LSNs belong to. A failover or a restore changes it."""
-        system, timeline, *_ = await first_row(self._connection, "IDENTIFY_SYSTEM")
-        return f"{system}/{timeline}"
+    async def server(self) -> tuple[str, str]:
+        """Identifies the history that LSNs belong to, and the server's start.
 
-    async def begin_snapshot(self, table: Table) -> int:
-        """Creates the slot, and starts to copy the table as of the slot's LSN, which it returns.
-
-        PostgreSQL first waits for the transactions that are writing.
+        A failover or a restore changes the first. A copy of the disk changes only the second.
         """
+        system, timeline, *_ = await first_row(self._connection, "IDENTIFY_SYSTEM")
+        (started,) = await first_row(self._connection, "SELECT pg_postmaster_start_time()::text")
+        return f"{system}/{timeline}", started
+
+    async def begin_snapshot(self, slot: str = "") -> int:
+        """Creates a slot, and begins a transaction as of the slot's LSN, which it returns.
+
+        Without a name, the slot is dropped again at once. PostgreSQL first waits for the
+        transactions that are writing.
+        """
+        name = slot or f"alder_snapshot_{secrets.token_hex(8)}"
         await self._connection.execute("BEGIN READ ONLY ISOLATION LEVEL REPEATABLE READ")
-        create = f"CREATE_REPLICATION_SLOT {self._slot} LOGICAL pgoutput USE_SNAPSHOT"
-        _, lsn, *_ = await first_row(self._connection, create)
-        names = ", ".join(identifier(one.name) for one in table.columns)
-        await self._start(f"COPY {table.name} ({names}) TO STDOUT (FORMAT csv, FORCE_QUOTE *)")
+        create = f"CREATE_REPLICATION_SLOT {name} {'' if slot else 'TEMPORARY'} LOGICAL pgoutput"
+        _, lsn, *_ = await first_row(self._connection, f"{create} USE_SNAPSHOT")
+        if not slot:
+            await self._connection.execute(f"DROP_REPLICATION_SLOT {name}")
+        await self._connection.execute("SAVEPOINT unlocked")
         return parse_lsn(lsn)
 
-    async def end_snapshot(self) -> None:
-        """Ends the snapshot's transaction."""
-        await self._connection.execute("COMMIT")
+    async def lock(self, table: Table) -> None:
+        """Keeps migrations away from a table. To an older snapshot, a rewritten one seems empty."""
+        await self._connection.execute(f"{_select(table)} LIMIT 0", prepare=False)
 
-    async def stream(self, lsn: int, publication: str) -> None:
+    async def unlock(self) -> None:
+        """Releases the snapshot's locks, and recovers from an error."""
+        await self._connection.execute("ROLLBACK TO unlocked", prepare=False)
+
+    async def with_scales(self, table: Table, before: Table | None) -> Table:
+        """Chooses scales for the snapshot's numbers, and for those that needed this copy."""
+        columns = list(table.columns)
+        if not (places := [at for at, one in enumerate(columns) if decimals.is_unbounded(one)]):
+            return table
+        maxima = []
+        for name in (identifier(columns[at].name) for at in places):
+            digits = f"length(trunc(abs({name}))::text)", f"min_scale({name})"
+            is_held = f"{' + '.join(digits)} <= {decimals.DIGITS_MAX}"
+            maxima += [f"coalesce(max({one}) FILTER (WHERE {is_held}), 0)" for one in digits]
+        found = await first_row(self._connection, f"SELECT {', '.join(maxima)} FROM {table.name}")
+        earlier = {one.name: one.digits for one in before.columns} if before else {}
+        for at, *seen in zip(places, found[::2], found[1::2], strict=True):
+            columns[at] = decimals.with_digits(
+                columns[at], seen, earlier.get(columns[at].name, (0, 0))
+            )
+        return replace(table, columns=tuple(columns))
+
+    async def copy(self, table: Table) -> AsyncIterator[list[pa.Array]]:
+        """Yields the snapshot's rows in batches; see :mod:`tailer.sources.postgres.records`."""
+        await self._start(f"COPY ({_select(table)}) TO STDOUT (FORMAT csv, FORCE_QUOTE *)")
+        width, added = len(table.columns) + 1, added_bytes(table)
+        while self.is_copying:
+            if lines := await self.receive(added, 1.0):
+                yield await asyncio.to_thread(columns_of_csv, b"".join(lines), width)
+
+    async def stream(self, slot: str, lsn: int, publication: str) -> None:
         """Starts the stream with the first transaction that was committed after ``lsn``."""
         names = identifier(publication).replace("'", "''")
         await self._start(
-            f"START_REPLICATION SLOT {self._slot} LOGICAL {lsn_text(lsn)} "
+            f"START_REPLICATION SLOT {slot} LOGICAL {lsn_text(lsn)} "
             f"(proto_version '1', publication_names '{names}')"
         )
 
@@ -73,13 +115,12 @@ class Replication:
             pass
         return messages
 
-    def confirm(self, lsn: int, advances_slot: bool) -> None:
-        """Reports that Alder has the changes up to ``lsn``.
+    def confirm(self, lsn: int, flushed: int) -> None:
+        """Reports the changes that Alder has received, and those that it has stored.
 
-        Only a flush position advances the slot. Without one, PostgreSQL never chooses this
-        connection as a synchronous standby (see SyncRepGetCandidateStandbys in its source).
+        Only the second advances the slot. If it is 0, PostgreSQL never chooses this connection as a
+        synchronous standby (see SyncRepGetCandidateStandbys in its source).
         """
-        flushed = lsn if advances_slot else 0
         now_us = int((time.time() - _YEAR_2000_S) * 1e6)
         self._libpq.put_copy_data(_STATUS.pack(b"r", lsn, flushed, flushed, now_us, False))
         self._libpq.flush()
@@ -113,6 +154,7 @@ class Replication:
             self._libpq.consume_input()
         result = self._libpq.get_result()
         if result is not None and result.status == ExecStatus.FATAL_ERROR:
+            await self._result()  # The connection is usable again after the last result.
             raise psycopg.errors.error_from_result(result)
         return result
 
@@ -126,3 +168,8 @@ class Replication:
         finally:
             loop.remove_reader(socket)
             self._wake.clear()
+
+
+def _select(table: Table) -> str:
+    names = ", ".join(identifier(one.name) for one in table.columns)
+    return f"SELECT {names}, tableoid FROM {table.name}"

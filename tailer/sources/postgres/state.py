@@ -1,90 +1,48 @@
-"""What the connector of a table stores in the log. Does no I/O."""
+"""What the connector stores in the log of each table. Does no I/O."""
 
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
 
 import orjson
 
 from alder.common_errors import unsupported
+from tailer.sources.postgres.decimals import first_scale
+from tailer.sources.postgres.tables import Column, Part, Table, written_by
+from tailer.sources.postgres.values import untyped
 
-STATE_FORMAT: Final = 1
-
-
-class NeedsSnapshot(Exception):
-    """Change events can't bring the collection up to date. The message says why."""
-
-
-@dataclass(frozen=True, slots=True)
-class Column:
-    """A row of ``pg_attribute``.
-
-    ``value_type`` and ``value_modifier`` describe the type behind domains and arrays. ``is_filled``
-    is true if the column was added with a default, which the existing rows got without an event.
-    ``written_by`` is the transaction that last changed the column's definition.
-    """
-
-    number: int
-    name: str
-    type_id: int
-    modifier: int
-    value_type: str
-    value_modifier: int = -1
-    is_array: bool = False
-    is_key: bool = False
-    is_filled: bool = False
-    written_by: str = ""
-
-    @property
-    def as_sent(self) -> tuple[str, int, int]:
-        """How the replication stream describes the column."""
-        return self.name, self.type_id, self.modifier
-
-
-@dataclass(frozen=True, slots=True)
-class Table:
-    """A table's definition. ``name`` is quoted and qualified, and ``file`` changes with a rewrite.
-
-    ``published`` is empty unless the publication sends all changes. It then identifies the
-    publication's definition, so that an interruption shows later.
-    """
-
-    oid: int
-    name: str
-    file: int
-    published: str
-    columns: tuple[Column, ...]
-
-    def check_continues(self, before: "Table") -> None:
-        """Raises NeedsSnapshot if rows may have changed without events since ``before``."""
-        if self.oid != before.oid:
-            raise NeedsSnapshot("the table was replaced")
-        if self.published != before.published:
-            raise NeedsSnapshot("its publication has changed")
-        now, then = ([(c.number, c.as_sent, c.is_key) for c in t.columns] for t in (self, before))
-        if now[: len(then)] != then:
-            raise NeedsSnapshot("a column or the key has changed")
-        if any(one.is_filled or one.is_key for one in self.columns[len(then) :]):
-            raise NeedsSnapshot("a column was added with a default")
-        # TRUNCATE and VACUUM FULL also replace the file, but they leave the columns alone.
-        if self.file != before.file and self.columns != before.columns:
-            raise NeedsSnapshot("ALTER TABLE may have rewritten its rows")
+STATE_FORMAT: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """Where the connector resumes. ``table`` is None until a snapshot is complete.
+    """Where a table resumes. Unless ``is_current``, it needs a snapshot.
 
     The log has all transactions that were committed up to ``lsn``, and the first ``partial``
     changes of the next one. Before ``exact_from``, rows may have values from later transactions.
-    ``server`` is the system identifier and timeline. ``records`` counts all appended records.
+
+    - ``server``: the system identifier and timeline. ``started``: when that server was started.
+    - ``commit``: the LSN and time of the last transaction that changed the table.
+    - ``records``: counts all appended records.
+    - ``copies_requested``: the requests for a new copy that have been seen.
+    - ``begin``, ``end``, ``fits_from``: as in :class:`alder.catalog.table_copy.TableCopy`.
+    - ``misfits``: by key, the columns in which a row has a number that its type can't hold.
     """
 
     table: Table | None = None
+    is_current: bool = False
     server: str = ""
+    started: str = ""
     lsn: int = 0
     partial: int = 0
+    commit: tuple[int, ...] = ()
     exact_from: int = 0
     records: int = 0
+    copies_requested: int = 0
+    begin: int = 0
+    end: int | None = None
+    fits_from: int = 0
+    misfits: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def encode(self) -> bytes:
         """Serializes the state."""
@@ -96,9 +54,30 @@ class State:
         if not data:
             return cls()
         version, fields = orjson.loads(data)
-        if version != STATE_FORMAT:
+        if version > STATE_FORMAT:
             raise unsupported("a later release has read this source; upgrade this tailer")
-        if table := fields["table"]:
-            columns = tuple(Column(**one) for one in table["columns"])
-            fields["table"] = Table(**table | {"columns": columns})
-        return cls(**fields)
+        if (table := fields["table"]) and version == 1:
+            fields |= {"table": _first_format(table), "is_current": True}
+        elif table:
+            table["columns"] = [Column(**_frozen(one)) for one in table["columns"]]
+            table["parts"] = [Part(**_frozen(one)) for one in table["parts"]]
+            fields["table"] = Table(**_frozen(table))
+        return cls(**_frozen(fields))
+
+
+def _frozen(fields: dict[str, Any]) -> dict[str, Any]:
+    return {name: tuple(one) if isinstance(one, list) else one for name, one in fields.items()}
+
+
+def _first_format(table: dict[str, Any]) -> Table:
+    """A table of release 0.3, which followed one relation and declared no columns."""
+    stored = table["columns"]
+    kept = "number", "name", "type_id", "modifier", "value_type", "value_modifier", "is_array"
+    columns = tuple(untyped(first_scale(Column(*(one[name] for name in kept)))) for one in stored)
+    key = tuple(one["name"] for one in stored if one["is_key"])
+    written = written_by([one["written_by"] for one in stored])
+    part = Part(
+        table["oid"], table["name"], table["file"], key, table["published"], written=written
+    )
+    sent = tuple(one.name for one in columns)
+    return Table(part.oid, part.name, columns, (part,), sent, only_inserts=not key, is_typed=False)

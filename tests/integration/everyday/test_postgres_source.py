@@ -1,28 +1,31 @@
 """Collections that follow the tables of a real PostgreSQL server."""
 
 import asyncio
-import itertools
 import json
 import math
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from datetime import date, datetime, time
 from decimal import Decimal
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import psycopg
+import pyarrow as pa
 import pytest
 from deployment import standalone
+from followed_table import LARGE, Pair
 from source_database import source_database
 from waiting import eventually
 
 import alder
-from alder.catalog.postgres_url import TableUrl
+from alder.catalog.model import Collection
+from alder.catalog.sources import Source
+from tailer.decode.model import DecodeLimits
+from tailer.sources.connector import Target
 from tailer.sources.model import ReadLimits
 from tailer.sources.postgres import connector
-
-LARGE = "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 400))"
-NUMBERS = itertools.count()
 
 
 @pytest.fixture(scope="module")
@@ -37,45 +40,6 @@ def server(tmp_path_factory):
     deployment.start()
     yield deployment
     deployment.stop()
-
-
-class Pair:
-    """A table, and the collection of the same name. Statements call both `@`."""
-
-    def __init__(self, pg, db) -> None:
-        self.pg, self.db, self.name = pg, db, f"t{next(NUMBERS)}"
-
-    def write(self, statement):
-        return self.pg.sql(statement.replace("@", self.name))
-
-    def follow(self, options="", user="app"):
-        url = self.pg.url(self.name, user) + options
-        self.db.create_collection(self.name, shards=2, source_urls=[url])
-
-    def read(self, query, lsn=None, **options):
-        query = query.replace("@", self.name)
-        return self.db.execute(query, min_lsn=lsn or self.pg.lsn(), **options).fetchall()
-
-    def check(self, columns="*"):
-        query = f"SELECT {columns} FROM @ ORDER BY 1"
-        assert self.read(query) == self.write(query)
-
-    def records(self):
-        return self.db.log_end(self.name).positions[self.name]["log", 0]
-
-    def report(self):
-        reports = self.db.status().progress()
-        return next(r for r in reports if r.collection == self.name and r.source != "log")
-
-    def error(self):
-        return eventually(lambda: self.report().error, "an error", StopIteration)
-
-    @contextmanager
-    def paused(self):
-        self.db.change_sources(self.name, ["postgres1"], paused=True)
-        eventually(lambda: not self.write("SELECT 1 FROM pg_replication_slots WHERE active"), "it")
-        yield
-        self.db.change_sources(self.name, paused=False)
 
 
 @pytest.fixture
@@ -110,12 +74,12 @@ def test_each_change_is_appended_once(small, server):
     ):
         small.write(statement)
         small.check()
-    assert small.records() == 12
+    assert small.records() == 11
     assert server.alder("rebuild", small.name).returncode == 0
     small.write("INSERT INTO @ VALUES (2, 'b', 2)")
     query = f"SET min_lsn = '{small.pg.lsn()}'; SELECT count(*) FROM {small.name}"
     assert small.db.execute(query).fetchall() == [(2,)]
-    assert small.records() == 13
+    assert small.records() == 12
 
 
 VALUES = [
@@ -126,7 +90,7 @@ VALUES = [
     ("float4", "-Infinity", -math.inf),
     ("numeric(8,2)", "12.5", Decimal("12.50")),
     ("numeric(38,10)", f"{'1234567' * 4}.0123456789", Decimal(f"{'1234567' * 4}.0123456789")),
-    ("numeric", "0.33333333333333333333", 1 / 3),
+    ("numeric", "0.33333333333333333333", Decimal("0.33333333333333333333")),
     ("price", "0.1", Decimal("0.10")),
     ("text", 'a"b\\c\r\n\t,\x01é😀', 'a"b\\c\r\n\t,\x01é😀'),
     ("text", "", ""),
@@ -136,7 +100,15 @@ VALUES = [
     ("timestamp", "2024-05-20 10:11:08.000001", datetime(2024, 5, 20, 10, 11, 8, 1)),
     ("timestamptz", "2024-05-20 10:11:08.123456+02", datetime(2024, 5, 20, 8, 11, 8, 123_456)),
     ("timestamptz", "-infinity", datetime.min),
-    ("interval", "1 day 2 hours", "P1DT2H"),
+    ("interval", "1 year 2 mons -3 days 04:00:00.5", pa.MonthDayNano([14, -3, 14400_500_000_000])),
+    ("money", "-1234.5", Decimal("-1234.50")),
+    ("char(5)", "ab", "ab"),
+    (
+        "numeric[]",
+        "{0.1,NULL,12345678901234567890.5}",
+        [Decimal("0.1"), None, Decimal("12345678901234567890.5")],
+    ),
+    ("date[]", "{2024-02-29}", [date(2024, 2, 29)]),
     ("bytea", "\\x00ff", "\\x00ff"),
     ("int[]", "[0:1]={1,2}", [1, 2]),
     ("text[]", '{"NULL","a,{b}","\\"",""}', ["NULL", "a,{b}", '"', ""]),
@@ -183,7 +155,7 @@ def test_large_values_survive_updates_and_key_changes(t, server, identity):
         t.write("UPDATE @ SET large = reverse(large) WHERE id = 2002")
         t.write("DELETE FROM @ WHERE id = 2003")
     t.check()
-    assert t.records() == 811
+    assert t.records() == 810
     if identity == "DEFAULT":
         assert server.alder("verify", t.name).returncode == 0
 
@@ -197,7 +169,7 @@ def test_an_added_column_may_arrive_before_its_commit_is_visible(small):
         small.write(f"SELECT pg_sleep(0.7); SELECT pg_cancel_backend(pid) {waiting}")
         commit.result()
     small.check()
-    assert small.records() == 4
+    assert small.records() == 3
 
 
 def test_a_transaction_of_many_batches_appears_at_once(small):
@@ -210,16 +182,20 @@ def test_a_transaction_of_many_batches_appears_at_once(small):
 
 def test_changes_without_events_cause_a_new_snapshot(small):
     for statement, columns in (
-        ("ADD n int DEFAULT 7", "id, n"),
+        ("ADD n int DEFAULT 7, ADD j jsonb DEFAULT '{\"a\": 1}'", "id, n, j->>'a'"),
         ("ADD r int DEFAULT random() * 1000", "id, r"),
         ("ALTER n TYPE int USING n * id", "id, n"),
         ("RENAME v TO w", "id, w"),
         ("DROP n, ADD n int", "id, n"),
+        ("ALTER id TYPE int8 USING id + 1", "id"),
+        ("DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id)", "id"),
     ):
+        before = small.copy()
         small.write(f"ALTER TABLE @ {statement}")
         # The stream passes the statement's LSN before the table is checked again.
         small.write("SELECT pg_sleep(0.1)")
         small.check(columns)
+        assert small.copy() > before, statement
 
 
 @pytest.mark.parametrize(
@@ -256,7 +232,7 @@ def test_a_failover_causes_a_new_snapshot(small, pg):
     (pg.folder / "data/standby.signal").touch()
     pg.start(promote=True)
     small.check()
-    assert small.records() == 6
+    assert (small.copy(), small.records()) == (2, 4)
 
 
 def test_row_policies_cannot_leave_rows_out_of_a_snapshot(t, pg):
@@ -318,7 +294,8 @@ def test_a_source_stays_until_its_slot_is_dropped(small, pg):
         ("TABLE @_other (id int)", "has no table"),
         ("TABLE @ (id int)", "changes=inserts"),
         ("TABLE @ (id int PRIMARY KEY DEFERRABLE)", "not deferrable"),
-        ("TABLE @ (id int PRIMARY KEY) PARTITION BY HASH (id)", "each partition"),
+        ("UNLOGGED TABLE @ (id int PRIMARY KEY)", "not an ordinary, logged table"),
+        ("VIEW @ AS SELECT 1", "not an ordinary, logged table"),
     ],
 )
 def test_a_table_that_cannot_be_followed_is_left_alone(t, definition, advice):
@@ -422,16 +399,22 @@ def standby_names(t, names):
 
 
 def run_connector(t, on_append, is_done):
-    """Runs a connector in this process, with a log that stores nothing."""
-    url = TableUrl.parse(t.pg.url(t.name))
-    own = connector.TableConnector(url, "alder_own", ReadLimits(1 << 20, 1000, 1 << 20, 10))
+    """Runs a connector in this process, with a log and a catalog that store nothing."""
+    collection = Collection(t.name, 1)
 
     async def append(records, state):
         on_append(len(records or ()))
-        return 1
+        return 0
+
+    async def declare(table):
+        return replace(collection, table=table)
 
     async def run():
-        task = asyncio.create_task(own.run(SimpleNamespace(state=b"", append=append)))
+        log = SimpleNamespace(state=b"", append=append, load=AsyncMock())
+        target = Target(collection, Source("postgres1", t.pg.url(t.name)), log, declare)
+        limits = ReadLimits(1 << 20, 1000, 1 << 20, 10)
+        own = connector.SlotConnector({target}, "alder_own", limits, DecodeLimits())
+        task = asyncio.create_task(own.run())
         try:
             await asyncio.to_thread(eventually, is_done, "the connector's work")
         finally:
@@ -453,7 +436,7 @@ def test_alder_is_never_a_synchronous_standby(small, names):
         with small.paused():
             small.write("DELETE FROM @ WHERE id = 1")
         small.check()
-        assert small.records() == 5
+        assert small.records() == 4
 
 
 def test_the_slot_advances_without_confirmations(t, monkeypatch):
@@ -470,7 +453,7 @@ def test_the_slot_advances_without_confirmations(t, monkeypatch):
 
     with standby_names(t, "*"):
         run_connector(t, counts.append, has_advanced)
-    assert sum(counts) == 3
+    assert sum(counts) == 2
 
 
 def test_a_snapshot_gives_way_to_a_migration(t, monkeypatch):

@@ -1,4 +1,4 @@
-"""pgbench writes to four followed tables while Alder and PostgreSQL are killed."""
+"""pgbench writes to four followed tables, in two slots, while Alder and PostgreSQL are killed."""
 
 import random
 import time
@@ -33,9 +33,9 @@ def test_the_tables_stay_equal_and_queries_see_whole_transactions(make, tmp_path
         server.start()
         try:
             with server.connect() as db:
-                for name in TABLES:
-                    url = pg.url(f"pgbench_{name}") + "&changes=inserts" * (name == "history")
-                    db.create_collection(f"pgbench_{name}", shards=2, source_urls=[url])
+                assert sum(one.is_new for one in db.mirror(pg.url(), shards=2)) == 3
+                url = f"{pg.url('pgbench_history')}&changes=inserts"
+                db.create_collection("pgbench_history", shards=2, source_urls=[url])
             for number in range(2 * volume.size(2, 20)):
                 kill_and_check(pg, server, rng, number)
             with server.connect() as db:

@@ -32,9 +32,9 @@ _RPCS = {
         "CreateCollection DropCollection AddColumns Define Undefine Accelerate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
-        "AllowDeletions Erase": ADMINS,
+        "AllowDeletions Erase Mirror": ADMINS,
         "RecordBackup": BACKUP,
-        "RegisterPartitions StoreVerdict Heartbeat ClaimAlerts UpdateAlert": NODES,
+        "RegisterPartitions StoreVerdict DeclareTable Heartbeat ClaimAlerts UpdateAlert": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},
     "Cluster": {
@@ -60,7 +60,9 @@ _RPCS = {
         "ListQuarantine RedriveQuarantine": RECORDS,
         "DropQuarantined": OPERATE,
     },
-    "Tailer": {"Describe Redrive Reach FindRecords CheckRecords FindCommit ReleaseSource": NODES},
+    "Tailer": {
+        "Describe Redrive ListTables Reach FindRecords CheckRecords FindCommit ReleaseSource": NODES
+    },
 }
 RPCS = {
     f"{service}/{rpc}": users

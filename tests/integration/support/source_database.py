@@ -17,7 +17,8 @@ from waiting import eventually
 
 
 class SourceDatabase:
-    def __init__(self, folder: Path, programs: Path) -> None:
+    def __init__(self, folder: Path, programs: Path, is_usual: bool = False) -> None:
+        self._is_usual = is_usual
         self.folder, self.programs, self.port = folder, programs, free_port()
         self.password = secrets.token_hex()
         self._as_user = []
@@ -31,7 +32,7 @@ class SourceDatabase:
         options = "-N -U app -E UTF8 --locale=C --auth-local=trust --auth-host=scram-sha-256"
         assert self._spawn("initdb", *options.split()).wait() == 0
         with (folder / "data/postgresql.conf").open("a") as settings:
-            settings.write("synchronous_standby_names = absent\n")
+            settings.write("" if is_usual else "synchronous_standby_names = absent\n")
         self.start()
         self.sql(f"ALTER USER app PASSWORD '{self.password}'")
 
@@ -43,6 +44,7 @@ class SourceDatabase:
             "timezone=Asia/Kolkata datestyle=ISO,DMY extra_float_digits=0 bytea_output=escape "
             "synchronous_commit=local"
         )
+        settings = "wal_level=logical" if self._is_usual else settings
         where = "-h", "127.0.0.1", "-p", str(self.port), "-k", self.folder
         self._server = self._spawn("postgres", *where, *(f"--{one}" for one in settings.split()))
         if promote:
@@ -76,9 +78,22 @@ class SourceDatabase:
     def lsn(self) -> str:
         return self.sql("SELECT pg_current_wal_lsn()")[0][0]
 
-    def url(self, table: str, user: str = "app") -> str:
-        place = f"postgres://{user}@127.0.0.1:{self.port}/postgres"
-        return f"{place}?passfile={self.folder}/pgpass&table={table}"
+    def url(self, table: str = "", user: str = "app") -> str:
+        place = f"postgres://{user}@127.0.0.1:{self.port}/postgres?passfile={self.folder}/pgpass"
+        return f"{place}&table={table}" if table else place
+
+    def base_backup(self, folder: Path) -> int:
+        line = [
+            self.programs / "pg_basebackup",
+            "-d",
+            self._local,
+            "-c",
+            "fast",
+            "-N",
+            "-D",
+            folder,
+        ]
+        return subprocess.run(line, timeout=60, check=False).returncode
 
     def pgbench(self, *arguments: str) -> subprocess.Popen:
         line = [self.programs / "pgbench", *arguments, self._local]
@@ -95,8 +110,11 @@ class SourceDatabase:
 
 
 @contextmanager
-def source_database(version: str = ""):
-    """The system's PostgreSQL, or the given version from conda-forge."""
+def source_database(version: str = "", is_usual: bool = False):
+    """The system's PostgreSQL, or the given version from conda-forge.
+
+    ``is_usual``: it has the default settings, apart from wal_level.
+    """
     if not (found := sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))):
         pytest.skip("POSTGRESQL TESTS SKIPPED: run apt-get install postgresql")
     with tempfile.TemporaryDirectory() as name:
@@ -105,7 +123,7 @@ def source_database(version: str = ""):
             # The server's user may not be able to read the cache.
             install("postgresql", version, Path(name, "programs"))
             programs = Path(name, "programs/bin")
-        database = SourceDatabase(Path(name), programs)
+        database = SourceDatabase(Path(name), programs, is_usual)
         try:
             yield database
         finally:

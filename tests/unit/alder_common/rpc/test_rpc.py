@@ -119,7 +119,7 @@ class FakeCatalog:
     define = undefine = accelerate = rebuild = change_sources = new_generation = unused
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = unused
     record_backup = erase = allow_deletions = set_log_trimming = store_verdict = unused
-    add_columns = unused
+    add_columns = mirror = declare_table = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]

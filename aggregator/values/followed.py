@@ -1,0 +1,89 @@
+"""The rules for columns of a followed database table: defaults, enums and padded strings."""
+
+import json
+import operator as operators
+from dataclasses import replace
+from typing import Final
+
+from aggregator.statement import placeholders, templates
+from aggregator.values import coercions, types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind, Type
+from aggregator.values.value import Value
+from alder.catalog.table_copy import TableColumn
+from alder.common_errors import invalid
+from alder_common.sql.text_times import spellings_of_text
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
+
+_HOLDS: Final = {"<": operators.lt, "<=": operators.le, ">": operators.gt, ">=": operators.ge}
+
+
+def typed(value: Value, column: TableColumn) -> Value:
+    """A stored field with the column's rules for comparisons, if it has any."""
+
+    def with_rules(known: Type) -> Type:
+        if known.kind is Kind.LIST and known.element:
+            return replace(known, element=with_rules(known.element))
+        if known.kind is not Kind.TEXT:
+            return known
+        # Labels are never times, whatever they look like.
+        return replace(
+            known, column=column, origins=frozenset() if column.labels else known.origins
+        )
+
+    has_rules = column.labels or column.is_padded or column.order_warning
+    return replace(value, type=with_rules(value.type)) if has_rules else value
+
+
+def with_default(value: Value, column: TableColumn, offset: Expression) -> Value:
+    """A field that has the column's default in the rows that are older than the column."""
+    text = json.loads(column.default) if column.default.startswith('"') else column.default
+    default = templates.cast(templates.cast(tree.string(text), column.sql_type), value.type.sql)
+    template = f"CASE WHEN a0 < {column.added_at} THEN a1 ELSE a2 END"
+    known = value.type.holding(None)
+    if known.origins:
+        known = replace(known, origins=known.origins | {spellings_of_text(text)})
+    return Value(templates.fill_template(template, offset, default, value.node), known)
+
+
+def has_order(context: Context, column: TableColumn) -> bool:
+    """True for an enum. Warns if the database orders the values in a way that Alder does not."""
+    if column.order_warning:
+        context.warn(column.order_warning)
+    return bool(column.labels)
+
+
+def rank(context: Context, value: Value, column: TableColumn) -> Value | None:
+    """The sort key of an enum's value; None for other columns."""
+    if not has_order(context, column):
+        return None
+    labels = tree.function("list_value", *map(tree.string, column.labels))
+    position = tree.function("list_position", labels, coercions.text(value))
+    # DuckDB would also search the list for NULL.
+    return Value(tree.when(tree.operation("IS NOT NULL", value.node), position), types.NUMBER)
+
+
+def literal(value: Value, column: TableColumn, equality: bool) -> Value:
+    """An operand as the column compares it."""
+    if not (value.is_string_literal and (column.is_padded or not equality)):
+        return value
+    if value.literal is None:
+        raise placeholders.value_needed()
+    text = value.literal.rstrip(" ") if column.is_padded else value.literal
+    return replace(value, node=tree.string(text), literal=text)
+
+
+def compare_label(operator: str, value: Value, label: Value, column: TableColumn) -> Expression:
+    """Orders an enum against a literal, as a list of labels that indexes can find."""
+    if label.literal not in column.labels:
+        raise invalid(f"{label.literal!r} is not a value of the enum {column.name}")
+    bound = column.labels.index(label.literal)
+    chosen = [
+        tree.string(one) for at, one in enumerate(column.labels) if _HOLDS[operator](at, bound)
+    ]
+    return (
+        tree.one_of(value.node, chosen)
+        if chosen
+        else tree.comparison("<", value.node, tree.string(""))
+    )

@@ -1,0 +1,71 @@
+"""What the catalog knows about a collection that follows a database table.
+
+Each snapshot of the table starts a new *copy* in the collection's log. A collection reads the
+records of only one copy. A later copy is indexed beside it, and then replaces it as in a rebuild.
+"""
+
+from dataclasses import dataclass, replace
+
+from alder.catalog.proto_fields import from_message, to_message
+from alder.v1 import catalog_pb2
+
+
+@dataclass(frozen=True, slots=True)
+class TableColumn:
+    """A column of a followed table. An empty ``sql_type`` stands for JSON.
+
+    - ``labels``: the values of an enum, in their order.
+    - ``is_padded``: trailing spaces are not stored, and don't count in comparisons.
+    - ``default``: the JSON of its value in the rows before the offset ``added_at``.
+    - ``warning``: for queries that read it.
+    - ``order_warning``: for queries that depend on the order of its values.
+    """
+
+    name: str
+    sql_type: str = ""
+    labels: tuple[str, ...] = ()
+    is_padded: bool = False
+    default: str = ""
+    added_at: int = 0
+    warning: str = ""
+    order_warning: str = ""
+
+    @property
+    def is_exact_decimal(self) -> bool:
+        """True if all current rows have the declared type, whatever deleted rows had."""
+        return self.sql_type.startswith("DECIMAL") and not self.warning
+
+
+@dataclass(frozen=True, slots=True)
+class TableCopy:
+    """One copy of a table. All numbers but ``version`` are offsets of the log.
+
+    - ``begin``, ``end``: where its snapshot begins and ends; the end is None until it is complete.
+    - ``columns``: empty for a copy by a release that declared none.
+    - ``exact_from``: earlier rows may have numbers that don't fit their column.
+    - ``version``: increases with each change, and from one copy to the next.
+    - ``is_outdated``: the table is being copied again.
+    """
+
+    begin: int = 0
+    end: int | None = None
+    columns: tuple[TableColumn, ...] = ()
+    exact_from: int = 0
+    version: int = 0
+    is_outdated: bool = False
+
+    def declares_same(self, stored: "TableCopy | None") -> bool:
+        """True if the catalog has this declaration of a connector, apart from its own fields."""
+        return stored is not None and self == replace(stored, version=0, is_outdated=False)
+
+    @classmethod
+    def from_proto(cls, message: catalog_pb2.TableCopy) -> "TableCopy":
+        """Converts a protobuf message to a copy."""
+        columns = (from_message(TableColumn, c, labels=tuple(c.labels)) for c in message.columns)
+        end = message.end if message.HasField("end") else None
+        return from_message(cls, message, end=end, columns=tuple(columns))
+
+    def to_proto(self) -> catalog_pb2.TableCopy:
+        """The copy as a protobuf message."""
+        columns = [to_message(catalog_pb2.TableColumn, one) for one in self.columns]
+        return to_message(catalog_pb2.TableCopy, self, columns=columns)

@@ -1,0 +1,225 @@
+"""One table of a connector: its state in the log, and its declaration in the catalog."""
+
+import asyncio
+import logging
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final
+
+import pyarrow as pa
+
+from alder.catalog.postgres_url import TableUrl
+from alder.catalog.table_copy import TableCopy
+from alder.errors import AlderError
+from alder.v1 import tailer_pb2
+from tailer.sources.connector import Target
+from tailer.sources.model import ReadLimits
+from tailer.sources.postgres import values
+from tailer.sources.postgres.commits import Commits
+from tailer.sources.postgres.cursor import Changes, Cursor
+from tailer.sources.postgres.migrations import Definition
+from tailer.sources.postgres.records import Batch, batch_of, columns_of_rows
+from tailer.sources.postgres.state import State
+from tailer.sources.postgres.tables import Table
+
+logger = logging.getLogger(__name__)
+
+_RETRY_S: Final = 0.25
+_RETRY_S_MAX: Final = 10.0
+
+
+class Member:
+    """A followed table. A failure of one member must not stop the others.
+
+    ``state`` is the stored one only if ``is_loaded``. ``cursor`` is set while changes can follow
+    it. ``definition`` is the current one if the table can be followed, as of the catalog's
+    ``versions``. No migration up to ``checked_lsn`` has changed rows without events.
+    """
+
+    def __init__(self, target: Target, limits: ReadLimits) -> None:
+        self.target = target
+        self.url = TableUrl.parse(target.source.url)
+        self.state, self.is_loaded = State(), False
+        self.cursor: Cursor | None = None
+        self.definition: Definition | None = None
+        self.versions: list[str | None] = []
+        self.checked_lsn = self.end = 0
+        self.copied_s = time.monotonic()
+        self._limits = limits
+        self._commits = Commits()
+        self._declaration: TableCopy | None = None
+        self._served: TableCopy | None = None
+        self._retry_at_s, self._delay_s = 0.0, _RETRY_S
+
+    @property
+    def may_retry(self) -> bool:
+        """False for a while after a failure."""
+        return time.monotonic() >= self._retry_at_s
+
+    @property
+    def served(self) -> TableCopy | None:
+        """What the catalog says about the serving collection, which this tailer may hear late."""
+        known = filter(None, (self.target.collection.table, self._served))
+        return max(known, key=lambda one: one.version, default=None)
+
+    @property
+    def is_served(self) -> bool:
+        """True if queries read the copy that this member appends to."""
+        return self._declaration is None or self._declaration.declares_same(self.served)
+
+    def fail(self, problem: str) -> None:
+        """Reports a problem, and delays the next attempt."""
+        self.target.problem, self.target.activity = problem, ""
+        self._retry_at_s = time.monotonic() + self._delay_s
+        self._delay_s = min(2 * self._delay_s, _RETRY_S_MAX)
+
+    def succeed(self) -> None:
+        """Clears the problem."""
+        self.target.problem, self._delay_s = "", _RETRY_S
+
+    @contextmanager
+    def failing_alone(self) -> Iterator[None]:
+        """Turns an error of the log or the catalog into this member's problem."""
+        try:
+            yield
+        except AlderError as error:
+            self.unload()
+            self.fail(error.message)
+
+    def unload(self) -> None:
+        """Forgets the state, because the outcome of an append is unknown."""
+        self.is_loaded, self.cursor = False, None
+
+    async def load(self) -> None:
+        """Fetches the state. Raises AlderError, also if another tailer has appended meanwhile."""
+        await self.target.log.load()
+        self.state = State.decode(self.target.log.state)
+        self._declaration = _declaration(self.state) if self.state.is_current else None
+        # From here on, removing the source has to release it.
+        await self.store(self.state)
+        self.is_loaded, self.versions = True, []
+        self._open()
+
+    async def store(self, state: State, records: pa.Table | None = None) -> None:
+        """Appends. Queries first learn of columns that the records need. Raises AlderError."""
+        if state.misfits != self.state.misfits and _inexact(self.state) - _inexact(state):
+            state = replace(state, fits_from=self.end + len(records or ()))
+        if state.is_current and _declared_by(state) != _declared_by(self.state):
+            self._declaration = _declaration(state)
+            await self.declare()
+        self.end = await self.target.log.append(records, state.encode())
+        self.state = state
+
+    async def declare(self) -> None:
+        """Makes the catalog agree with the state, and a new copy serve if it is ready."""
+        if self._declaration is not None and not self.is_served:
+            reader = await self.target.declare(self._declaration)
+            self._served = self._served if reader.topic else reader.table
+
+    async def invalidate(self, why: str, table: Table | None = None) -> None:
+        """Notes that changes can't continue from the state."""
+        if self.state.is_current:
+            await self.store(replace(self.state, is_current=False, table=table or self.state.table))
+            self.cursor = None
+            logger.warning("copying the table %s again, because %s", self.url.table, why)
+
+    async def begin_copy(self, table: Table) -> None:
+        """Starts a new copy at the end of the log."""
+        await self.store(self.state)
+        requested = self.target.source.copies_requested
+        state = State(table, records=self.state.records, copies_requested=requested, begin=self.end)
+        self._declaration = _declaration(state)
+        await self.declare()
+        await self.store(state)
+
+    async def copy(self, texts: Sequence[pa.Array]) -> None:
+        """Appends rows of the snapshot."""
+        given = self.state, texts, ["r"] * len(texts[0]), self._limits
+        records, state = await asyncio.to_thread(batch_of, *given)
+        await self.store(state, records)
+
+    async def end_copy(self, server: str, started: str, lsn: int) -> None:
+        """Completes the copy, whose snapshot was taken at ``lsn``."""
+        state = replace(self.state, server=server, started=started, lsn=lsn, commit=(lsn - 1, 0))
+        await self.store(replace(state, is_current=True, end=self.end))
+        self.copied_s = time.monotonic()
+        self._open()
+
+    def batch(self, started: str) -> Batch:
+        """The records of the changes that the cursor has collected. It may block."""
+        cursor = self.cursor
+        assert cursor is not None
+        state = replace(
+            self.state,
+            started=self.state.started if cursor.is_replaying else started,
+            lsn=cursor.lsn,
+            partial=cursor.partial,
+            commit=cursor.commit,
+            exact_from=cursor.sure_from,
+        )
+        if cursor.stale or not cursor.changes.rows:
+            return Batch(None, state)
+        texts = columns_of_rows(cursor.changes.rows)
+        return batch_of(state, texts, cursor.changes.operations, self._limits)
+
+    async def advance(self, batch: Batch, must_store: bool) -> None:
+        """Appends a result of :meth:`batch`, and offers its commits to queries."""
+        cursor = self.cursor
+        assert cursor is not None
+        if cursor.stale or not batch.state.is_current:
+            await self.invalidate(cursor.stale or "a number needs another scale", batch.state.table)
+            return
+        if batch.records or must_store:
+            await self.store(batch.state, batch.records)
+        changes, cursor.changes = cursor.changes, Changes()
+        begin = self.end - len(changes.rows)
+        self._commits.add((lsn, begin + count) for lsn, count in changes.commits)
+        if not cursor.partial:
+            # Others may append too, so the offset of the newest LSN can grow without a commit.
+            self._commits.add([(cursor.lsn, self.end)])
+
+    def find(self, request: tailer_pb2.FindCommitRequest) -> tailer_pb2.FindCommitResponse | None:
+        """A point between two transactions; None if there is none yet."""
+        cursor, served = self.cursor, self.served
+        if (
+            not cursor
+            or cursor.is_replaying
+            or self.checked_lsn < request.lsn
+            or not self.is_served
+        ):
+            return None
+        found = self._commits.find(request.lsn, request.next_offset, request.earliest, cursor.exact)
+        if not found or self.target.source.copies_requested != self.state.copies_requested:
+            return None
+        return tailer_pb2.FindCommitResponse(
+            lsn=found[0],
+            next_offset=found[1],
+            server=self.state.server,
+            table_version=served.version if served else 0,
+        )
+
+    def _open(self) -> None:
+        state, self._commits, self.checked_lsn = self.state, Commits(), 0
+        if state.table and state.is_current:
+            self.cursor = Cursor(
+                state.table, state.lsn, state.partial, state.commit, state.exact_from
+            )
+            self._commits.add([(state.lsn, self.end)] * (not state.partial))
+
+
+def _inexact(state: State) -> set[str]:
+    return {name for names in state.misfits.values() for name in names}
+
+
+def _declared_by(state: State) -> object:
+    return state.table, state.begin, state.end, state.fits_from, state.misfits
+
+
+def _declaration(state: State) -> TableCopy | None:
+    if not (state.table and state.table.is_typed):
+        return None
+    name, inexact = state.table.name.removeprefix("public."), _inexact(state)
+    columns = tuple(values.declared(one, name, inexact) for one in state.table.columns)
+    return TableCopy(state.begin, state.end, columns, state.fits_from)

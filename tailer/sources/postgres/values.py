@@ -1,0 +1,159 @@
+"""Converts values in PostgreSQL's text format to JSON, and declares their types. Does no I/O."""
+
+import re
+from collections.abc import Container
+from dataclasses import replace
+from typing import Final
+
+import orjson
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from alder.catalog.field_types import single_sql_type
+from alder.catalog.table_copy import TableColumn
+from tailer.sources.postgres.decimals import DIGITS_MAX, fits
+from tailer.sources.postgres.tables import Column
+
+INTEGERS: Final = frozenset({"int2", "int4", "int8", "oid"})
+JSONS: Final = frozenset({"json", "jsonb"})
+_FLOATS: Final = frozenset({"float4", "float8"})
+_DATES: Final = {"date": "date", "timestamp": "timestamp", "timestamptz": "timestamp"}
+_DECIMALS: Final = frozenset({"numeric", "money"})
+_TAGS: Final = {
+    **_DATES,
+    **dict.fromkeys(INTEGERS, "int"),
+    **dict.fromkeys(_FLOATS, "float"),
+    **dict.fromkeys(JSONS, ""),
+    **{name: name for name in ("bool", "time", "interval")},
+}
+_ORDERED_AS_TEXT: Final = frozenset({"text", "varchar", "bpchar", "name", "char", "uuid", "bytea"})
+_DOUBLE_DIGITS: Final = 15
+_ELEMENT: Final = re.compile(r'("(?:[^"\\]++|\\.)*+"|[^{},]+)', re.DOTALL)
+_ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
+_BRACKETS: Final = str.maketrans("{}", "[]")
+
+
+def untyped(column: Column) -> Column:
+    """The column as release 0.3 stored it, which had these types as their text."""
+    is_text = column.value_type in {"interval", "money", "bpchar"}
+    return replace(column, value_type="") if is_text else column
+
+
+def tag_of(column: Column) -> str:
+    """The type in which a column is stored; empty for JSON."""
+    tag = _TAGS.get(column.value_type, "string")
+    if column.value_type in _DECIMALS:
+        tag = f"decimal({DIGITS_MAX},{column.scale})"
+    return f"list<{tag}>" if tag and column.is_array else tag
+
+
+def declared(column: Column, table: str, inexact: Container[str]) -> TableColumn:
+    """What queries need to know about a column. ``inexact`` names the columns with misfits."""
+    tag, name = tag_of(column), f"{table}.{column.name}"
+    warning = order_warning = ""
+    if column.name in inexact:
+        warning = (
+            f"{name} has values that no decimal of {DIGITS_MAX} digits holds, such as NaN, so "
+            "results may be rounded"
+        )
+    elif column.value_type.endswith(".citext"):
+        warning = f"{name} is compared with its letter case, unlike citext; use lower() or ILIKE"
+    elif "string" in tag and not column.labels and column.value_type not in _ORDERED_AS_TEXT:
+        order_warning = f"{name} is ordered as text, unlike PostgreSQL's {column.value_type}"
+    default = (
+        "" if column.default is None else to_json(column, pa.array([column.default]))[0].as_py()
+    )
+    return TableColumn(
+        column.name,
+        tag and single_sql_type(tag),
+        column.labels,
+        column.value_type == "bpchar",
+        default,
+        column.added_at,
+        warning,
+        order_warning,
+    )
+
+
+def can_be_default(column: Column, text: str) -> bool:
+    """True if queries can put this value in the place of one that a row lacks."""
+    if column.is_array or column.value_type in JSONS:
+        return False
+    if column.value_type == "numeric":
+        return bool(fits(column, pa.array([text])).true_count)
+    return not (column.value_type == "interval" and "infinity" in text)
+
+
+def to_json(column: Column, texts: pa.Array) -> pa.Array:
+    """The JSON of each value."""
+    return _arrays(column, texts) if column.is_array else _scalars(column, texts)
+
+
+def quoted(texts: pa.Array) -> pa.Array:
+    """Each text as a JSON string."""
+    found = joined('"', texts, '"')
+    needs_escapes = pc.match_substring_regex(texts, r'["\\\x00-\x1f]').fill_null(False)
+    if not needs_escapes.true_count:
+        return found
+    escaped = pa.array(map(orjson.dumps, texts.filter(needs_escapes).to_pylist()), pa.string())
+    return pc.replace_with_mask(found, needs_escapes, escaped)
+
+
+def joined(*parts: str | pa.Array) -> pa.Array:
+    """Concatenates strings row by row."""
+    return pc.binary_join_element_wise(*parts, "")
+
+
+def _scalars(column: Column, texts: pa.Array) -> pa.Array:
+    kind = column.value_type
+    if kind in INTEGERS or kind in JSONS:
+        return texts
+    if kind == "bool":
+        return pc.if_else(pc.equal(texts, "t"), "true", "false")
+    if kind in _FLOATS or kind in _DECIMALS:
+        return _numbers(column, _amounts(texts, column.scale) if kind == "money" else texts)
+    if kind in _DATES:
+        last = "9999-12-31" if kind == "date" else "9999-12-31 23:59:59.999999"
+        texts = pc.if_else(pc.equal(texts, "infinity"), last, texts)
+        texts = pc.if_else(pc.equal(texts, "-infinity"), "0001-01-01", texts)
+        if pc.ends_with(texts, "BC").true_count:
+            texts = pc.replace_substring_regex(texts, r"^(\S+)(.*) BC$", r"\1 (BC)\2")
+    elif kind == "interval":
+        texts = pc.replace_substring(pc.replace_substring(texts, "mon", "month"), "+", "")
+    elif kind == "bpchar":
+        texts = pc.ascii_rtrim(texts, " ")
+    return quoted(texts)
+
+
+def _numbers(column: Column, texts: pa.Array) -> pa.Array:
+    is_text = pc.is_in(texts, pa.array(["NaN", "Infinity", "-Infinity"]))
+    if column.value_type in _FLOATS:
+        is_whole = pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-"))
+        texts = pc.if_else(is_whole, joined(texts, ".0"), texts)
+    elif (is_long := pc.greater(pc.binary_length(texts), _DOUBLE_DIGITS)).true_count:
+        # Unwrapping an envelope rounds its numbers, but a decimal can be read from a string.
+        is_text = pc.or_(is_text, pc.and_(is_long, fits(column, texts)))
+    return pc.if_else(is_text, joined('"', texts, '"'), texts)
+
+
+def _amounts(texts: pa.Array, scale: int) -> pa.Array:
+    """Reads ``money`` in any locale, all of which write every digit after the point."""
+    digits = pc.ascii_lpad(pc.replace_substring_regex(texts, r"[^0-9]", ""), scale + 1, "0")
+    if scale:
+        digits = pc.binary_replace_slice(digits, -scale, -scale, ".")
+    return pc.if_else(pc.match_substring_regex(texts, r"[-(]"), joined("-", digits), digits)
+
+
+def _arrays(column: Column, texts: pa.Array) -> pa.Array:
+    """Converts array literals such as ``[0:1]={a,"b c"}``. Their lower bounds are dropped."""
+    # Each literal becomes a list in which punctuation and elements alternate.
+    split = [one and _ELEMENT.split(one[one.index("{") :]) for one in texts.to_pylist()]
+    elements = [
+        _ESCAPE.sub(r"\1", one[1:-1]) if one[0] == '"' else None if one == "NULL" else one
+        for parts in filter(None, split)
+        for one in parts[1::2]
+    ]
+    values = iter(_scalars(column, pa.array(elements, pa.string())).fill_null("null").to_pylist())
+    for parts in filter(None, split):
+        parts[:] = (next(values) if n % 2 else s.translate(_BRACKETS) for n, s in enumerate(parts))
+    return pa.array([parts and "".join(parts) for parts in split], pa.string())

@@ -1,0 +1,66 @@
+"""Generated changes and migrations of a mirrored database, while both sides are killed."""
+
+import random
+from collections import Counter
+from contextlib import suppress
+
+import psycopg
+import pytest
+import shop_schema as shop
+import volume
+from deployment import free_port, standalone
+from postgres_client import connected
+from source_database import source_database
+
+from alder_server.verify.table import TableComparison
+
+
+@pytest.mark.parametrize("version", ["", pytest.param("18", marks=pytest.mark.long)])
+def test_a_mirror_equals_its_database(version, tmp_path):
+    rng, server, port = random.Random(f"mirror{version}"), standalone(tmp_path, {}), free_port()
+    server.processes["serve"].arguments += ["--pg-port", str(port)]
+    with source_database(version, is_usual=True) as pg:
+        pg.sql(shop.SCHEMA)
+        pg.sql(";".join(shop.insert(rng, table, 20) for table in shop.TABLES))
+        server.start()
+        try:
+            assert server.alder("mirror", pg.url()).stdout.count(" new") == len(shop.TABLES) == 20
+            for number in range(volume.size(2, 24)):
+                write(pg, rng, number)
+                if number % 2:
+                    pg.kill()
+                    pg.start()
+                else:
+                    server.restart("serve")
+                write(pg, rng, number + 100)
+                if number % 3 == 2:
+                    check_queries(pg, port, rng, 20)
+            check_queries(pg, port, rng, 200)
+            with server.connect() as db:
+                comparison = TableComparison(db, tmp_path, 1 << 30, 60, lambda _: None)
+                for table in shop.TABLES:
+                    assert not comparison.run(shop.collection_of(table)).ranges, table
+            assert pg.sql("SELECT count(*) FROM pg_replication_slots") == [(1,)]
+            assert pg.sql("SELECT count(*) FROM pg_publication") == [(1,)]
+            assert pg.base_backup(tmp_path / "backup") == 0
+        finally:
+            server.stop()
+    assert "Traceback" not in server.processes["serve"].log_path.read_text()
+
+
+def write(pg, rng, number):
+    with pg.connect() as connection:
+        for step in range(60):
+            several = ";".join(shop.change(rng) for _ in range(rng.choice([1, 1, 4])))
+            statement = several if step % 20 else shop.migration(rng, 3 * number + step // 20)
+            with suppress(psycopg.IntegrityError, psycopg.ProgrammingError):
+                connection.execute(statement)
+
+
+def check_queries(pg, port, rng, count):
+    with pg.connect() as theirs, connected(port, dbname="alder_pg") as ours:
+        ours.execute(f"SET min_lsn = '{pg.lsn()}'")
+        for _ in range(count):
+            original, query = shop.query(rng)
+            form = list if "ORDER BY state " in f"{query} " else Counter
+            assert form(ours.execute(query)) == form(theirs.execute(original)), query
