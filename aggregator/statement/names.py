@@ -367,12 +367,7 @@ class Names:
         if column and column.is_exact_decimal:
             own = declared_tags(column.sql_type)
             return Field(path, column.sql_type, tuple(own), others=tuple(sorted(key.types - own)))
-        if column and "float" in key.types <= {
-            "float",
-            "int",
-            "decimal(38,0)",
-            column.sql_type.lower(),
-        }:
+        if column and "float" in key.types <= {"float", column.sql_type.lower()}:
             # As mixed values, NaN and the infinities would count as NULL.
             return Field(path, "DOUBLE", tuple(sorted(key.types)))
         return Field(path, sql_type(key.types), tuple(sorted(key.types)), overflow)

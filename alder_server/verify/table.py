@@ -24,7 +24,7 @@ from alder.common_errors import invalid
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
 from tailer.decode.engine import sql_text
-from tailer.sources.postgres import records, values
+from tailer.sources.postgres import decimals, records, values
 from tailer.sources.postgres.connections import connected
 from tailer.sources.postgres.definitions import Definitions
 from tailer.sources.postgres.replication import Replication
@@ -121,7 +121,8 @@ class TableComparison:
                     _add(engine, insert, documents, -1)
                 self.progress(f"reading {table.name}")
                 async for texts in replication.copy(table):
-                    _add(engine, insert, records.documents(table, texts), 1)
+                    misfits = decimals.misfit_masks(table, texts)
+                    _add(engine, insert, records.documents(table, texts, misfits), 1)
                     rows += len(texts[0])
         found = engine.execute(_RANGES.format(limit=RANGES_MAX)).fetchall()
         ranges = [KeyRange(*one[:-1]) for one in found]

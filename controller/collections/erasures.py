@@ -6,13 +6,13 @@ from itertools import islice
 from typing import Final
 
 from alder.catalog.erasures import Erasure
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, next_name
 from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import common_pb2, erasure_pb2, log_pb2
 from alder_common.cluster.work_states import ERASURE_PART, WorkState
 from alder_common.records.erasures import RECORDS_MAX, RecordSet
 from controller.changes import Change, PutCollection
-from controller.collections import deletions
+from controller.collections import deletions, rebuild
 
 KEPT_MAX: Final = 1_000
 KEPT_BYTES_MAX: Final = 8 << 20
@@ -52,6 +52,7 @@ def begun(
 ) -> Sequence[Change]:
     """Adds an erasure. Raises AlderError(CONFLICT, LIMIT, UNSUPPORTED)."""
     deletions.check_upgraded(snapshot)
+    rebuild.check_no_table_copy(collection, snapshot.collections.get(next_name(collection.name)))
     if collection.collection_id != collection_id:
         raise conflict(f"{collection.name} was rebuilt or replaced; repeat the statement")
     number = 1 + max((one.number for one in collection.erasures), default=0)

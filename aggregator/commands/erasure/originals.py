@@ -40,6 +40,8 @@ class Originals:
     collection: Collection
     condition: Expression
     alias: str
+    in_earlier_copies: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
+    """Matches in earlier copies of a followed table, on which no row depends."""
     _matches: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
     _conditional: list[tuple[PartitionKey, Offsets]] = field(default_factory=list)
     _has_untested_tombstones: bool = False
@@ -98,6 +100,12 @@ class Originals:
             return
         texts = values.take(rows)
         documents = list(map(_parsed, texts.to_pylist()))
+        if first < self.collection.copy_begin:
+            after = [conditions.member(one, "after") for one in documents]
+            found = (
+                first + rows[conditions.document_matches(self.condition, self.alias, texts, after)]
+            )
+            self.in_earlier_copies.append((key, found[found < self.collection.copy_begin]))
         if self.collection.settings.envelope:
             events = (conditions.member(one, "payload") or one for one in documents)
             documents = [conditions.member(one, "before") for one in events]

@@ -71,9 +71,8 @@ class Search:
                 "built from versions that do; delete these rows first, or erase them by their key"
             )
         found = [RecordSet.from_proto(one.records) for one in answers]
-        erasing = self._erasing(
-            RecordSet.union([matched, *found, await self._forgotten(answers)]) - kept
-        )
+        found += [await self._forgotten(answers), RecordSet.of(originals.in_earlier_copies)]
+        erasing = self._erasing(RecordSet.union([matched, *found]) - kept)
         erasing.quarantined = sum(one.quarantined for one in answers)
         erasing.has_removed_rows = any(one.has_removed_rows for one in answers)
         originals.report(erasing)
@@ -150,7 +149,9 @@ class Search:
     async def _forgotten(self, answers: Sequence[FindRecordsResponse]) -> RecordSet:
         """The versions of the keys that only the sources still have."""
         at = reduce(
-            PositionVector.merged, (PositionVector.from_proto(one.forgotten) for one in answers)
+            PositionVector.merged,
+            (PositionVector.from_proto(one.forgotten) for one in answers),
+            PositionVector({(LOG_SOURCE, 0): self.collection.copy_begin}),
         )
         if not (self.keys and any(at.offsets.values())):
             return RecordSet()

@@ -20,6 +20,7 @@ DIGITS_MAX: Final = 38
 UNSENT_TEXT: Final = "\0"
 _USUAL_SCALES: Final = (9, 20)
 """PostgreSQL gives a quotient up to 20 digits after the point, unless it is very small."""
+_WORDS: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 _MISFITS_MAX: Final = 100
 _FOREVER: Final = ""
 """Stands for the keys that are too many to remember, so their columns stay inexact."""
@@ -70,6 +71,12 @@ def misfit_masks(table: Table, texts: Sequence[pa.Array]) -> dict[str, pa.Array]
             if is_exact.false_count:
                 found[column.name] = pc.invert(is_exact.fill_null(True))
     return found
+
+
+def as_floats(texts: pa.Array, mask: pa.Array) -> pa.Array:
+    """Writes the misfits among numbers as floats, so that JSON has no huge integers."""
+    floats = [repr(float(one)) for one in texts.filter(mask).to_pylist()]
+    return pc.replace_with_mask(texts, mask, pa.array([_WORDS.get(one, one) for one in floats]))
 
 
 def rescaled(table: Table, texts: Sequence[pa.Array], masks: Mapping[str, pa.Array]) -> Table:

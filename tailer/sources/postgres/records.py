@@ -66,7 +66,7 @@ def batch_of(
     masks = decimals.misfit_masks(table, texts)
     if masks and state.is_current and (other := decimals.rescaled(table, texts, masks)) != table:
         return Batch(None, replace(state, table=other, is_current=False))
-    rows, letters = documents(table, texts), pa.array(operations)
+    rows, letters = documents(table, texts, masks), pa.array(operations)
     types = _types(table, masks)
     head = f'{COPY}{state.begin},"op":"' if state.begin else '{"op":"'
     after = pc.if_else(pc.is_in(letters, pa.array(["d", "t"])), "null", rows)
@@ -90,10 +90,12 @@ def batch_of(
     return Batch(pa.table(found), state)
 
 
-def documents(table: Table, texts: Sequence[pa.Array]) -> pa.Array:
-    """The JSON of each row."""
+def documents(table: Table, texts: Sequence[pa.Array], misfits: Mapping[str, pa.Array]) -> pa.Array:
+    """The JSON of each row. ``misfits`` is the result of :func:`decimals.misfit_masks`."""
     members: list[str | pa.Array] = []
     for column, values in zip(table.columns, texts[:-1], strict=True):
+        if column.name in misfits and not column.is_array:
+            values = decimals.as_floats(values, misfits[column.name])
         if (is_unsent := pc.equal(values, UNSENT_TEXT)).true_count:
             sent = to_json(column, pc.if_else(is_unsent, None, values))
             values = pc.if_else(is_unsent, PLACEHOLDER_JSON, sent)

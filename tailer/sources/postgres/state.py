@@ -70,7 +70,7 @@ def _frozen(fields: dict[str, Any]) -> dict[str, Any]:
 
 
 def _first_format(table: dict[str, Any]) -> Table:
-    """A table of release 0.3, which followed one relation and declared no columns."""
+    """A table of an earlier release, which followed one relation and declared no columns."""
     stored = table["columns"]
     kept = "number", "name", "type_id", "modifier", "value_type", "value_modifier", "is_array"
     columns = tuple(untyped(first_scale(Column(*(one[name] for name in kept)))) for one in stored)

@@ -34,7 +34,7 @@ _BRACKETS: Final = str.maketrans("{}", "[]")
 
 
 def untyped(column: Column) -> Column:
-    """The column as release 0.3 stored it, which had these types as their text."""
+    """The column as an earlier release stored it, which had these types as their text."""
     is_text = column.value_type in {"interval", "money", "bpchar"}
     return replace(column, value_type="") if is_text else column
 

@@ -230,11 +230,13 @@ def test_queries_see_the_whole_table_while_it_is_copied(t):
 
 def test_erase_reaches_earlier_copies(t, server):
     follow(t, "(id int PRIMARY KEY, v text)", "INSERT INTO @ VALUES (1, 'hunter2'), (2, 'b')")
+    t.write("DELETE FROM @ WHERE id = 2")
     assert server.alder("source", t.name, "copy").returncode == 0
     t.check()
-    assert t.copy() == 2
-    assert t.db.execute(f"ERASE FROM {t.name} WHERE id = 1").fetchall()
-    assert t.db.describe(t.name).collection.erasures[-1].count == 2
+    assert t.copy() == t.records() - 1
+    for condition, records in (("id = 1", 2), ("v = 'b'", 1)):
+        t.db.execute(f"ERASE FROM {t.name} WHERE {condition}").fetchall()
+        assert t.db.describe(t.name).collection.erasures[-1].count == records
 
 
 def test_an_update_does_not_build_on_a_version_before_a_quarantined_one(t):
