@@ -71,6 +71,7 @@ ROWS: Final = (
     "narrow-events",
     "selective-queries",
     "busy-appends",
+    "postgres-source",
 )
 
 

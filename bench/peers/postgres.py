@@ -44,7 +44,7 @@ class Postgres:
         "- date_trunc('milliseconds', {0})) * 1000)",
     )
 
-    def __init__(self, folder: Path, port: int | None = None) -> None:
+    def __init__(self, folder: Path, port: int | None = None, **settings: str) -> None:
         """Starts the server. With ``port``, it also accepts password logins on loopback TCP."""
         try:
             import psycopg
@@ -62,7 +62,7 @@ class Postgres:
             os.chown(self._folder, self._user.pw_uid, self._user.pw_gid)
         self._run("initdb", "-D", self._data, "--auth-local=trust", "--auth-host=scram-sha-256",
                   "-U", "bench", "-E", "UTF8", "--locale=C")  # fmt: skip
-        options = " ".join(f"-c {name}={value!r}" for name, value in _SETTINGS.items())
+        options = " ".join(f"-c {name}={value!r}" for name, value in (_SETTINGS | settings).items())
         options += f" -c unix_socket_directories='{self._folder}'"
         if port is not None:
             options += f" -c listen_addresses=127.0.0.1 -c port={port}"
@@ -87,6 +87,12 @@ class Postgres:
             dbname="postgres",
             autocommit=True,
         )
+
+    def pgbench(self, *arguments: str) -> "subprocess.Popen[bytes]":
+        """Starts pgbench. The server must have a port."""
+        place = f"host={self._folder} port={self._port} user=bench dbname=postgres"
+        line = [str(self._programs / "pgbench"), *arguments, place]
+        return subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
 
     def load(self, path: Path, seconds_max: float = NO_LIMIT_S) -> int:
         """Loads with COPY, then builds both indexes. COPY stops at half of ``seconds_max``."""

@@ -138,6 +138,7 @@ class PartialBuilder:
             if not columns.has(part, value, NUMBERS)
         }.values()
         rows = sum(part.data.rows for part, _ in missing)
+        # Each value takes 8 bytes, and all of them must fit into half of the cache.
         if len(missing) > 1 and 16 * rows <= columns.caches.segments.size_max:
             self.reader.map(lambda one: columns.numbers(*one), list(missing), rows)
 

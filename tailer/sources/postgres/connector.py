@@ -146,7 +146,6 @@ class SlotConnector(Connector):
             lsn, begun_s = _start_of(members, started, roster.slot.confirmed or 0), time.monotonic()
             if roster.slot.may_be_synchronous and (roster.slot.confirmed or 0) < roster.stored_lsn:
                 await database.advance_slot(roster.stored_lsn)
-                await roster.check()
             stream_s = max(_ADVANCE_S, _ADVANCE_FACTOR * (time.monotonic() - begun_s))
             start = partial(replication.stream, self._slot, lsn, database.publication)
             await database.with_free_slot(start)
@@ -224,12 +223,14 @@ class SlotConnector(Connector):
     async def _store(self, members: Sequence[Member], started: str, is_due: bool) -> bool:
         """Appends the cursors' changes. Returns whether there were any."""
 
+        awaited = {one.target for one in self._awaited}
+        members = [one for one in members if is_due or one.target in awaited or one.has_news]
+
         def build() -> dict[Member, Batch]:
             return {one: one.batch(started) for one in members}
 
         has_rows = any(one.changes.rows for one in _cursors(members))
         batches = await asyncio.to_thread(build) if has_rows else build()
-        awaited = {one.target for one in self._awaited}
 
         async def advance(member: Member) -> None:
             batch = batches[member]
@@ -293,7 +294,7 @@ def _cursors(members: Sequence[Member]) -> list[Cursor]:
 def _start_of(members: Sequence[Member], started: str, confirmed: int) -> int:
     """Where the stream starts. After a restart of the server, it repeats what the slot retains."""
     for member in members:
-        if member.cursor and member.cursor.commit and member.state.started != started:
+        if member.cursor and member.needs_replay(started):
             member.cursor.replay(confirmed)
     return min(confirmed if one.is_replaying else one.lsn for one in _cursors(members))
 

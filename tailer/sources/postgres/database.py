@@ -31,7 +31,7 @@ FROM pg_publication p LEFT JOIN pg_publication_rel ON prpubid = p.oid WHERE pubn
 """
 _SLOT: Final = """
 SELECT pg_current_wal_flush_lsn()::text, s.confirmed_flush_lsn::text, s.restart_lsn::text,
-  current_setting('synchronous_standby_names')
+  current_setting('synchronous_standby_names'), pg_postmaster_start_time()::text
 FROM (SELECT) one LEFT JOIN pg_replication_slots s ON s.slot_name = %s AND s.wal_status <> 'lost'
 """
 _IS_VISIBLE: Final = """
@@ -56,12 +56,14 @@ class Slot:
     """The end of the write-ahead log, and the slot's position; None if the slot is unusable.
 
     ``may_be_synchronous`` is true if ``synchronous_standby_names`` matches Alder's connection.
+    ``started`` is when the server was started.
     """
 
     end: int
     confirmed: int | None
     retained_bytes: int | None
     may_be_synchronous: bool
+    started: str
 
 
 class Database:
@@ -136,12 +138,14 @@ class Database:
 
     async def slot(self) -> Slot:
         """Reads the state of the replication slot."""
-        end, confirmed, restart, standbys = await first_row(self._connection, _SLOT, self._slot)
+        end, confirmed, restart, standbys, started = await first_row(
+            self._connection, _SLOT, self._slot
+        )
         matches = bool(_MATCHES_ALDER.search(standbys))
         if not (confirmed and restart):
-            return Slot(parse_lsn(end), None, None, matches)
+            return Slot(parse_lsn(end), None, None, matches, started)
         retained_bytes = max(parse_lsn(end) - parse_lsn(restart), 0)
-        return Slot(parse_lsn(end), parse_lsn(confirmed), retained_bytes, matches)
+        return Slot(parse_lsn(end), parse_lsn(confirmed), retained_bytes, matches, started)
 
     async def is_awaited(self, table: Table) -> bool:
         """True if a session waits to lock the table, and all of its writers therefore wait too."""

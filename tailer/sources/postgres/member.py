@@ -69,6 +69,17 @@ class Member:
         """True if queries read the copy that this member appends to."""
         return self._declaration is None or self._declaration.declares_same(self.served)
 
+    @property
+    def has_news(self) -> bool:
+        """True if the cursor has something for :meth:`advance`, apart from its LSN."""
+        cursor = self.cursor
+        return bool(cursor and (cursor.changes.rows or cursor.changes.commits or cursor.stale))
+
+    def needs_replay(self, started: str) -> bool:
+        """True until the stream has shown that a restarted server has the history that it had."""
+        state = self.state
+        return state.is_current and bool(state.commit) and state.started != started
+
     def fail(self, problem: str) -> None:
         """Reports a problem, and delays the next attempt."""
         self.target.problem, self.target.activity = problem, ""

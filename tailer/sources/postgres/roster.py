@@ -38,7 +38,7 @@ class Roster:
     ) -> None:
         self.database = Database(connection, url, slot)
         self.members: dict[Target, Member] = {}
-        self.slot = Slot(0, None, None, False)
+        self.slot = Slot(0, None, None, False, "")
         self.ends = EndsSeen()
         self._definitions = Definitions(connection, self.database.publication)
         self._url, self._slot_name = url, slot
@@ -62,7 +62,7 @@ class Roster:
         """The LSN to which the slot may advance; 0 if that is unknown."""
         lsns = [self._snapshot.lsn] if self._snapshot else []
         for one in self.members.values():
-            if not one.is_loaded or (one.cursor and one.cursor.is_replaying):
+            if not one.is_loaded or one.needs_replay(self.slot.started):
                 return 0
             lsns += [one.state.lsn] * one.state.is_current
         return min(lsns, default=0)

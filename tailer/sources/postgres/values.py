@@ -19,6 +19,7 @@ JSONS: Final = frozenset({"json", "jsonb"})
 _FLOATS: Final = frozenset({"float4", "float8"})
 _DATES: Final = {"date": "date", "timestamp": "timestamp", "timestamptz": "timestamp"}
 _DECIMALS: Final = frozenset({"numeric", "money"})
+_JSON_NUMBER: Final = "number"
 _TAGS: Final = {
     **_DATES,
     **dict.fromkeys(INTEGERS, "int"),
@@ -34,7 +35,9 @@ _BRACKETS: Final = str.maketrans("{}", "[]")
 
 
 def untyped(column: Column) -> Column:
-    """The column as an earlier release stored it, which had these types as their text."""
+    """The column as an earlier release stored it, without types that JSON lacks."""
+    if column.value_type == "numeric" and column.is_array:
+        return replace(column, value_type=_JSON_NUMBER)
     is_text = column.value_type in {"interval", "money", "bpchar"}
     return replace(column, value_type="") if is_text else column
 
@@ -110,7 +113,7 @@ def _scalars(column: Column, texts: pa.Array) -> pa.Array:
         return texts
     if kind == "bool":
         return pc.if_else(pc.equal(texts, "t"), "true", "false")
-    if kind in _FLOATS or kind in _DECIMALS:
+    if kind in _FLOATS or kind in _DECIMALS or kind == _JSON_NUMBER:
         return _numbers(column, _amounts(texts, column.scale) if kind == "money" else texts)
     if kind in _DATES:
         last = "9999-12-31" if kind == "date" else "9999-12-31 23:59:59.999999"
@@ -130,9 +133,11 @@ def _numbers(column: Column, texts: pa.Array) -> pa.Array:
     if column.value_type in _FLOATS:
         is_whole = pc.ascii_is_decimal(pc.ascii_ltrim(texts, "-"))
         texts = pc.if_else(is_whole, joined(texts, ".0"), texts)
-    elif (is_long := pc.greater(pc.binary_length(texts), _DOUBLE_DIGITS)).true_count:
+    elif column.value_type in _DECIMALS:
+        is_long = pc.greater(pc.binary_length(texts), _DOUBLE_DIGITS)
         # Unwrapping an envelope rounds its numbers, but a decimal can be read from a string.
-        is_text = pc.or_(is_text, pc.and_(is_long, fits(column, texts)))
+        if is_long.true_count:
+            is_text = pc.or_(is_text, pc.and_(is_long, fits(column, texts)))
     return pc.if_else(is_text, joined('"', texts, '"'), texts)
 
 
