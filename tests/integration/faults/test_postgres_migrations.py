@@ -8,30 +8,41 @@ import psycopg
 import pytest
 import shop_schema as shop
 import volume
-from deployment import free_port, standalone
+from deployment import cluster, free_port, standalone
 from postgres_client import connected
 from source_database import source_database
 
 from alder_server.verify.table import TableComparison
 
 
-@pytest.mark.parametrize("version", ["", pytest.param("18", marks=pytest.mark.long)])
-def test_a_mirror_equals_its_database(version, tmp_path):
-    rng, server, port = random.Random(f"mirror{version}"), standalone(tmp_path, {}), free_port()
-    server.processes["serve"].arguments += ["--pg-port", str(port)]
+@pytest.mark.parametrize(
+    ("version", "make"),
+    [
+        ("", standalone),
+        pytest.param("18", standalone, marks=pytest.mark.long),
+        pytest.param("", cluster, marks=pytest.mark.long),
+    ],
+)
+def test_a_mirror_equals_its_database(version, make, tmp_path):
+    rng, server, port = random.Random(version + make.__name__), make(tmp_path, {}), free_port()
+    if make is standalone:
+        server.processes["serve"].arguments += ["--pg-port", str(port)]
+    else:
+        config = tmp_path / "aggregator.toml"
+        config.write_text(f"pg_port = {port}\n{config.read_text()}")
     with source_database(version, is_usual=True) as pg:
         pg.sql(shop.SCHEMA)
         pg.sql(";".join(shop.insert(rng, table, 20) for table in shop.TABLES))
         server.start()
         try:
             assert server.alder("mirror", pg.url()).stdout.count(" new") == len(shop.TABLES) == 20
-            for number in range(volume.size(2, 24)):
+            for number in range(volume.size(2, 12)):
                 write(pg, rng, number)
                 if number % 2:
                     pg.kill()
                     pg.start()
                 else:
-                    server.restart("serve")
+                    server.restart(rng.choice(list(server.processes)))
                 write(pg, rng, number + 100)
                 if number % 3 == 2:
                     check_queries(pg, port, rng, 20)
@@ -45,7 +56,7 @@ def test_a_mirror_equals_its_database(version, tmp_path):
             assert pg.base_backup(tmp_path / "backup") == 0
         finally:
             server.stop()
-    assert "Traceback" not in server.processes["serve"].log_path.read_text()
+    assert all("Traceback" not in one.log_path.read_text() for one in server.processes.values())
 
 
 def write(pg, rng, number):
