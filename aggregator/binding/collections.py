@@ -18,6 +18,7 @@ from aggregator.values.value import Value
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
+from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
@@ -136,7 +137,8 @@ class CollectionTable(Table):
             if column.default:
                 offset = self._column(Field("_offset", SYSTEM_TYPES["_offset"]))
                 found, is_whole = followed.with_default(found, column, offset), False
-        found = time_zones.from_utc(found) if self._zoned else found
+        if self._zoned and not (column and column.source_type == LOCAL_TIME):
+            found = time_zones.from_utc(found)
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
 
     def _subtree(self, entry: Field | None, node: Expression) -> Subtree | None:

@@ -224,7 +224,7 @@ class Answered:
         A schema does not say when each type arrived. No field is named, as a view may hide it.
         """
         plan, at = self.prepared.plan, self.prepared.at
-        found = [*plan.warnings, *copy_warnings(at.collections, at.positions)]
+        found = [*plan.warnings, *copy_warnings(at.collections, at.positions, at.states)]
         if not at.earlier:
             return found
         reads = (read for read in plan.reads if read.collection in at.earlier)

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from aggregator.reads.plan import State
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
@@ -25,7 +26,9 @@ def check_in_copy(collection: Collection, *cuts: PositionVector | None) -> None:
 
 
 def copy_warnings(
-    collections: Mapping[str, Collection], positions: Mapping[str, PositionVector]
+    collections: Mapping[str, Collection],
+    positions: Mapping[str, PositionVector],
+    states: Mapping[int, State],
 ) -> Iterator[str]:
     """Warns of each table whose rows at these positions are not those of the database."""
     for name, collection in collections.items():
@@ -38,8 +41,13 @@ def copy_warnings(
             )
         elif table.is_outdated:
             yield (
-                f"{collection.name} is being copied again, and lacks the newest changes until "
-                "then; see `alder status`"
+                f"{collection.name} lacks the newest changes, until its table is copied again; "
+                "see `alder status`"
             )
         elif positions[name][_LOG] < table.exact_from:
             yield f"numbers that did not fit their column of {collection.name} are NULL here"
+        if count := states[collection.collection_id].quarantined:
+            yield (
+                f"{collection.name} has {count:,} records in quarantine, so rows may be missing; "
+                f"see `alder quarantine`"
+            )

@@ -170,6 +170,7 @@ class Scatter:
             self.spellings.of(collection.collection_id) if checked else None,
             tuple(sorted(entry.rewrites for entry in entries if entry.rewrites)),
             all(entry.only_appended for entry in entries),
+            sum(entry.quarantined for entry in entries),
         )
 
     async def spellings_of(

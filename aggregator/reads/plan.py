@@ -149,7 +149,7 @@ class State:
     at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
     ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
     remembered of the collection's strings; None if a leaf is too old to check spellings.
-    ``rewrites`` and ``only_appended``: see ShardPositions in ``leaf.proto``.
+    ``rewrites``, ``only_appended`` and ``quarantined``: see ShardPositions in ``leaf.proto``.
     """
 
     positions: Mapping[int, PositionVector]
@@ -161,3 +161,4 @@ class State:
     spellings: KnownSpellings | None = None
     rewrites: tuple[int, ...] = ()
     only_appended: bool = False
+    quarantined: int = 0

@@ -57,9 +57,10 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         return _for_objects(found, left, right, operator)
     left, right = _narrow_types([left, right], is_equality(operator))
     if (column := left.type.column) and right.is_string_literal:
-        right = followed.literal(right, column, is_equality(operator))
-        if not is_equality(operator) and followed.has_order(context, column):
+        right = followed.literal(context, right, column, is_equality(operator))
+        if not is_equality(operator) and column.labels:
             return followed.compare_label(operator, left, right, column)
+    right = _special_float(left, right)
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
@@ -72,6 +73,13 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
         return _both_mixed(context, operator, left, right)
     return by_keys(context, operator, left, right, as_one=False)
+
+
+def _special_float(value: Value, operand: Value) -> Value:
+    """Beside a float, the literals for NaN and the infinities are floats too."""
+    if value.type.sql == "DOUBLE" and operand.literal in {"NaN", "Infinity", "-Infinity"}:
+        return Value(tree.cast(operand.node, "DOUBLE"), types.named_type("DOUBLE"))
+    return operand
 
 
 def _without_objects(value: Value, operands: Sequence[Value], operator: str) -> Value | None:
@@ -152,7 +160,8 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
         return _for_objects(among(context, stored, others), value, others[0], EQUAL)
     value, *others = _narrow_types([value, *others], True)
     if column := value.type.column:
-        others = [followed.literal(one, column, True) for one in others]
+        others = [followed.literal(context, one, column, True) for one in others]
+    others = [_special_float(value, one) for one in others]
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):

@@ -1,7 +1,10 @@
-"""The rules for columns of a followed database table: defaults, enums and padded strings."""
+"""The rules for columns of a followed database table: defaults, enums and literals."""
 
 import json
 import operator as operators
+import re
+import uuid
+from contextlib import suppress
 from dataclasses import replace
 from typing import Final
 
@@ -10,7 +13,7 @@ from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
-from alder.catalog.table_copy import TableColumn
+from alder.catalog.table_copy import BYTES, PADDED, UUID, TableColumn
 from alder.common_errors import invalid
 from alder_common.sql.text_times import spellings_of_text
 from alder_common.syntax import tree
@@ -25,14 +28,14 @@ def typed(value: Value, column: TableColumn) -> Value:
     def with_rules(known: Type) -> Type:
         if known.kind is Kind.LIST and known.element:
             return replace(known, element=with_rules(known.element))
-        if known.kind is not Kind.TEXT:
+        if known.kind is not Kind.TEXT and known.sql != "BLOB":
             return known
         # Labels are never times, whatever they look like.
         return replace(
             known, column=column, origins=frozenset() if column.labels else known.origins
         )
 
-    has_rules = column.labels or column.is_padded or column.order_warning
+    has_rules = column.labels or column.source_type or column.comparison_warning
     return replace(value, type=with_rules(value.type)) if has_rules else value
 
 
@@ -49,8 +52,8 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
 
 def has_order(context: Context, column: TableColumn) -> bool:
     """True for an enum. Warns if the database orders the values in a way that Alder does not."""
-    if column.order_warning:
-        context.warn(column.order_warning)
+    if column.comparison_warning:
+        context.warn(column.comparison_warning)
     return bool(column.labels)
 
 
@@ -64,13 +67,25 @@ def rank(context: Context, value: Value, column: TableColumn) -> Value | None:
     return Value(tree.when(tree.operation("IS NOT NULL", value.node), position), types.NUMBER)
 
 
-def literal(value: Value, column: TableColumn, equality: bool) -> Value:
-    """An operand as the column compares it."""
-    if not (value.is_string_literal and (column.is_padded or not equality)):
+def literal(context: Context, value: Value, column: TableColumn, equality: bool) -> Value:
+    """An operand as the column compares it. Raises AlderError if it is invalid for the type."""
+    if not value.is_string_literal:
         return value
-    if value.literal is None:
+    if not (column.source_type or (has_order(context, column) and not equality)):
+        return value
+    if (text := value.literal) is None:
         raise placeholders.value_needed()
-    text = value.literal.rstrip(" ") if column.is_padded else value.literal
+    if column.source_type == BYTES:
+        is_hex = re.fullmatch(r"\\x([0-9a-fA-F]{2})*", text)
+        if "\\" in text and not is_hex:
+            raise invalid(f"write the bytes for {column.name} in hexadecimal, as in '\\x00ff'")
+        digits = tree.string(text[2:] if is_hex else text.encode().hex())
+        return Value(tree.function("unhex", digits), types.named_type("BLOB"))
+    if column.source_type == PADDED:
+        text = text.rstrip(" ")
+    elif column.source_type == UUID:
+        with suppress(ValueError):
+            text = str(uuid.UUID(text))
     return replace(value, node=tree.string(text), literal=text)
 
 

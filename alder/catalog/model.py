@@ -236,7 +236,7 @@ class Collection:
         return self.table.begin if self.table else 0
 
     def outdated(self, is_outdated: bool = True) -> "Collection":
-        """The collection with the mark that its table is being copied again, or without it."""
+        """The collection with the mark that its table needs a new copy, or without it."""
         table = self.table or TableCopy(end=0)
         if table.is_outdated == is_outdated:
             return self

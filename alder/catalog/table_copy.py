@@ -9,26 +9,29 @@ from dataclasses import dataclass, replace
 from alder.catalog.proto_fields import from_message, to_message
 from alder.v1 import catalog_pb2
 
+PADDED, UUID, BYTES, LOCAL_TIME = SPECIAL_TYPES = "bpchar", "uuid", "bytea", "timestamp"
+"""Types whose literals have several spellings, and that of times which are in no zone."""
+
 
 @dataclass(frozen=True, slots=True)
 class TableColumn:
     """A column of a followed table. An empty ``sql_type`` stands for JSON.
 
     - ``labels``: the values of an enum, in their order.
-    - ``is_padded``: trailing spaces are not stored, and don't count in comparisons.
+    - ``source_type``: the database's type, if it is one of :data:`SPECIAL_TYPES`.
     - ``default``: the JSON of its value in the rows before the offset ``added_at``.
     - ``warning``: for queries that read it.
-    - ``order_warning``: for queries that depend on the order of its values.
+    - ``comparison_warning``: for queries that order its values, or compare them with a literal.
     """
 
     name: str
     sql_type: str = ""
     labels: tuple[str, ...] = ()
-    is_padded: bool = False
+    source_type: str = ""
     default: str = ""
     added_at: int = 0
     warning: str = ""
-    order_warning: str = ""
+    comparison_warning: str = ""
 
     @property
     def is_exact_decimal(self) -> bool:
@@ -44,7 +47,7 @@ class TableCopy:
     - ``columns``: empty for a copy by a release that declared none.
     - ``exact_from``: earlier rows may have numbers that don't fit their column.
     - ``version``: increases with each change, and from one copy to the next.
-    - ``is_outdated``: the table is being copied again.
+    - ``is_outdated``: it no longer gets the table's changes, and waits for the next copy.
     """
 
     begin: int = 0

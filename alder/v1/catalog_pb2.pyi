@@ -276,24 +276,24 @@ class TableCopy(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., exact_from: _Optional[int] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
 
 class TableColumn(_message.Message):
-    __slots__ = ("name", "sql_type", "labels", "is_padded", "default", "added_at", "warning", "order_warning")
+    __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "warning", "comparison_warning")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
-    IS_PADDED_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_TYPE_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_FIELD_NUMBER: _ClassVar[int]
     ADDED_AT_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
-    ORDER_WARNING_FIELD_NUMBER: _ClassVar[int]
+    COMPARISON_WARNING_FIELD_NUMBER: _ClassVar[int]
     name: str
     sql_type: str
     labels: _containers.RepeatedScalarFieldContainer[str]
-    is_padded: bool
+    source_type: str
     default: str
     added_at: int
     warning: str
-    order_warning: str
-    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., is_padded: _Optional[bool] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., warning: _Optional[str] = ..., order_warning: _Optional[str] = ...) -> None: ...
+    comparison_warning: str
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., source_type: _Optional[str] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., warning: _Optional[str] = ..., comparison_warning: _Optional[str] = ...) -> None: ...
 
 class DeclareTableRequest(_message.Message):
     __slots__ = ("collection", "topic_id", "source", "table", "swap_id")

@@ -132,7 +132,7 @@ class PositionsRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ..., beyond: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class ShardPositions(_message.Message):
-    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended")
+    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended", "quarantined")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_STORED_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class ShardPositions(_message.Message):
     INCOMPLETE_FIELD_NUMBER: _ClassVar[int]
     REWRITES_FIELD_NUMBER: _ClassVar[int]
     ONLY_APPENDED_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_stored: int
@@ -149,7 +150,8 @@ class ShardPositions(_message.Message):
     incomplete: str
     rewrites: int
     only_appended: bool
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ..., rewrites: _Optional[int] = ..., only_appended: _Optional[bool] = ...) -> None: ...
+    quarantined: int
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ..., rewrites: _Optional[int] = ..., only_appended: _Optional[bool] = ..., quarantined: _Optional[int] = ...) -> None: ...
 
 class LeaderEpoch(_message.Message):
     __slots__ = ("source", "partition", "leader_epoch")

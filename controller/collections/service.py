@@ -158,7 +158,7 @@ class CollectionRequests:
             lambda now: table_copies.declared(now, self._collection(now, name), request)
         )
         serving = self._collection(state, name)
-        is_served = serving.copy_begin == request.table.begin
+        is_served = serving.copy_begin == request.table.begin or request.table.is_outdated
         reader = serving if is_served else self._collection(state, next_name(name))
         return catalog_pb2.DeclareTableResponse(collection=reader.to_proto())
 

@@ -27,6 +27,8 @@ def declared(
         raise conflict(f"the source {request.source} of {serving.name} was removed")
     check_upgraded(state.snapshot)
     wanted = TableCopy.from_proto(request.table)
+    if wanted.is_outdated:
+        return () if serving.outdated() is serving else (PutCollection(serving.outdated()),)
     built = state.snapshot.collections.get(next_name(serving.name))
     readers = [one for one in (serving, built) if one and one.copy_begin == wanted.begin]
     version = 1 + max(

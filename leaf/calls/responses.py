@@ -97,6 +97,7 @@ def positions_response(
                 shard=key[1],
                 positions=view.positions.to_proto(),
                 rows_stored=view.rows_stored,
+                quarantined=view.counters.quarantined,
                 opening=shards[key].opening,
                 incomplete=missing[key],
                 rewrites=view.rows_redriven + view.erasures.applied_until,

@@ -70,6 +70,11 @@ class Delete:
             await allow_deletions(run, server, collection)
         make = partial(_by_key if is_patched else _by_location, rows)
         records = Records(make, are_valid=not is_patched)
+        if rows.num_rows and any(one.kind.is_database for one in collection.sources):
+            records.warnings.append(
+                f"{collection.name} now differs from its PostgreSQL table; to undo that, run "
+                f"`alder source {collection.name} copy`"
+            )
         await records.check(run, server, collection, with_keys=is_patched)
         return await commit(run, server, collection, records)
 

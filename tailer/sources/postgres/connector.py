@@ -258,7 +258,7 @@ class SlotConnector(Connector):
             await _wait_until_visible(roster.database, replication, reader)
         if time.monotonic() >= self._check_s or len(lsns) < len(members):
             await self._check(roster)
-        elif is_asked or reader.is_described:
+        elif is_asked or reader.is_described or any(one.state.new_labels for one in members):
             await roster.check_definitions()
         else:
             return

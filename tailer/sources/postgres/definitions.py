@@ -30,7 +30,8 @@ WITH RECURSIVE family(oid, attached, is_born) AS (
 )
 SELECT DISTINCT ON (attached <> '', c.oid)
   c.oid, format('%%I.%%I', n.nspname, c.relname), c.relkind, c.relpersistence, c.relfilenode,
-  c.relreplident, attached, is_born AND c.relispartition, pg_has_role(c.relowner, 'USAGE'),
+  c.relreplident, attached, is_born AND c.relispartition AND c.relfilenode = c.oid,
+  pg_has_role(c.relowner, 'USAGE'),
   (i.indkey::int2[])[0:i.indnkeyatts - 1],
   (
     SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND conindid = indexrelid AND contype = 'p'

@@ -110,6 +110,8 @@ class Member:
         self._declaration = _declaration(self.state) if self.state.is_current else None
         # From here on, removing the source has to release it.
         await self.store(self.state)
+        if self.state.table and not self.state.is_current:
+            await self._declare_outdated()
         self.is_loaded, self.versions = True, []
         self._open()
 
@@ -135,6 +137,7 @@ class Member:
             await self.store(replace(self.state, is_current=False, table=table or self.state.table))
             self.cursor = None
             logger.warning("copying the table %s again, because %s", self.url.table, why)
+            await self._declare_outdated()
 
     async def begin_copy(self, table: Table) -> None:
         """Starts a new copy at the end of the log."""
@@ -210,6 +213,9 @@ class Member:
             server=self.state.server,
             table_version=served.version if served else 0,
         )
+
+    async def _declare_outdated(self) -> None:
+        self._served = (await self.target.declare(TableCopy(is_outdated=True))).table
 
     def _open(self) -> None:
         state, self._commits, self.checked_lsn = self.state, Commits(), 0

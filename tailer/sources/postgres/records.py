@@ -18,6 +18,7 @@ import xxhash
 
 from alder.catalog import paths
 from alder.conversion import log_records
+from alder.conversion.sent_types import BASE64
 from alder_common.records.change_events import COPY, NO_KEY, PLACEHOLDER_JSON, TYPES
 from tailer.sources.model import ReadLimits
 from tailer.sources.postgres import decimals
@@ -25,7 +26,7 @@ from tailer.sources.postgres.cursor import Row
 from tailer.sources.postgres.decimals import UNSENT_TEXT
 from tailer.sources.postgres.state import State
 from tailer.sources.postgres.tables import Table
-from tailer.sources.postgres.values import INTEGERS, joined, quoted, tag_of, to_json
+from tailer.sources.postgres.values import INTEGERS, joined, quoted, tag_of, to_json, unknown_labels
 
 
 class Batch(NamedTuple):
@@ -86,7 +87,11 @@ def batch_of(
     elif types != "{}":
         found[log_records.TYPES.name] = pa.repeat(types, len(events))
     misfits = decimals.tracked(state.misfits, table, texts, masks, operations, keys)
-    state = replace(state, records=state.records + len(events), misfits=misfits)
+    labels = dict(state.new_labels)
+    for column, values in zip(table.columns, texts, strict=False):
+        if column.labels and (new := unknown_labels(column, values)):
+            labels[column.name] = sorted({*new, *labels.get(column.name, ())})
+    state = replace(state, records=state.records + len(events), misfits=misfits, new_labels=labels)
     return Batch(pa.table(found), state)
 
 
@@ -146,6 +151,7 @@ def _types(table: Table, misfits: Mapping[str, pa.Array]) -> str | pa.Array:
         if tag not in {"", "int", "bool", "string"} and (table.is_typed or not column.is_array):
             name = orjson.dumps(paths.join([column.name])).decode()
             is_misfit = None if column.is_array else misfits.get(column.name)
+            tag = tag.replace("binary", BASE64)
             own = tag if is_misfit is None else pc.if_else(is_misfit, "float", tag)
             members += [f'{"," * bool(members)}{name}:"', own, '"']
     if all(isinstance(one, str) for one in members):

@@ -104,7 +104,7 @@ class Roster:
         if not self._url.publication and (changed or not self._is_published):
             await self._publish()
         settled = self.settled
-        for member in changed:
+        for member in dict.fromkeys([*changed, *(one for one in settled if one.state.new_labels)]):
             if member.definition and not member.definition.is_published and member.is_loaded:
                 if self._url.publication:
                     member.fail(not_published(self._url.publication, member.url.table).message)
@@ -163,11 +163,15 @@ class Roster:
                 if (lsn := await self.database.lsn_if_empty(parts)) is None:
                     raise NeedsSnapshot(f"{parts[0].name} may have rows that were not replicated")
                 cursor.exact_from = max(cursor.exact_from, lsn)
+            for column in table.columns:
+                if not {*member.state.new_labels.get(column.name, ())} <= {*column.labels}:
+                    raise NeedsSnapshot(f"a value of the enum in {column.name} was renamed")
         except NeedsSnapshot as why:
             await member.invalidate(str(why))
             return
-        if table != cursor.table:
-            await member.store(replace(member.state, table=table, exact_from=cursor.sure_from))
+        if table != cursor.table or member.state.new_labels:
+            state = replace(member.state, table=table, exact_from=cursor.sure_from, new_labels={})
+            await member.store(state)
             cursor.table = table
 
     async def _check_state(self, member: Member) -> None:

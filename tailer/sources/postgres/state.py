@@ -27,6 +27,7 @@ class State:
     - ``copies_requested``: the requests for a new copy that have been seen.
     - ``begin``, ``end``, ``fits_from``: as in :class:`alder.catalog.table_copy.TableCopy`.
     - ``misfits``: by key, the columns in which a row has a number that its type can't hold.
+    - ``new_labels``: by column, values of an enum that its definition did not have yet.
     """
 
     table: Table | None = None
@@ -43,6 +44,7 @@ class State:
     end: int | None = None
     fits_from: int = 0
     misfits: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    new_labels: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def encode(self) -> bytes:
         """Serializes the state."""

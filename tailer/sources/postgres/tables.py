@@ -49,7 +49,8 @@ class Part:
     - ``own_sent``: the columns that replication sends, if they differ from the table's.
     - ``written``: changes with the definition of any column.
     - ``history``: changes if it was detached, lost its key, or had a column dropped or made plain.
-    - ``is_born_published``: it was created as a published partition, so all its rows had events.
+    - ``is_born_published``: it began as a published partition and was never rewritten, so all its
+      rows had events.
 
     An empty ``history`` was not recorded.
     """

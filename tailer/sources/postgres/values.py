@@ -1,6 +1,7 @@
 """Converts values in PostgreSQL's text format to JSON, and declares their types. Does no I/O."""
 
 import re
+from base64 import b64encode
 from collections.abc import Container
 from dataclasses import replace
 from typing import Final
@@ -10,8 +11,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import single_sql_type
-from alder.catalog.table_copy import TableColumn
-from tailer.sources.postgres.decimals import DIGITS_MAX, fits
+from alder.catalog.table_copy import BYTES, SPECIAL_TYPES, TableColumn
+from tailer.sources.postgres.decimals import DIGITS_MAX, UNSENT_TEXT, fits
 from tailer.sources.postgres.tables import Column
 
 INTEGERS: Final = frozenset({"int2", "int4", "int8", "oid"})
@@ -25,9 +26,10 @@ _TAGS: Final = {
     **dict.fromkeys(INTEGERS, "int"),
     **dict.fromkeys(_FLOATS, "float"),
     **dict.fromkeys(JSONS, ""),
+    BYTES: "binary",
     **{name: name for name in ("bool", "time", "interval")},
 }
-_ORDERED_AS_TEXT: Final = frozenset({"text", "varchar", "bpchar", "name", "char", "uuid", "bytea"})
+_ORDERED_AS_TEXT: Final = frozenset({"text", "varchar", "bpchar", "name", "char", "uuid"})
 _DOUBLE_DIGITS: Final = 15
 _ELEMENT: Final = re.compile(r'("(?:[^"\\]++|\\.)*+"|[^{},]+)', re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
@@ -38,7 +40,7 @@ def untyped(column: Column) -> Column:
     """The column as an earlier release stored it, without types that JSON lacks."""
     if column.value_type == "numeric" and column.is_array:
         return replace(column, value_type=_JSON_NUMBER)
-    is_text = column.value_type in {"interval", "money", "bpchar"}
+    is_text = column.value_type in {"interval", "money", "bpchar", BYTES}
     return replace(column, value_type="") if is_text else column
 
 
@@ -53,7 +55,7 @@ def tag_of(column: Column) -> str:
 def declared(column: Column, table: str, inexact: Container[str]) -> TableColumn:
     """What queries need to know about a column. ``inexact`` names the columns with misfits."""
     tag, name = tag_of(column), f"{table}.{column.name}"
-    warning = order_warning = ""
+    warning = comparison_warning = ""
     if column.name in inexact:
         warning = (
             f"{name} has values that no decimal of {DIGITS_MAX} digits holds, such as NaN, so "
@@ -62,7 +64,7 @@ def declared(column: Column, table: str, inexact: Container[str]) -> TableColumn
     elif column.value_type.endswith(".citext"):
         warning = f"{name} is compared with its letter case, unlike citext; use lower() or ILIKE"
     elif "string" in tag and not column.labels and column.value_type not in _ORDERED_AS_TEXT:
-        order_warning = f"{name} is ordered as text, unlike PostgreSQL's {column.value_type}"
+        comparison_warning = f"{name} is compared as text, unlike PostgreSQL's {column.value_type}"
     default = (
         "" if column.default is None else to_json(column, pa.array([column.default]))[0].as_py()
     )
@@ -70,21 +72,29 @@ def declared(column: Column, table: str, inexact: Container[str]) -> TableColumn
         column.name,
         tag and single_sql_type(tag),
         column.labels,
-        column.value_type == "bpchar",
+        column.value_type * (column.value_type in SPECIAL_TYPES),
         default,
         column.added_at,
         warning,
-        order_warning,
+        comparison_warning,
     )
 
 
 def can_be_default(column: Column, text: str) -> bool:
     """True if queries can put this value in the place of one that a row lacks."""
-    if column.is_array or column.value_type in JSONS:
+    if column.is_array or column.value_type in {*JSONS, BYTES}:
         return False
     if column.value_type == "numeric":
         return bool(fits(column, pa.array([text])).true_count)
     return not (column.value_type == "interval" and "infinity" in text)
+
+
+def unknown_labels(column: Column, texts: pa.Array) -> set[str]:
+    """The values of an enum column that are not among its labels."""
+    found = set(texts.unique().drop_null().to_pylist()) - {UNSENT_TEXT}
+    if column.is_array:
+        found = {label for one in found for label in _elements(_split(one)) if label is not None}
+    return found - {*column.labels}
 
 
 def to_json(column: Column, texts: pa.Array) -> pa.Array:
@@ -123,6 +133,9 @@ def _scalars(column: Column, texts: pa.Array) -> pa.Array:
             texts = pc.replace_substring_regex(texts, r"^(\S+)(.*) BC$", r"\1 (BC)\2")
     elif kind == "interval":
         texts = pc.replace_substring(pc.replace_substring(texts, "mon", "month"), "+", "")
+    elif kind == BYTES:
+        encoded = [one and b64encode(bytes.fromhex(one[2:])) for one in texts.to_pylist()]
+        texts = pa.array(encoded, pa.string())
     elif kind == "bpchar":
         texts = pc.ascii_rtrim(texts, " ")
     return quoted(texts)
@@ -151,14 +164,21 @@ def _amounts(texts: pa.Array, scale: int) -> pa.Array:
 
 def _arrays(column: Column, texts: pa.Array) -> pa.Array:
     """Converts array literals such as ``[0:1]={a,"b c"}``. Their lower bounds are dropped."""
-    # Each literal becomes a list in which punctuation and elements alternate.
-    split = [one and _ELEMENT.split(one[one.index("{") :]) for one in texts.to_pylist()]
-    elements = [
-        _ESCAPE.sub(r"\1", one[1:-1]) if one[0] == '"' else None if one == "NULL" else one
-        for parts in filter(None, split)
-        for one in parts[1::2]
-    ]
+    split = [one and _split(one) for one in texts.to_pylist()]
+    elements = [one for parts in filter(None, split) for one in _elements(parts)]
     values = iter(_scalars(column, pa.array(elements, pa.string())).fill_null("null").to_pylist())
     for parts in filter(None, split):
         parts[:] = (next(values) if n % 2 else s.translate(_BRACKETS) for n, s in enumerate(parts))
     return pa.array([parts and "".join(parts) for parts in split], pa.string())
+
+
+def _split(array: str) -> list[str]:
+    """A list in which punctuation and elements alternate."""
+    return _ELEMENT.split(array[array.index("{") :])
+
+
+def _elements(parts: list[str]) -> list[str | None]:
+    return [
+        _ESCAPE.sub(r"\1", one[1:-1]) if one[0] == '"' else None if one == "NULL" else one
+        for one in parts[1::2]
+    ]

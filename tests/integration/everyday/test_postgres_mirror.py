@@ -95,6 +95,8 @@ def test_a_paused_table_holds_the_slot_and_a_broken_one_does_not(t):
     eventually(lambda: t.write(passed(lsn)) == [(1,)], "the slot")
     assert "has no key" in t.error()
     assert t.write(PUBLISHED) == [("other",)]
+    assert "lacks the newest changes" in t.warnings("SELECT * FROM @")
+    assert "now differs" in t.warnings("DELETE FROM other")
 
 
 def test_new_partitions_need_no_copy_unless_they_bring_rows(t):
@@ -109,6 +111,8 @@ def test_new_partitions_need_no_copy_unless_they_bring_rows(t):
     for statement in (
         f"CREATE TABLE p4 (LIKE @); INSERT INTO p4 VALUES (4); {attach}",
         "TRUNCATE p1",
+        "CREATE UNLOGGED TABLE p5 PARTITION OF @ FOR VALUES IN (5); INSERT INTO @ VALUES (5);"
+        "ALTER TABLE p5 SET LOGGED",
         f"ALTER TABLE @ DETACH PARTITION p4; UPDATE p4 SET v = 'x'; {attach}",
         "DROP TABLE p3",
     ):
@@ -182,10 +186,17 @@ def test_enums_keep_their_order_and_other_types_warn(t):
     assert t.db.execute(
         f"SELECT id FROM {t.name} WHERE c = ? AND s > ?", ["a ", "small"]
     ).fetchall() == [(1,)]
-    assert "ordered as text" in t.warnings("SELECT max(a) FROM @")
-    assert t.warnings("SELECT s FROM @ WHERE a = '9.0.0.1'") == ""
+    assert "compared as text" in t.warnings("SELECT max(a) FROM @")
+    assert "compared as text" in t.warnings("SELECT s FROM @ WHERE a = '9.0.0.1/32'")
+    assert t.warnings("SELECT a FROM @ ORDER BY s") == ""
     with pytest.raises(alder.Error, match="not a value of the enum"):
         t.read("SELECT 1 FROM @ WHERE s > 'huge'")
+    for column, value in (("s", "{}"), ("all_", "{{{}}}")):
+        with t.paused():
+            t.write("ALTER TYPE size ADD VALUE 'tyop'")
+            t.write(f"UPDATE @ SET {column} = '{value.format('tyop')}'")
+            t.write(f"ALTER TYPE size RENAME VALUE 'tyop' TO '{column}'")
+        assert t.read(f"SELECT count(*) FROM @ WHERE {column}::text LIKE '%tyop%'") == [(0,)]
 
 
 def test_constant_defaults_and_wider_types_need_no_copy(t):
@@ -223,7 +234,7 @@ def test_queries_see_the_whole_table_while_it_is_copied(t):
         cursor = t.db.execute(f"SELECT sum(v) FROM {t.name}")
         sums.update(*cursor.fetchall())
         warnings.update(one.partition(",")[0] for one in cursor.trailer.warnings)
-    assert (sums, warnings) == ({60_000, 30_000}, {f"{t.name} is being copied again"})
+    assert (sums, warnings) == ({60_000, 30_000}, {f"{t.name} lacks the newest changes"})
     with pytest.raises(alder.Error, match="was copied again"):
         t.db.execute(f"SELECT count(*) FROM {t.name}", as_of=before.positions).fetchall()
 
@@ -246,6 +257,7 @@ def test_an_update_does_not_build_on_a_version_before_a_quarantined_one(t):
     t.write("UPDATE @ SET j = (SELECT jsonb_object_agg(g, g) FROM generate_series(1, 4500) g)")
     t.write("UPDATE @ SET n = 1")
     assert t.read("SELECT id FROM @") == []
+    assert "2 records in quarantine" in t.warnings("SELECT id FROM @")
     t.write("UPDATE @ SET j = '{}'")
     t.check("id, n")
 

@@ -72,6 +72,9 @@ def check_queries(pg, port, rng, count):
     with pg.connect() as theirs, connected(port, dbname="alder_pg") as ours:
         ours.execute(f"SET min_lsn = '{pg.lsn()}'")
         for _ in range(count):
+            zone = rng.choice(["UTC", "America/New_York", "Europe/Berlin"])
+            for one in (ours, theirs):
+                one.execute(f"SET timezone = '{zone}'")
             original, query = shop.query(rng)
             form = list if "ORDER BY state " in f"{query} " else Counter
             assert form(ours.execute(query)) == form(theirs.execute(original)), query

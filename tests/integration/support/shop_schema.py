@@ -11,6 +11,10 @@ VALUES = {
     "code": ("char(6)", ["'de'", "'Dutch'", "''", "'en '"]),
     "state": ("state", ["'new'", "'paid'", "'closed'"]),
     "seen": ("timestamptz", ["'2026-03-01 08:00+02'", "'2025-12-31 23:59:59.5Z'"]),
+    "wall": ("timestamp", ["'2024-03-30 01:00'", "'2024-03-31 02:30'", "'2024-03-31'"]),
+    "ref": ("uuid", [f"'{'0a' * 16}'", "'C4CA4238-A0B9-2382-0DCC-509A6F75849B'"]),
+    "raw": ("bytea", ["'abc'", "'\\x616263'", "'\\x00ff'", "''"]),
+    "f": ("float8", ["'NaN'", "'-Infinity'", "1.5"]),
     "note": ("text", ["'a'", "'it''s'", "'é'", LARGE]),
 }
 _COLUMNS = "id int NOT NULL, " + ", ".join(f"{name} {kind}" for name, (kind, _) in VALUES.items())
@@ -54,6 +58,12 @@ QUERIES = [
     "SELECT id, seen + took, length(code), greatest(state, <state>) FROM @ WHERE n <op> <n>",
     "SELECT id, rank() OVER (ORDER BY state), sum(took) OVER (PARTITION BY code) FROM @",
     "SELECT a.id, b.id FROM @ a JOIN @ b ON a.code = b.code AND a.state < b.state",
+    "SELECT id, wall, wall::date, wall AT TIME ZONE 'UTC' AT TIME ZONE 'Asia/Tokyo' FROM @",
+    "SELECT id, date_trunc('day', wall), seen::date FROM @ WHERE wall <op> <wall> OR wall > seen",
+    "SELECT id, raw, length(raw), md5(raw) FROM @ WHERE raw <op> <raw> OR raw IN (<raw>, <raw>)",
+    "SELECT id, ref::text FROM @ WHERE ref <op> <ref> OR ref IN (<ref>)",
+    "SELECT id FROM @ WHERE f <op> <f>",
+    "SELECT id FROM @ WHERE f IN (<f>, <f>)",
     "SELECT count(DISTINCT took), count(DISTINCT code), count(DISTINCT ratio) FROM @",
     "SELECT max(s) FROM (SELECT coalesce(state, <state>) AS s FROM @ UNION SELECT state FROM @) u",
 ]
