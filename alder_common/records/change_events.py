@@ -25,7 +25,7 @@ UPDATE: Final = '{"update":'
 TYPES: Final = '{"$types":'
 """Alder's own connector starts ``before`` with this and the types, if a row has placeholders."""
 COPY: Final = '{"$copy":'
-"""It starts an event with this and :attr:`alder.catalog.table_copy.TableCopy.begin`, if not 0."""
+"""It starts an event with this and :attr:`alder.catalog.table_copy.TableCopy.begin`."""
 NO_KEY: Final = "(*"
 """It starts the key of a row that has none with this; see :mod:`leaf.rows.duplicate_rows`."""
 

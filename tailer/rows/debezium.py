@@ -24,7 +24,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
-from alder_common.records.change_events import BEFORE, CHANGE, PLACEHOLDERS, TRUNCATE
+from alder_common.records.change_events import BEFORE, CHANGE, COPY, PLACEHOLDERS, TRUNCATE
 from alder_common.records.lsn import NO_VERSION
 from tailer.decode.connect_values import convert_by_schemas, decimal_types, row_schema
 from tailer.decode.engine import Engine, sql_text
@@ -57,19 +57,26 @@ _FIELDS: Final = ("/op", "/after", "/before", "/updateDescription")
 
 
 def unwrapped(
-    raw: RawBatch, key_path: str, version_path: str, is_sole: bool, rules: Rules, engine: Engine
+    raw: RawBatch,
+    key_path: str,
+    version_path: str,
+    is_sole: bool,
+    rules: Rules,
+    engine: Engine,
+    copy: int = 0,
 ) -> Split:
     """Extracts the documents and deletions from a batch of Debezium envelopes.
 
     ``version_path`` is the path of the document's version within an envelope. It is empty if the
     collection does not use versions. ``is_sole`` is true if the partition is its whole source.
+    ``copy`` identifies the collection's copy of a followed table.
     """
     if not len(raw.records):
         return Split(raw)
     if raw.columns is not None and raw.keys is not None:
         raw = replace(raw, columns=with_bare_keys(raw.columns, raw.keys, engine))
     fields = [*_FIELDS, *([json_pointer(split(version_path))] if version_path else [])]
-    (op, after, before, update, *version), schemas = _envelope_fields(raw.records, fields, engine)
+    (op, after, before, update, *version), schemas = _fields(raw.records, fields, copy, engine)
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
     if rules.meanings:
@@ -142,6 +149,24 @@ def no_version(path: str, what: str) -> str:
         f"{NO_VERSION} '{path}' of the {what}; an integer of 64 bits or a time in text is "
         "one: send it again with one, or create the collection without --version"
     )
+
+
+def _fields(
+    records: pa.Array, pointers: list[str], copy: int, engine: Engine
+) -> tuple[list[pa.Array], pa.Array]:
+    """Like :func:`_envelope_fields`. The plain events of Alder's own connector need no parser."""
+    head = f'{COPY}{copy},"op":'.encode()
+    is_own = pc.starts_with(records, head).fill_null(False)
+    if not is_own.true_count:
+        return _envelope_fields(records, pointers, engine)
+    own, nothing = pc.if_else(is_own, records, None), pa.nulls(len(records), pa.string())
+    op = pc.binary_slice(own, len(head), len(head) + len('"u"')).cast(pa.string())
+    after = pc.binary_slice(own, len(head) + len('"u","after":'), -1).cast(pa.string())
+    fields = [op, after, *[nothing] * (len(pointers) - 2)]
+    if not is_own.false_count:
+        return fields, nothing
+    others, schemas = _envelope_fields(pc.if_else(is_own, None, records), pointers, engine)
+    return list(map(pc.coalesce, fields, others)), schemas
 
 
 def _envelope_fields(

@@ -44,6 +44,7 @@ def builder_of(
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
         collection.name,
         kept.time_zone,
+        collection.copy_begin,
     )
     rules = rules_of(collection.rules)
     transformation = None

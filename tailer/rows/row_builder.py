@@ -53,7 +53,8 @@ class RowSpec:
     """What a row builder needs to know: the source partition, and the paths of special fields.
 
     If ``key_path`` is set, ``shard_by_path`` is ignored, because all versions of a key must be on
-    the same shard. ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`.
+    the same shard. ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`, and ``copy`` is
+    :attr:`alder.catalog.model.Collection.copy_begin`.
     """
 
     source: str
@@ -69,6 +70,7 @@ class RowSpec:
     is_sole: bool = False
     collection: str = ""
     time_zone: str = ""
+    copy: int = 0
 
     def is_special(self, column: str) -> bool:
         """True if the builder reads the values of a column."""
@@ -161,7 +163,13 @@ class RowBuilder:
             texts = _one_array(self._tables.documents(raw.records), pa.string())
             raw = replace(raw, records=texts.cast(pa.binary()))
         return unwrapped(
-            raw, spec.key_path, spec.version_path, spec.is_sole, self._rules, self._engine
+            raw,
+            spec.key_path,
+            spec.version_path,
+            spec.is_sole,
+            self._rules,
+            self._engine,
+            spec.copy,
         )
 
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:

@@ -46,7 +46,7 @@ _FETCH_BYTES: Final = 4_096
 """What a query for one row counts in a batch, so that the server gets its reply in time."""
 _ROUND_S_MIN: Final = 0.02
 """The server sends a message for each commit to any table, so rounds must be spaced out."""
-_PAUSE_FACTOR: Final = 8
+_PAUSE_FACTOR: Final = 6
 _PAUSE_S_MAX: Final = 0.5
 """Indexing a small batch costs several times as much as appending it, whatever its size.
 

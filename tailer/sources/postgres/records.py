@@ -69,12 +69,11 @@ def batch_of(
         return Batch(None, replace(state, table=other, is_current=False))
     rows, letters = documents(table, texts, masks), pa.array(operations)
     types = _types(table, masks)
-    head = f'{COPY}{state.begin},"op":"' if state.begin else '{"op":"'
+    head = f"{COPY}{state.begin}," if table.is_typed else "{"
     after = pc.if_else(pc.is_in(letters, pa.array(["d", "t"])), "null", rows)
     if (is_partial := pc.match_substring(after, PLACEHOLDER_JSON)).true_count and table.is_typed:
-        before = pc.if_else(is_partial, joined(',"before":', TYPES, types, "}"), "")
-        after = joined(after, before)
-    events = joined(head, letters, '","after":', after, "}").cast(pa.binary())
+        head = pc.if_else(is_partial, joined(head, '"before":', TYPES, types, "},"), head)
+    events = joined(head, '"op":"', letters, '","after":', after, "}").cast(pa.binary())
     keys = _keys(table, texts, rows, state.records)
     found = {log_records.VALUE: events, log_records.KEY: keys.cast(pa.binary())}
     sizes = pc.add(pc.binary_length(events), pc.binary_length(keys).fill_null(0)).cast(pa.int64())

@@ -148,7 +148,7 @@ def _numbers(column: Column, texts: pa.Array) -> pa.Array:
         texts = pc.if_else(is_whole, joined(texts, ".0"), texts)
     elif column.value_type in _DECIMALS:
         is_long = pc.greater(pc.binary_length(texts), _DOUBLE_DIGITS)
-        # Unwrapping an envelope rounds its numbers, but a decimal can be read from a string.
+        # Parsing an envelope rounds its numbers, but a decimal can be read from a string.
         if is_long.true_count:
             is_text = pc.or_(is_text, pc.and_(is_long, fits(column, texts)))
     return pc.if_else(is_text, joined('"', texts, '"'), texts)
