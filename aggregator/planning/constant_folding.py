@@ -55,10 +55,14 @@ _TYPED_LOCAL_DAY: Final = (
     "typeof(a0) || ':' || CASE WHEN typeof(a0) LIKE '%ZONE' THEN epoch_us(a0::DATE) + "
     "sign(epoch_us(a0) - epoch_us(a0::DATE::TIMESTAMPTZ)) ELSE epoch_us(a0) END"
 )
-"""Under a time zone, only dates are compared with an instant as they are stored.
-
-For them it only matters whether the instant is at, before or after the midnight of its local date.
-"""
+"""For dates it only matters whether an instant is at, before or after its local midnight."""
+_TYPED_LOCAL_TIME: Final = (
+    "typeof(a0) || ':' || CASE WHEN typeof(a0) NOT LIKE '%ZONE' THEN epoch_us(a0) WHEN "
+    "(a0 + INTERVAL 48 HOUR)::TIMESTAMP = (a0 - INTERVAL 48 HOUR)::TIMESTAMP + INTERVAL 96 HOUR "
+    "THEN epoch_us(a0::TIMESTAMP) END"
+)
+"""Local times are in the order of their instants, except around a change of the zone's offset."""
+_TYPED_LOCAL: Final = {"DATE": _TYPED_LOCAL_DAY, "TIMESTAMP": _TYPED_LOCAL_TIME}
 _TYPED_NUMBER: Final = "typeof(a0) || ':' || CAST(a0 AS VARCHAR)"
 
 
@@ -119,7 +123,7 @@ class Folding:
     def _value(self, node: Expression, sql_type: str) -> Fraction | None:
         """The value in the units of the column; None if they can't be compared exactly."""
         is_time = sql_type in _MICROSECONDS
-        typed_time = _TYPED_LOCAL_DAY if self._evaluator.zone else _TYPED_TIME
+        typed_time = _TYPED_LOCAL[sql_type] if is_time and self._evaluator.zone else _TYPED_TIME
         found = self._evaluator.constant_text(
             fill_template(typed_time if is_time else _TYPED_NUMBER, node)
         )

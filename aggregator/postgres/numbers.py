@@ -2,6 +2,7 @@
 
 A computed ``numeric`` is a DECIMAL with at most 20 digits before the point and 18 after it. DuckDB
 rounds silently where two decimals have no common type of 38 digits, and these always have one.
+A stored column can have more places. Its sums and whole multiples keep them, and so its type.
 """
 
 import re
@@ -132,6 +133,10 @@ def _of_decimals(call: Call, sign: str, left: Value, right: Value) -> Value:
         whole, result_scale = max(whole, other_whole) + 1, max(scale, other_scale)
     if whole + result_scale <= _IN_64_BITS:
         return call.sql(f"a0 {sign} a1", left, right)
+    if result_scale == max(scale, other_scale) > SCALE_MAX:
+        places = (scale, other_scale) if sign == "*" else (result_scale, result_scale)
+        left, right = map(call.cast, (left, right), (f"DECIMAL(38,{one})" for one in places))
+        return call.sql(f"(a0 {sign} a1)::DECIMAL(38,{result_scale})", left, right)
     if sign == "*" and result_scale > SCALE_MAX:
         return call.sql(_LONG_PRODUCT, call.cast(left, NUMERIC), call.cast(right, NUMERIC))
     left, right = call.cast(left, decimal(scale)), call.cast(right, decimal(other_scale))
@@ -200,7 +205,7 @@ def _logarithm(call: Call, *values: Value) -> Value:
 def _sum(call: Call, value: Value) -> Value:
     total, given = call.native(value), call.type_of(value)
     if given == "numeric":
-        return as_numeric(call, total)
+        return total if _digits(call, value)[1] > SCALE_MAX else as_numeric(call, total)
     return call.cast(total, "FLOAT" if given == "float4" else "BIGINT")
 
 

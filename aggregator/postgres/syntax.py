@@ -1,6 +1,7 @@
 """The differences of PostgreSQL's dialect that need no types, and the marks for those that do."""
 
 import re
+from collections.abc import Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Final
@@ -14,6 +15,7 @@ from aggregator.values.coercions import spelled_number
 from alder.common_errors import unsupported
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
+    And,
     Between,
     Call,
     Case,
@@ -28,6 +30,7 @@ from alder_common.syntax.nodes import (
     Function,
     Node,
     Operator,
+    Or,
     Order,
     Parameter,
     Pivot,
@@ -62,6 +65,9 @@ _TYPE_NAMES: Final = {
     "timestamp_ms": "timestamp", "timestamp with time zone": "timestamptz",
 }  # fmt: skip
 _KEYWORDS: Final = {"COALESCE": "coalesce", "ARRAY": "array", "GROUPING": "grouping"}
+_ROW_OPERATORS: Final = frozenset({"=", "<>", "!=", "<", "<=", ">", ">="})
+_ROW_MEMBERS_MAX: Final = 32
+"""As many as the key of an index may have."""
 _NO_FUNCTIONS: Final = frozenset({"::", "=", "=any"})
 _FLOAT4_BITS: Final = 24
 _HINT: Final = re.compile(r"#>|'\s*\{|json|substring|to_timestamp|every|_timestamp")
@@ -157,9 +163,31 @@ def _expression(node: Expression) -> Expression:
             "ucs_basic",
         }:
             made = child
+        case Comparison(operator, Function("row", left), Function("row", right)) if (
+            operator in _ROW_OPERATORS and 0 < len(left) == len(right) <= _ROW_MEMBERS_MAX
+        ):
+            made = _row_comparison(operator, left, right)
         case Comparison() | Between() | Operator("IN" | "NOT IN"):
             made = node.replace(rule="=")
     return tree.named(made, node.alias)
+
+
+def _row_comparison(
+    operator: str, left: Sequence[Expression], right: Sequence[Expression]
+) -> Expression:
+    """Compares member by member. A NULL makes the result unknown, but DuckDB would sort it last."""
+
+    def each(operator: str) -> list[Expression]:
+        return [Comparison(operator, *pair, rule="=") for pair in zip(left, right, strict=True)]
+
+    if operator == "=":
+        return tree.conjunction(each("=")) or tree.TRUE
+    if operator in {"<>", "!="}:
+        return tree.disjunction(each(operator))
+    found = each(operator)[-1]
+    for decides, ties in reversed([*zip(each(operator[0]), each("="), strict=True)][:-1]):
+        found = Or((decides, And((ties, found))))
+    return found
 
 
 def _type(node: TypeName) -> TypeName:

@@ -56,9 +56,9 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         found = compare_values(context, operator, others, right)
         return _for_objects(found, left, right, operator)
     left, right = _narrow_types([left, right], is_equality(operator))
-    if (column := left.type.column) and right.is_string_literal:
+    if column := left.type.column:
         right = followed.literal(context, right, column, is_equality(operator))
-        if not is_equality(operator) and column.labels:
+        if right.literal is not None and column.labels and not is_equality(operator):
             return followed.compare_label(operator, left, right, column)
     right = _special_float(left, right)
     if isinstance(right.node, Placeholder) and right.is_string_literal:
@@ -219,7 +219,7 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
         sides = sorted(both, key=lambda one: any(isinstance(at, tuple) for at in one.origins))
         if not all(text_times.has_times(context.spellings(one.origins)) for one in sides):
             origins = frozenset()
-    column = None if equality else left.column or right.column
+    column = left.column or right.column
     return replace(types.TEXT if Kind.TEXT in kinds else types.JSON, origins=origins, column=column)
 
 
@@ -242,8 +242,10 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         )
     if target.kind is Kind.MIXED and not equality:
         return ordering.sort_key(context, Value(coercions.json(value), types.JSON))
-    if target.column and (rank := followed.rank(context, value, target.column)):
-        return rank
+    if target.column:
+        value = followed.operand(context, value, target.column)
+        if not equality and (rank := followed.rank(context, value, target.column)):
+            return rank
     if target.kind in {Kind.TEXT, Kind.MIXED}:
         is_text = target.kind is Kind.TEXT
         string = coercions.text(value) if is_text else _equal_text(value)

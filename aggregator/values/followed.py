@@ -13,13 +13,19 @@ from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
-from alder.catalog.table_copy import BYTES, PADDED, UUID, TableColumn
+from alder.catalog.table_copy import BYTES, LOCAL_TIME, PADDED, UUID, TableColumn
 from alder.common_errors import invalid
-from alder_common.sql.text_times import spellings_of_text
+from alder_common.sql import text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression
+from alder_common.syntax.nodes import Cast, Expression
 
 _HOLDS: Final = {"<": operators.lt, "<=": operators.le, ">": operators.gt, ">=": operators.ge}
+_SPELLINGS: Final = {
+    PADDED: "rtrim(a0, ' ')",
+    UUID: "coalesce(try_cast(a0 AS UUID)::VARCHAR, a0)",
+}
+_ZONE: Final = re.compile(r"(:\d\d(?:\.\d+)?) ?(?:[+-][\d:]+|Z|UTC)$")
+"""PostgreSQL ignores the zone in the literal for a local time."""
 
 
 def typed(value: Value, column: TableColumn) -> Value:
@@ -28,7 +34,7 @@ def typed(value: Value, column: TableColumn) -> Value:
     def with_rules(known: Type) -> Type:
         if known.kind is Kind.LIST and known.element:
             return replace(known, element=with_rules(known.element))
-        if known.kind is not Kind.TEXT and known.sql != "BLOB":
+        if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "TIMESTAMP"}:
             return known
         # Labels are never times, whatever they look like.
         return replace(
@@ -46,7 +52,7 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
     template = f"CASE WHEN a0 < {column.added_at} THEN a1 ELSE a2 END"
     known = value.type.holding(None)
     if known.origins:
-        known = replace(known, origins=known.origins | {spellings_of_text(text)})
+        known = replace(known, origins=known.origins | {text_times.spellings_of_text(text)})
     return Value(templates.fill_template(template, offset, default, value.node), known)
 
 
@@ -69,6 +75,9 @@ def rank(context: Context, value: Value, column: TableColumn) -> Value | None:
 
 def literal(context: Context, value: Value, column: TableColumn, equality: bool) -> Value:
     """An operand as the column compares it. Raises AlderError if it is invalid for the type."""
+    if column.source_type == UUID and value.type.sql == "UUID":
+        text = tree.string_value(value.node.child) if isinstance(value.node, Cast) else None
+        value = Value(tree.cast(value.node, "VARCHAR"), types.TEXT, literal=text or None)
     if not value.is_string_literal:
         return value
     if not (column.source_type or (has_order(context, column) and not equality)):
@@ -86,7 +95,19 @@ def literal(context: Context, value: Value, column: TableColumn, equality: bool)
     elif column.source_type == UUID:
         with suppress(ValueError):
             text = str(uuid.UUID(text))
+    elif column.source_type == LOCAL_TIME and text_times.key_of(text):
+        text = _ZONE.sub(r"\1", text)
     return replace(value, node=tree.string(text), literal=text)
+
+
+def operand(context: Context, value: Value, column: TableColumn) -> Value:
+    """Like :func:`literal`, for any string that is compared with the column."""
+    template = _SPELLINGS.get(column.source_type)
+    if not template or value.kind is not Kind.TEXT or value.type.column:
+        return value
+    if value.is_string_literal:
+        return literal(context, value, column, True)
+    return Value(templates.fill_template(template, value.node), types.TEXT)
 
 
 def compare_label(operator: str, value: Value, label: Value, column: TableColumn) -> Expression:

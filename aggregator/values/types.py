@@ -76,7 +76,7 @@ class Type:
     ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
     were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
 
-    ``column``: the column of a database table whose own rules compare these strings.
+    ``column``: the column of a database table whose own rules compare these values.
     """
 
     kind: Kind
@@ -138,8 +138,9 @@ class Type:
 
     @property
     def has_column(self) -> bool:
-        """True if the values, or values inside them, follow the rules of a table's column."""
-        return self.column is not None or any(one.has_column for one in self._inner())
+        """True if the values, or values inside them, are strings with the rules of a column."""
+        is_own = self.column is not None and self.kind is Kind.TEXT
+        return is_own or any(one.has_column for one in self._inner())
 
     @property
     def string_origins(self) -> frozenset[Origin]:
@@ -421,7 +422,7 @@ def common_type(types: Iterable[Type]) -> Type:
         coerced = any(one.coerced for one in known)
         # What is known about the keys and values of one map does not hold for the others.
         first = known[0]._as_stored() if known[0].has_members else known[0]
-        first = replace(first, column=next((one.column for one in known if one.column), None))
+        first = replace(first, column=next((c.column for c in known if c.column and sql), None))
         return replace(first, sql=sql, origins=origins, coerced=coerced, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]

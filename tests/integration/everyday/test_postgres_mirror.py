@@ -2,6 +2,7 @@
 
 import json
 from concurrent.futures import ThreadPoolExecutor
+from datetime import UTC, datetime
 from decimal import Decimal
 
 import pytest
@@ -168,18 +169,20 @@ def test_numbers_are_exact_or_queries_are_warned(t):
 
 def test_enums_keep_their_order_and_other_types_warn(t):
     t.write("CREATE TYPE size AS ENUM ('small', 'large')")
-    follow(t, "(id int PRIMARY KEY, s size, all_ size[], a inet, c char(4))")
+    follow(t, "(id int PRIMARY KEY, s size, all_ size[], a inet, c char(4), u uuid[])")
     t.write("ALTER TYPE size ADD VALUE 'medium' BEFORE 'large'")
     t.write(
         "INSERT INTO @ VALUES (1, 'large', '{large,small}', '10.0.0.1', 'a'),"
         "(2, 'medium', '{}', '9.0.0.1', 'b'), (3, 'small', NULL, NULL, NULL)"
     )
+    t.write(f"UPDATE @ SET u = '{{{'ab' * 16}}}' WHERE id = 1")
     for query in (
         "SELECT id FROM @ ORDER BY s",
         "SELECT id FROM @ WHERE NOT s < 'small' AND 'large' > s ORDER BY 1",
         "SELECT id FROM @ WHERE (s, id) < ('large', 0) ORDER BY 1",
         "SELECT one FROM @, unnest(all_) AS u(one) ORDER BY one",
         "SELECT id FROM @ WHERE s > ALL (SELECT s FROM @ WHERE id > 1)",
+        f"SELECT id FROM @ WHERE '{'AB' * 16}' = ANY (u)",
         "SELECT id FROM @ WHERE c = 'a   ' OR c IN ('b ') ORDER BY 1",
     ):
         same(t, query)
@@ -197,6 +200,19 @@ def test_enums_keep_their_order_and_other_types_warn(t):
             t.write(f"UPDATE @ SET {column} = '{value.format('tyop')}'")
             t.write(f"ALTER TYPE size RENAME VALUE 'tyop' TO '{column}'")
         assert t.read(f"SELECT count(*) FROM @ WHERE {column}::text LIKE '%tyop%'") == [(0,)]
+
+
+def test_a_time_without_a_zone_is_local_and_has_an_index(t):
+    rows = "SELECT g, '2024-01-15'::timestamp + g * interval '1 hour' FROM generate_series(0, 47) g"
+    follow(t, "(id int PRIMARY KEY, ts timestamp)", f"INSERT INTO @ {rows}")
+    t.db.execute("SET TimeZone = 'America/New_York'")
+    query = f"SELECT count(*) FROM {t.name} WHERE ts < ?"
+    # A timestamp parameter of this client is always an instant.
+    instant = datetime(2024, 1, 15, 17)
+    for bound in (instant, instant.replace(tzinfo=UTC), "2024-01-15 12:00"):
+        assert t.db.execute(query, [bound]).fetchall() == [(12,)], bound
+    plan = t.read("EXPLAIN SELECT 1 FROM @ WHERE ts < TIMESTAMPTZ '2024-01-15 17:00Z'")
+    assert 'for indexes: ts < "2024-01-15 12:00:00"' in str(plan)
 
 
 def test_constant_defaults_and_wider_types_need_no_copy(t):

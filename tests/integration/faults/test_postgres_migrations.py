@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from contextlib import suppress
+from datetime import UTC, datetime
 
 import psycopg
 import pytest
@@ -46,7 +47,7 @@ def test_a_mirror_equals_its_database(version, make, tmp_path):
                 write(pg, rng, number + 100)
                 if number % 3 == 2:
                     check_queries(pg, port, rng, 20)
-            check_queries(pg, port, rng, 200)
+            check_queries(pg, port, rng, volume.size(200, 1_000))
             with server.connect() as db:
                 comparison = TableComparison(db, tmp_path, 1 << 30, 60, lambda _: None)
                 for table in shop.TABLES:
@@ -78,3 +79,9 @@ def check_queries(pg, port, rng, count):
             original, query = shop.query(rng)
             form = list if "ORDER BY state " in f"{query} " else Counter
             assert form(ours.execute(query)) == form(theirs.execute(original)), query
+            if zone != "UTC":
+                bound = datetime(2026, 3, 1, 6, tzinfo=rng.choice([None, UTC]))
+                query = "SELECT count(*) FROM parent WHERE wall < %s OR seen = %s"
+                assert (
+                    len({one.execute(query, [bound] * 2).fetchone() for one in (ours, theirs)}) == 1
+                )

@@ -2,6 +2,7 @@
 
 from followed_table import LARGE
 
+_WINTER = ["'2026-03-01 05:59'", "'2026-03-01 08:00'"]
 VALUES = {
     "n": ("int", ["0", "1", "-7", "42", "1000000"]),
     "price": ("numeric(9,2)", ["0.1", "0.2", "19.99", "-5"]),
@@ -11,7 +12,7 @@ VALUES = {
     "code": ("char(6)", ["'de'", "'Dutch'", "''", "'en '"]),
     "state": ("state", ["'new'", "'paid'", "'closed'"]),
     "seen": ("timestamptz", ["'2026-03-01 08:00+02'", "'2025-12-31 23:59:59.5Z'"]),
-    "wall": ("timestamp", ["'2024-03-30 01:00'", "'2024-03-31 02:30'", "'2024-03-31'"]),
+    "wall": ("timestamp", ["'2024-03-30 01:00'", "'2024-03-31 02:30'", "'2024-03-31'", *_WINTER]),
     "ref": ("uuid", [f"'{'0a' * 16}'", "'C4CA4238-A0B9-2382-0DCC-509A6F75849B'"]),
     "raw": ("bytea", ["'abc'", "'\\x616263'", "'\\x00ff'", "''"]),
     "f": ("float8", ["'NaN'", "'-Infinity'", "1.5"]),
@@ -62,6 +63,12 @@ QUERIES = [
     "SELECT id, date_trunc('day', wall), seen::date FROM @ WHERE wall <op> <wall> OR wall > seen",
     "SELECT id, raw, length(raw), md5(raw) FROM @ WHERE raw <op> <raw> OR raw IN (<raw>, <raw>)",
     "SELECT id, ref::text FROM @ WHERE ref <op> <ref> OR ref IN (<ref>)",
+    "SELECT id, wall <op> timestamptz <seen> FROM @ WHERE wall <op> timestamptz <wall>",
+    "SELECT id FROM @ WHERE wall <op> <seen> OR wall > <wall>::timestamptz - interval '9 days'",
+    "SELECT id, (n, state, id) <op> (<n>, <state>, <id>), (code, n) <op> (<code>, <n>) FROM @",
+    "SELECT id, <code> = ANY (ARRAY[code]) FROM @ WHERE ref <op> <ref>::uuid",
+    "SELECT a.id, b.id FROM @ a JOIN @ b ON a.code = (b.code || ' ')::varchar WHERE a.id < 9",
+    "SELECT id, ratio + price, n - ratio, 3 * ratio, ratio % 7 FROM @ WHERE ratio + 1 <op> <ratio>",
     "SELECT id FROM @ WHERE f <op> <f>",
     "SELECT id FROM @ WHERE f IN (<f>, <f>)",
     "SELECT count(DISTINCT took), count(DISTINCT code), count(DISTINCT ratio) FROM @",
