@@ -21,8 +21,10 @@ from release_data import (
     DEFINITIONS,
     FILES,
     FOLLOWED,
+    MIGRATIONS,
     PARQUET,
     QUESTIONS,
+    TABLES,
     TYPED,
     deep_event,
     documents,
@@ -47,6 +49,7 @@ from release_folder import (
     quarantines,
     serving,
 )
+from source_database import source_database
 from waiting import eventually
 from webhook_receiver import receiving
 
@@ -107,6 +110,21 @@ def sealed(connection: Connection, root: Path) -> None:
     eventually(lambda: _is_accelerated(connection), "the acceleration of a view")
 
 
+def mirrored(connection: Connection, root: Path) -> None:
+    """Follows tables through a new copy and a column with a default, and then pauses them."""
+    with source_database() as pg:
+        pg.sql(TABLES)
+        connection.mirror(pg.url())
+        both = "SELECT count(*) FROM bills, marks"
+        for sql in MIGRATIONS:
+            connection.execute(both, min_lsn=pg.lsn()).fetchall()
+            pg.sql(sql)
+        connection.execute(both, min_lsn=pg.lsn()).fetchall()
+        for name in ("bills", "marks"):
+            connection.change_sources(name, paused=True)
+    await_sealed(connection)
+
+
 def replicated(connection: Connection, root: Path) -> None:
     """Splits a shard, gives a collection two replicas, and leaves the jobs in the catalog."""
     cluster = connection.cluster
@@ -134,6 +152,7 @@ ARCHIVES = "leaf.archive_tombstones = 1\nleaf.archive_wait_s = 0.0"
 STAGES: tuple[tuple[Step, str], ...] = (
     (merged, f"{SEALS_AT_ONCE}leaf.merge_factor = 2\ntailer.decode.depth_max = 4"),
     (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2\n{ARCHIVES}"),
+    (mirrored, f"{SEALS_AT_ONCE}leaf.merge_factor = 0"),
     (replicated, "leaf.merge_factor = 0"),
     (granted, "leaf.merge_factor = 0"),
     (live, "leaf.merge_factor = 0"),

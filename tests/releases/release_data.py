@@ -77,6 +77,22 @@ DEFINITIONS = (
 
 FOLLOWED = "followed"
 """A collection whose log has the state of a connector."""
+TABLES = """
+CREATE TYPE step AS ENUM ('new', 'paid', 'closed');
+CREATE TABLE bills (id int PRIMARY KEY, step step, total numeric(9,2), took interval, code char(4));
+INSERT INTO bills
+SELECT n, (enum_range(NULL::step))[n % 3 + 1], n / 10.0, n * interval '1 hour', 'c'
+FROM generate_series(1, 30) n;
+CREATE TABLE marks (n int);
+ALTER TABLE marks REPLICA IDENTITY FULL;
+INSERT INTO marks VALUES (1), (1), (1), (2)
+"""
+"""A PostgreSQL database that is mirrored."""
+MIGRATIONS = (
+    "ALTER TABLE bills RENAME took TO open_for",
+    "ALTER TABLE bills ADD rate numeric(3,2) DEFAULT 0.19",
+    "UPDATE bills SET rate = 0.07 WHERE id < 4; DELETE FROM marks WHERE ctid = '(0,1)'",
+)
 QUESTIONS = (
     *(
         f"SELECT count(*), md5(string_agg(_id || _doc, ' ' ORDER BY _id)) FROM {name}"
@@ -114,6 +130,9 @@ QUESTIONS = (
     "SELECT kind, n, total, last FROM sums ORDER BY kind",
     "SELECT kind, n FROM sums@1 ORDER BY kind",
     "EXECUTE busiest(kind := 'view')",
+    "SELECT step, sum(total), sum(rate), sum(open_for)::VARCHAR FROM bills WHERE code = 'c ' "
+    "GROUP BY step ORDER BY step",
+    "SELECT n FROM marks ORDER BY n",
 )
 
 SALE = pa.schema(

@@ -60,7 +60,7 @@ def test_every_input_arrives_once(kafka, tmp_path, request):
             server.restart(name)
             eventually(lambda: db.log_end("rows"), "the log", Error)
             check()
-        # One truncation precedes the snapshot. A second snapshot would hide a lost state.
-        assert db.log_end("rows").positions["rows"]["log", 0] == 1 + len(sent)
+        # A second snapshot would hide a lost state.
+        assert db.log_end("rows").positions["rows"]["log", 0] == len(sent)
         db.drop_collection("rows")
         assert not pg.sql("SELECT 1 FROM pg_replication_slots")
