@@ -118,6 +118,7 @@ class NodeConfig:
       in ``data``.
     - ``log``: the Kafka brokers that store appended records; by default the controller stores them.
     - ``checkpoints``: where leaves store checkpoints, from which new replicas start.
+    - ``storage``: like ``checkpoints``, and leaves also move their old segments there.
     - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
     - ``auth``, ``tls``: authentication and encryption.
     - ``memory_bytes``: the memory budget of a leaf or an aggregator; 0 for the default.
@@ -139,6 +140,7 @@ class NodeConfig:
     auth: Mapping[str, object] = field(default_factory=dict)
     tls: TlsSettings = field(default_factory=TlsSettings)
     memory_bytes: int = 0
+    storage: str = ""
 
     def __post_init__(self) -> None:
         check_listen(self.listen)

@@ -15,6 +15,7 @@ from alder.states.jobs import Job, JobState, Step
 from alder.v1.backup_pb2 import BackupManifest
 from alder_common.backup.manifest import CATALOG, CATALOG_FILE, LOG
 from alder_common.backup.plan import Plan, plan_of
+from alder_common.backup.segment_copies import restore_segments, storage_for
 from alder_common.backup.staging import staged
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import Tell, download
@@ -33,13 +34,16 @@ def restore(
     to: Mapping[str, PositionVector],
     as_of_backup: bool,
     tell: Tell,
+    storage: str = "",
 ) -> Plan:
     """Restores a backup into the data directory ``data``.
 
-    ``wanted`` is the backup's id, or None for the newest backup. Raises AlderError and OSError.
+    ``wanted`` is the backup's id, or None for the newest backup. ``storage`` is the object storage
+    of the restored server, if it needs one. Raises AlderError and OSError.
     """
     backup_id = store.find(wanted)
     plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
+    target = storage_for(plan.parts, store, storage)
     with staged(data, plan) as built:
         asyncio.run(
             download(plan.parts, lambda one: asyncio.to_thread(store.chunk, one), built, tell)
@@ -51,6 +55,8 @@ def restore(
             _prepare_catalog(built / CATALOG_FILE, plan)
         # A log in Kafka is not part of the backup, and may have newer records.
         _prepare_shards(built, plan, (plan.whole and LOG in plan.owners) or as_of_backup, tell)
+        if target is not None:
+            asyncio.run(restore_segments(plan.parts, store, target, built, tell))
     return plan
 
 

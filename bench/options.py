@@ -72,6 +72,8 @@ ROWS: Final = (
     "selective-queries",
     "busy-appends",
     "postgres-source",
+    "object-storage",
+    "object-storage-ingest",
 )
 
 
@@ -157,6 +159,10 @@ class Options:
     explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
     segments: int = _size(10_000, "the most segments in `many-segments`")
     replaced_keys: int = _size(200_000, "keys in `replaced-rows`")
+    storage_events: int = _size(20_000_000, "JSONBench events in `object-storage`")
+    storage_disk_mb: int = _size(256, "the disk limit in the rows on object storage")
+    storage_s: float = _size(900.0, "seconds of upserts in `object-storage-ingest`")
+    storage_rate: int = _size(10_000, "upserts per second in that row")
     narrow_events: int = _size(
         50_000_000, "events in `narrow-events`; `selective-queries` also loads a tenth"
     )
@@ -209,6 +215,9 @@ SHORT: Final = Options(
     explore_events=50_000,
     segments=200,
     replaced_keys=2_000,
+    storage_events=300_000,
+    storage_disk_mb=24,
+    storage_s=10.0,
     narrow_events=100_000,
     sparse_events=1_000,
     scan_tpch_scale=0.01,

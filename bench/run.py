@@ -46,6 +46,7 @@ from bench.rows import (
     shippers,
     sparse,
     ssb,
+    storage,
     tpch,
     upserts,
     words,
@@ -108,6 +109,8 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "rare-words": words.rare_words,
     "many-segments": segments.many_segments,
     "replaced-rows": segments.replaced_rows,
+    "object-storage": storage.queries,
+    "object-storage-ingest": storage.keyed_ingest,
     "narrow-events": narrow.narrow_events,
     "selective-queries": selective.selective_queries,
 }

@@ -13,12 +13,14 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from alder.common_errors import invalid, unavailable
 from alder.v1 import common_pb2, erasure_pb2, leaf_pb2, quarantine_pb2
 from alder_common.backup.checkpoints import Checkpoints
 from alder_common.backup.shard_checkpoints import ShardCheckpoints
 from alder_common.cluster.source_history import History, WholeHistory
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
 from alder_common.host.machine import machine_if
+from alder_common.interfaces.health import problem_of
 from alder_common.interfaces.tiers import MakeDocumentColumns
 from alder_common.messages.push import PushFields
 from alder_common.tasks.lanes import Workers
@@ -37,7 +39,7 @@ from leaf.calls.readiness import Readiness
 from leaf.calls.record_search import find_records
 from leaf.calls.replicas import ReplicaCalls
 from leaf.calls.responses import describe_caches, describe_shard, fragment_responses
-from leaf.calls.samples import cache_samples, shard_samples
+from leaf.calls.samples import cache_samples, shard_samples, storage_samples
 from leaf.calls.uploads import Uploads
 from leaf.node.copying.build import BuildTools
 from leaf.node.copying.copier import Copier
@@ -51,10 +53,13 @@ from leaf.node.refill import Refills
 from leaf.node.repair import Repair
 from leaf.node.scrubber import Scrubber
 from leaf.node.threads import uninterrupted
+from leaf.node.tier.service import Tier
 from leaf.node.view_partials import ViewPartialsBuilder
 from leaf.node.warmup import warm_up
 from leaf.node.worker_processes import WorkerProcesses
+from leaf.remote.reading import ObjectStorage
 from leaf.settings import LeafSettings
+from leaf.shard.offload_choice import fitted
 from leaf.shard.shard import Shard
 from leaf.snapshot.mapped_rows import remove_leftovers
 
@@ -76,6 +81,7 @@ class Leaf:
         documents: MakeDocumentColumns | None = None,
         peers: Peers | None = None,
         checkpoints: str = "",
+        storage: str = "",
     ) -> None:
         """Creates the components of a leaf, without starting them.
 
@@ -87,8 +93,14 @@ class Leaf:
           merge patches are rejected.
         - ``peers`` finds the leaves from which replicas are copied.
         - ``checkpoints`` is the directory or bucket for regular checkpoints.
+        - ``storage`` is the same, and also takes the old segments.
         """
-        settings = settings or LeafSettings()
+        settings, self._objects = settings or LeafSettings(), None
+        if storage:
+            if checkpoints.rstrip("/") not in ("", storage.rstrip("/")):
+                raise invalid("`storage` also keeps the checkpoints; remove `checkpoints`")
+            settings, checkpoints = fitted(settings), storage
+            self._objects = ObjectStorage.at(storage, directory, settings.fetch_timeout_s)
         history = history or WholeHistory()
         self._store = ShardCheckpoints(checkpoints) if checkpoints else None
         self._node_id = node_id
@@ -102,15 +114,37 @@ class Leaf:
         self._copy_threads = ThreadPoolExecutor(4, "leaf-copy")
         self._tools = fragment_tools(settings, directory)
         self._shards = Shards(
-            node_id, directory, settings, self._maintenance_threads, history, documents
+            node_id,
+            directory,
+            settings,
+            self._maintenance_threads,
+            history,
+            documents,
+            self._objects,
         )
         self._readiness = Readiness(node_id, self._shards, follower, settings)
         self._workers = WorkerProcesses(settings.seal_workers, directory, seal_executor)
         self._disk_free_bytes = disk_free_bytes or (lambda: shutil.disk_usage(directory).free)
+        self._tier = (
+            None
+            if self._objects is None
+            else Tier(
+                self._shards,
+                self._objects,
+                storage,
+                directory,
+                settings,
+                self._readiness.changed,
+                self._suspect,
+            )
+        )
         self._create_copier(history, documents, peers)
         self._create_background_work(history)
         self._create_calls()
         self._loops = Supervisor()
+
+    def _suspect(self, key: ShardKey) -> None:
+        self._repair.suspect(key)
 
     def _create_copier(
         self, history: History, documents: MakeDocumentColumns | None, peers: Peers | None
@@ -135,6 +169,7 @@ class Leaf:
             settings,
             documents,
             self._store,
+            self._tier,
         )
         self._copier = Copier(tools, self._tools, installed, self._readiness.changed)
 
@@ -181,9 +216,11 @@ class Leaf:
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = VerifyCalls(shards, readiness, repair, queries, tools)
-        self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads)
+        tier, read = self._tier, self._objects.requests.read if self._objects else None
+        url = tier.store.url if tier else ""
+        self._copies = CheckpointCalls(shards, readiness, self._maintenance_threads, url)
         scrub = SourceScrub(self._copy_threads).sound_in
-        self.checkpoints = Checkpoints(self._directory, self._copies.take, scrub)
+        self.checkpoints = Checkpoints(self._directory, self._copies.take, scrub, read)
         self._uploads = (
             None
             if self._store is None
@@ -199,6 +236,7 @@ class Leaf:
             self._disk_free_bytes,
             settings,
             self._uploads,
+            tier,
         )
 
     async def start(self) -> None:
@@ -225,6 +263,8 @@ class Leaf:
         self._loops.supervise("replica replacement", self._scrubber.replace_forever)
         if self._uploads:
             self._loops.supervise("checkpoint uploads", self._uploads.run_forever)
+        if self._tier:
+            await self._tier.start(self._loops)
 
     async def _follow_forever(self) -> None:
         """Opens and removes shards as the catalog changes, until cancelled."""
@@ -273,6 +313,8 @@ class Leaf:
         await self._repair.drain()
         await self.checkpoints.close()
         await self._shards.close()
+        if self._tier:
+            self._tier.close()
         self._workers.close()
         for pool in (self._apply_threads, self._query_threads, self._maintenance_threads):
             pool.shutdown()
@@ -392,6 +434,7 @@ class Leaf:
             shards=descriptions,
             caches=self._caches(),
             problems=self.problems(),
+            storage=self._tier.describe() if self._tier else None,
             machine=await machine_if(request.with_machine),
         )
 
@@ -399,7 +442,8 @@ class Leaf:
         """The replica and cache metrics, as Prometheus samples."""
         shards, catalog = self.open_shards(), self._follower.snapshot
         of_shards = await asyncio.to_thread(shard_samples, shards, catalog)
-        return [*of_shards, *cache_samples(self._caches())]
+        of_storage = storage_samples(self._tier.describe()) if self._tier else ()
+        return [*of_shards, *cache_samples(self._caches()), *of_storage]
 
     def _caches(self) -> list[leaf_pb2.CacheDescription]:
         caches = {
@@ -420,9 +464,12 @@ class Leaf:
         return await self._replicas.report(request)
 
     def problems(self) -> list[common_pb2.Problem]:
-        """Lists the current problems with serving replicas and with checkpoint uploads."""
-        of_uploads = self._uploads.problems() if self._uploads else []
-        return self._repair.problems(self._node_id) + of_uploads
+        """Lists the current problems with serving replicas, checkpoints and object storage."""
+        of_store = [one for part in (self._uploads, self._tier) if part for one in part.problems()]
+        if not self._tier and any(one.objects() for one in self._shards.all().values()):
+            error = unavailable("its old segments are in object storage; start it with `storage`")
+            of_store.append(problem_of("storage", self._node_id, error))
+        return self._repair.problems(self._node_id) + of_store
 
     async def check_index(
         self, request: leaf_pb2.CheckIndexRequest, timeout_s: float | None = None

@@ -91,6 +91,10 @@ class LeafSettings:
     """
     disk_free_bytes_min: int = 256 << 20
     """Pushes are rejected when the disk has less free space than this. Queries continue."""
+    disk_bytes: int = 0
+    """With object storage, the limit for a leaf's replicas and cache; 0 for half of the space."""
+    fetch_timeout_s: float = 10.0
+    """How long a read from object storage may take, with its retries."""
     open_stores: int = 64
     """While more replicas than this have their files open, those of idle replicas are closed."""
     store_idle_s: float = 30.0

@@ -285,6 +285,12 @@ def shard_line(scan: leaf_pb2.ShardScan) -> str:
     line += f"; by {_ENGINES.get(scan.engine, 'the engine')}"
     if scan.pages_read or scan.pages_cached:
         line += f"; {_count(scan.pages_read, 'page')} read, {scan.pages_cached} from memory"
+    if scan.storage_requests or scan.storage_hits:
+        line += (
+            f"; object storage: {_count(scan.storage_requests, 'request')}, "
+            f"{scan.storage_bytes / 1e6:.1f} MB, "
+            f"{_count(scan.storage_hits, 'page')} from the disk cache"
+        )
     return line
 
 

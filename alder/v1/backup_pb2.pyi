@@ -9,18 +9,20 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HoldCheckpointRequest(_message.Message):
-    __slots__ = ("node_id", "shards", "with_data", "scrub", "backup_store")
+    __slots__ = ("node_id", "shards", "with_data", "scrub", "backup_store", "knows_objects")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     WITH_DATA_FIELD_NUMBER: _ClassVar[int]
     SCRUB_FIELD_NUMBER: _ClassVar[int]
     BACKUP_STORE_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[CheckpointShard]
     with_data: bool
     scrub: bool
     backup_store: str
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ..., backup_store: _Optional[str] = ...) -> None: ...
+    knows_objects: bool
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ..., backup_store: _Optional[str] = ..., knows_objects: _Optional[bool] = ...) -> None: ...
 
 class CheckpointShard(_message.Message):
     __slots__ = ("collection_id", "shard", "complete")
@@ -90,18 +92,22 @@ class CheckpointTopic(_message.Message):
     def __init__(self, begin: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., paused: _Optional[bool] = ..., erased: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class CheckpointPart(_message.Message):
-    __slots__ = ("directory", "files", "topic", "positions", "generation")
+    __slots__ = ("directory", "files", "topic", "positions", "generation", "objects", "storage")
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
+    OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_FIELD_NUMBER: _ClassVar[int]
     directory: str
     files: _containers.RepeatedCompositeFieldContainer[CheckpointFile]
     topic: str
     positions: _common_pb2.PositionVector
     generation: int
-    def __init__(self, directory: _Optional[str] = ..., files: _Optional[_Iterable[_Union[CheckpointFile, _Mapping]]] = ..., topic: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., generation: _Optional[int] = ...) -> None: ...
+    objects: _containers.RepeatedCompositeFieldContainer[FileChunk]
+    storage: str
+    def __init__(self, directory: _Optional[str] = ..., files: _Optional[_Iterable[_Union[CheckpointFile, _Mapping]]] = ..., topic: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., generation: _Optional[int] = ..., objects: _Optional[_Iterable[_Union[FileChunk, _Mapping]]] = ..., storage: _Optional[str] = ...) -> None: ...
 
 class CheckpointFile(_message.Message):
     __slots__ = ("name", "chunks")
@@ -120,14 +126,16 @@ class FileChunk(_message.Message):
     def __init__(self, sha256: _Optional[str] = ..., size_bytes: _Optional[int] = ...) -> None: ...
 
 class ReadChunkRequest(_message.Message):
-    __slots__ = ("node_id", "checkpoint_id", "sha256")
+    __slots__ = ("node_id", "checkpoint_id", "sha256", "offset")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINT_ID_FIELD_NUMBER: _ClassVar[int]
     SHA256_FIELD_NUMBER: _ClassVar[int]
+    OFFSET_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     checkpoint_id: str
     sha256: str
-    def __init__(self, node_id: _Optional[str] = ..., checkpoint_id: _Optional[str] = ..., sha256: _Optional[str] = ...) -> None: ...
+    offset: int
+    def __init__(self, node_id: _Optional[str] = ..., checkpoint_id: _Optional[str] = ..., sha256: _Optional[str] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ReadChunkResponse(_message.Message):
     __slots__ = ("data",)

@@ -9,6 +9,8 @@ A checkpoint is a point-in-time copy of a node's files. The modules are:
 - `shard_checkpoints`: leaves periodically upload checkpoints of their shards to the same kind of
   store. These are called regular checkpoints.
 - `pruning`, `claims`: leaves remove old regular checkpoints.
+- `pins`: replicas protect their segments in object storage from pruning.
+- `segment_copies`: backups and restores copy such segments to another store.
 - `expiry`: the prune command removes old backups.
 - `pieces`: a leaf streams a checkpoint directly to another leaf.
 """

@@ -51,6 +51,8 @@ Scrub = Callable[[Path], Coroutine[Any, Any, str]]
 It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't confirm that the
 data is intact.
 """
+ReadSegment = Callable[[str, int, int], bytes]
+"""A blocking callback that reads a byte range of a segment in object storage."""
 _Hashes = dict[str, list[tuple[str, int]]]
 """The SHA-256 and size of each chunk, by the file's name, inode, size and mtime."""
 
@@ -61,16 +63,25 @@ class _Held:
     scrubbing: asyncio.Task[str] | None = None
     places: dict[str, tuple[Path, int]] = field(default_factory=dict)
     """The file and the offset of each chunk."""
+    objects: dict[str, int] = field(default_factory=dict)
+    """The size of each segment in object storage."""
 
 
 class Checkpoints:
     """Implements :class:`alder_common.interfaces.checkpoints.CheckpointClient` for a node."""
 
-    def __init__(self, directory: Path, take: Take, scrub: Scrub | None = None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        take: Take,
+        scrub: Scrub | None = None,
+        read_segment: ReadSegment | None = None,
+    ) -> None:
         """Sets up checkpoints for the node whose data directory is ``directory``."""
         self._directory = directory / CHECKPOINTS
         self._take = take
         self._scrub = scrub
+        self._read_segment = read_segment
         self._run = secrets.token_hex(8)
         self._held: dict[str, _Held] = {}
         self._removals: set[asyncio.Task[None]] = set()
@@ -108,6 +119,8 @@ class Checkpoints:
             with self._disk_errors():
                 checkpoint = await asyncio.shield(taking)
                 checkpoint.checkpoint_id, checkpoint.run = name, self._run
+                for part in checkpoint.parts:
+                    held.objects |= {one.sha256: one.size_bytes for one in part.objects}
                 yield HoldCheckpointResponse(checkpoint=checkpoint)
                 if request.with_data and request.scrub and self._scrub:
                     held.scrubbing = asyncio.create_task(self._scrub(held.directory))
@@ -136,6 +149,14 @@ class Checkpoints:
         Raises AlderError(UNAVAILABLE) if the checkpoint no longer exists.
         """
         held = self._held.get(request.checkpoint_id)
+        if (
+            held
+            and self._read_segment
+            and 0 <= request.offset < held.objects.get(request.sha256, 0)
+        ):
+            end = min(request.offset + CHUNK_BYTES, held.objects[request.sha256])
+            data = await asyncio.to_thread(self._read_segment, request.sha256, request.offset, end)
+            return ReadChunkResponse(data=data)
         if held is None or request.sha256 not in held.places:
             raise unavailable(
                 "the checkpoint with this chunk is gone because the node restarted or the "

@@ -64,14 +64,15 @@ class Notice:
             "try again"
         )
 
-    def contested(self, folder: str) -> frozenset[str]:
+    def contested(self, folder: str, now_s: Callable[[], float] | None = None) -> frozenset[str]:
         """Returns the chunks of this notice that also appear in another notice in ``folder``.
 
         Expired notices in ``folder`` still count for this result, and are then deleted.
+        ``now_s`` reads the store's clock, and is needed if this notice was not posted.
         """
         named: set[str] = set()
         others = self._objects.listing(folder)
-        oldest_s = self.posted_s() - VALID_S[folder] if others else 0.0
+        oldest_s = (now_s or self.posted_s)() - VALID_S[folder] if others else 0.0
         for name, listed in others.items():
             with suppress(FileNotFoundError):
                 named.update(self._objects.get(f"{folder}/{name}").decode("latin-1").split())

@@ -29,10 +29,12 @@ from alder.v1.backup_pb2 import (
     FileChunk,
     HoldCheckpointRequest,
     HoldCheckpointResponse,
+    ReadChunkRequest,
 )
-from alder_common.backup.checkpoints import checked_chunk
+from alder_common.backup.checkpoints import READ_S_MAX, checked_chunk
 from alder_common.backup.claims import claimed
-from alder_common.backup.manifest import leaf_folder
+from alder_common.backup.manifest import leaf_folder, objects_of
+from alder_common.backup.segment_copies import copy_segment
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import Move, Tell, move_all
 from alder_common.interfaces.checkpoints import CONTROLLER, CheckpointClient
@@ -121,7 +123,7 @@ class Backup:
             first = next(iter(left.values()))
             leaf, is_last = first[0], len(first) == 1
             keys = [key for key, one in left.items() if (one[0], len(one) == 1) == (leaf, is_last)]
-            request = HoldCheckpointRequest(node_id=leaf)
+            request = HoldCheckpointRequest(node_id=leaf, knows_objects=True)
             for owner, shard in keys:
                 request.shards.add(collection_id=owner, shard=shard, complete=not is_last)
             try:
@@ -150,6 +152,7 @@ class Backup:
         placement = _placement(catalog)
         total = sum(len(node.checkpoint.parts) for node in held)
         moves: dict[str, Move] = {}
+        segments: dict[str, Move] = {}
         for node in held:
             for place in range(len(node.checkpoint.parts)):
                 done += 1
@@ -164,15 +167,21 @@ class Backup:
                     for file in part.files
                     for chunk in file.chunks
                 }
+                segments |= {
+                    one.sha256: (one, partial(self._copy_segment, node, one))
+                    for one in part.objects
+                }
                 if node.node_id == CONTROLLER:
                     manifest.parts.append(part)
                 else:
                     leaves = placement[node.shards[place]]
                     manifest.parts.extend(_on(one, part, node.node_id, catalog) for one in leaves)
         complete = partial(self.store.put_manifest, manifest)
-        async with claimed(self.store.objects, moves, complete, self.tell):
+        async with claimed(self.store.objects, [*moves, *segments], complete, self.tell):
             stored = await asyncio.to_thread(self.store.chunk_sizes)
             lacking = [one for name, one in moves.items() if stored.get(name) != one[0].size_bytes]
+            absent = await asyncio.to_thread(self.store.lacking, objects_of(manifest.parts))
+            lacking += [segments[one.sha256] for one in absent]
             await move_all(lacking, self.tell)
             manifest.added_bytes = sum(chunk.size_bytes for chunk, _ in lacking)
 
@@ -181,6 +190,21 @@ class Backup:
             name = node.checkpoint.checkpoint_id
             data = await checked_chunk(self.nodes, node.node_id, name, path, chunk)
         await asyncio.to_thread(self.store.put_chunk, chunk, data)
+
+    async def _copy_segment(self, node: _Held, segment: FileChunk) -> None:
+        """Copies through the leaf, because this process may not reach the leaf's object storage."""
+
+        async def read(offset: int) -> bytes:
+            request = ReadChunkRequest(
+                node_id=node.node_id,
+                checkpoint_id=node.checkpoint.checkpoint_id,
+                sha256=segment.sha256,
+                offset=offset,
+            )
+            with _naming(node.node_id):
+                return (await self.nodes.read_chunk(request, READ_S_MAX)).data
+
+        await copy_segment(segment, read, self.store)
 
 
 def _on(leaf: str, shard: CheckpointPart, copied_from: str, catalog: Snapshot) -> CheckpointPart:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1.backup_pb2 import BackupManifest
-from alder_common.backup.manifest import chunks_of
+from alder_common.backup.manifest import chunks_of, objects_of
 from alder_common.backup.pruning import Pruner
 from alder_common.backup.store import MANIFESTS, BackupStore
 
@@ -48,6 +48,7 @@ def inventory(store: BackupStore, tell: Callable[[str], None] = lambda _: None) 
             problems[backup_id] = error
             continue
         lacking = sum(sizes.get(chunk.sha256) != chunk.size_bytes for chunk in chunks_of(one.parts))
+        lacking += len(store.lacking(objects_of(one.parts)))
         if lacking:
             why = f"backup {backup_id} is incomplete: it lacks {lacking} of its chunks"
             problems[backup_id] = AlderError(Reason.CORRUPT, why)

@@ -13,7 +13,9 @@ from alder.common_errors import corrupt, unsupported
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk
 from alder_common.backup.checkpoints import CHECKPOINTS
 
-BACKUP_FORMAT: Final = 1
+BACKUP_FORMAT: Final = 2
+"""The newest format version, for a manifest that names segments in object storage."""
+BASE_VERSION: Final = 1
 LOG: Final = "log"
 CATALOG: Final = "catalog"
 CATALOG_FILE: Final = "catalog.sqlite"
@@ -27,7 +29,8 @@ SHA256: Final = re.compile(r"[0-9a-f]{64}")
 def encode(manifest: BackupManifest) -> bytes:
     """Serializes a manifest for the backup store."""
     content = json_format.MessageToDict(manifest, preserving_proto_field_name=True)
-    return orjson.dumps({"format": BACKUP_FORMAT, "sha256": _checksum(content), "backup": content})
+    version = BACKUP_FORMAT if any(objects_of(manifest.parts)) else BASE_VERSION
+    return orjson.dumps({"format": version, "sha256": _checksum(content), "backup": content})
 
 
 def decode(data: bytes, where: str) -> BackupManifest:
@@ -68,6 +71,11 @@ def chunks_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
     return (chunk for part in parts for file in part.files for chunk in file.chunks)
 
 
+def objects_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
+    """Yields the segments that the given manifest entries have in object storage."""
+    return (one for part in parts for one in part.objects)
+
+
 def size_bytes(parts: Iterable[CheckpointPart]) -> int:
     """The total size of all files in the given manifest entries."""
     return sum(chunk.size_bytes for chunk in chunks_of(parts))
@@ -84,6 +92,6 @@ def _check_names(manifest: BackupManifest) -> None:
         for name in (*folders, *(file.name for file in part.files)):
             if not _NAME.fullmatch(name):
                 raise ValueError(f"{name!r} is not a valid file name")
-    for chunk in chunks_of(manifest.parts):
+    for chunk in (*chunks_of(manifest.parts), *objects_of(manifest.parts)):
         if not SHA256.fullmatch(chunk.sha256):
             raise ValueError(f"{chunk.sha256!r} is not a valid chunk name")

@@ -15,7 +15,7 @@ from obstore.exceptions import BaseError
 from alder.common_errors import invalid
 from alder_common.s3.access import as_unavailable, demands_checksum, open_s3
 
-_UNFINISHED: Final = ".unfinished"
+UNFINISHED: Final = ".unfinished"
 
 
 class Listed(NamedTuple):
@@ -30,6 +30,9 @@ class Objects(Protocol):
 
     Methods raise OSError or AlderError.
     """
+
+    keeps_versions: bool
+    """True once a write has shown that the store keeps the earlier versions of objects."""
 
     def listing(self, folder: str) -> dict[str, Listed]:
         """Lists all objects below a folder, keyed by their paths relative to it."""
@@ -47,15 +50,24 @@ class Objects(Protocol):
         """Reads an object. Raises FileNotFoundError if it does not exist."""
         ...
 
-    def put(self, key: str, data: bytes) -> None:
+    def get_range(self, key: str, begin: int, end: int) -> bytes:
+        """Reads a part of an object. Raises FileNotFoundError if the object does not exist."""
+        ...
+
+    def put(self, key: str, data: bytes | memoryview) -> None:
         """Stores an object durably and atomically."""
         ...
 
+    def unfinished(self, folder: str) -> list[str]:
+        """Lists what running or interrupted writes have left. Each name begins with the key's."""
+        ...
 
-def objects_at(location: str, retries: int) -> Objects:
+
+def objects_at(location: str, retries: int, timeout_s: float = 0.0) -> Objects:
     """Opens the object store at a location, which is a directory or ``s3://bucket/prefix``.
 
-    Raises AlderError(INVALID_ARGUMENT) for any other location.
+    ``timeout_s`` replaces the default time limit of a request, 30 seconds. Raises
+    AlderError(INVALID_ARGUMENT) for any other location.
     """
     scheme, is_url, rest = location.partition("://")
     if location and not is_url:
@@ -64,7 +76,7 @@ def objects_at(location: str, retries: int) -> Objects:
         return DirectoryObjects(Path(rest))
     bucket, _, prefix = rest.partition("/")
     if scheme == "s3" and bucket:
-        return S3Objects(bucket, prefix.strip("/"), retries)
+        return S3Objects(bucket, prefix.strip("/"), retries, timeout_s)
     raise invalid(
         f"{location!r} is not a valid backup location; use a directory or s3://BUCKET/PREFIX"
     )
@@ -72,6 +84,8 @@ def objects_at(location: str, retries: int) -> Objects:
 
 class DirectoryObjects:
     """Stores objects as local files. obstore's local store is not used because it can't fsync."""
+
+    keeps_versions = False
 
     def __init__(self, root: Path) -> None:
         self._root = root
@@ -86,7 +100,7 @@ class DirectoryObjects:
             if path.is_dir():
                 below = self.listing(f"{folder}/{path.name}")
                 found |= {f"{path.name}/{name}": one for name, one in below.items()}
-            elif path.suffix != _UNFINISHED:
+            elif path.suffix != UNFINISHED:
                 with suppress(FileNotFoundError):
                     status = path.stat()
                     found[path.name] = Listed(status.st_size, status.st_mtime)
@@ -107,10 +121,17 @@ class DirectoryObjects:
     def get(self, key: str) -> bytes:
         return (self._root / key).read_bytes()
 
-    def put(self, key: str, data: bytes) -> None:
+    def get_range(self, key: str, begin: int, end: int) -> bytes:
+        with (self._root / key).open("rb", buffering=0) as file:
+            return os.pread(file.fileno(), end - begin, begin)
+
+    def unfinished(self, folder: str) -> list[str]:
+        return [path.name for path in (self._root / folder).glob(f"*{UNFINISHED}")]
+
+    def put(self, key: str, data: bytes | memoryview) -> None:
         path = self._root / key
         make_directory(path.parent)
-        new = path.with_name(secrets.token_hex(8) + _UNFINISHED)
+        new = path.with_name(f"{path.name}.{secrets.token_hex(8)}{UNFINISHED}")
         try:
             new.write_bytes(data)
             sync(new)
@@ -124,9 +145,10 @@ class DirectoryObjects:
 class S3Objects:
     """Stores objects below a prefix in an S3 bucket."""
 
-    def __init__(self, bucket: str, prefix: str, retries: int) -> None:
+    def __init__(self, bucket: str, prefix: str, retries: int, timeout_s: float = 0.0) -> None:
+        self.keeps_versions = False
         self._url = f"s3://{bucket}"
-        self._open = partial(open_s3, bucket, prefix, retries)
+        self._open = partial(open_s3, bucket, prefix, retries, timeout_s=timeout_s)
         with as_unavailable(self._url, OSError):
             self._store = self._open()
 
@@ -153,15 +175,24 @@ class S3Objects:
         with self._errors():
             return bytes(obstore.get(self._store, key).bytes())
 
-    def put(self, key: str, data: bytes) -> None:
+    def get_range(self, key: str, begin: int, end: int) -> bytes:
+        with self._errors():
+            return bytes(obstore.get_range(self._store, key, start=begin, end=end))
+
+    def unfinished(self, folder: str) -> list[str]:
+        """Always empty: an object is written in one request, which leaves nothing if it fails."""
+        return []
+
+    def put(self, key: str, data: bytes | memoryview) -> None:
         with self._errors():
             try:
-                obstore.put(self._store, key, data, use_multipart=False)
+                stored = obstore.put(self._store, key, data, use_multipart=False)
             except BaseError as error:
                 if not demands_checksum(error):
                     raise
                 self._store = self._open(checksums=True)
-                obstore.put(self._store, key, data, use_multipart=False)
+                stored = obstore.put(self._store, key, data, use_multipart=False)
+        self.keeps_versions = stored["version"] not in (None, "null")
 
     @contextmanager
     def _errors(self) -> Iterator[None]:

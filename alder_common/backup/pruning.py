@@ -1,11 +1,12 @@
-"""Removes obsolete periodic checkpoints of shards, and unreferenced chunks, from a backup store.
+"""Removes obsolete periodic checkpoints of shards, and unused chunks and segments, from a store.
 
 Backups are removed only on request; see :mod:`alder_common.backup.expiry`.
 """
 
 import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from alder.catalog.model import Collection, Snapshot
@@ -13,9 +14,11 @@ from alder.catalog.shards import ReplicaState
 from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder_common.backup.claims import CLAIMS, DELETIONS, VALID_S, Notice
-from alder_common.backup.manifest import SHA256, chunks_of
+from alder_common.backup.manifest import SHA256, chunks_of, objects_of
+from alder_common.backup.objects import UNFINISHED
+from alder_common.backup.pins import PINS, read_pin
 from alder_common.backup.shard_checkpoints import SHARDS, ShardName
-from alder_common.backup.store import CHUNKS, MANIFESTS, BackupStore, ids_of
+from alder_common.backup.store import CHUNKS, MANIFESTS, SEGMENTS, BackupStore, ids_of
 
 KEPT: Final = 2
 """Checkpoints kept per shard. The second newest is the fallback if the newest is damaged."""
@@ -58,6 +61,7 @@ class Pruner:
         self._store = store
         self._known: Mapping[str, Mapping[str, _Summary]] = {}
         """Manifest summaries by folder and id. Manifests never change, so each is read once."""
+        self._pins: Mapping[str, frozenset[str]] = {}
 
     def prune(self, snapshot: Snapshot) -> None:
         """Runs one round of pruning. Blocks, and raises AlderError and OSError."""
@@ -71,7 +75,7 @@ class Pruner:
         self._delete_unused()
 
     def delete_all_unused(self, tell: Callable[[str], None]) -> int:
-        """Deletes all chunks that no manifest lists and no writer claims. Returns their size."""
+        """Deletes all that no manifest or pin lists and no writer claims. Returns its size."""
         freed_bytes = 0
         while deleted := self._delete_unused():
             freed_bytes += sum(deleted)
@@ -79,29 +83,49 @@ class Pruner:
         return freed_bytes
 
     def _delete_unused(self) -> list[int]:
-        """Deletes unused chunks for a limited time. Returns the size of each deleted chunk."""
-        sizes = self._store.chunk_sizes()
+        """Deletes unused chunks and segments for a limited time. Returns the size of each."""
+        objects, segments = self._store.objects, self._store.segment_sizes()
+        sizes = {(CHUNKS, name): size for name, size in self._store.chunk_sizes().items()}
+        for name in objects.unfinished(SEGMENTS):
+            if _hash_in(name) in segments:
+                objects.delete(f"{SEGMENTS}/{name}")
+            else:
+                sizes[SEGMENTS, name] = 0
+        sizes |= {(SEGMENTS, name): size for name, size in segments.items()}
+        stored = {*filter(SHA256.fullmatch, (_hash_in(name) for _, name in sizes))}
+        with_pins = any(folder == SEGMENTS for folder, _ in sizes)
         deleted: list[int] = []
-        if not (unused := {*filter(SHA256.fullmatch, sizes)} - self._in_use()):
+        if not (unused := stored - self._in_use(with_pins)):
             return deleted
-        notice = Notice(self._store.objects, DELETIONS, unused)
+        notice = Notice(objects, DELETIONS, unused)
         until_s = time.monotonic() + DELETING_S_MAX
         notice.post()
         try:
             # Claims first: a writer withdraws its claim after it has stored its manifest.
             unclaimed = notice.chunks - notice.contested(CLAIMS)
-            for name in unclaimed - self._in_use():
+            doomed = unclaimed - self._in_use(with_pins)
+            for folder, name in (one for one in sizes if _hash_in(one[1]) in doomed):
                 if time.monotonic() > until_s or self.stopping.is_set():
                     break
-                self._store.objects.delete(f"{CHUNKS}/{name}")
-                deleted.append(sizes[name])
+                objects.delete(f"{folder}/{name}")
+                deleted.append(sizes[folder, name])
         finally:
             notice.withdraw()
         return deleted
 
-    def _in_use(self) -> set[str]:
+    def _in_use(self, with_pins: bool) -> set[str]:
         folders = self._manifests().values()
-        return {name for stored in folders for one in stored.values() for name in one.chunks}
+        listed = {name for stored in folders for one in stored.values() for name in one.chunks}
+        return listed.union(*self._pinned()) if with_pins else listed
+
+    def _pinned(self) -> Iterable[frozenset[str]]:
+        """The segments of each pin. Raises AlderError for a pin that can't be read."""
+        found = {}
+        for name in self._store.objects.listing(PINS):
+            with suppress(FileNotFoundError):  # A newer pin has replaced it.
+                found[name] = self._pins.get(name) or read_pin(self._store, f"{PINS}/{name}")
+        self._pins = found
+        return found.values()
 
     def _manifests(self) -> Mapping[str, Mapping[str, _Summary]]:
         names = {MANIFESTS: list(self._store.objects.listing(MANIFESTS))}
@@ -133,4 +157,10 @@ class Pruner:
                 f"unknown; replace {self._store.location}/{folder}/{backup_id}.json with an "
                 "intact copy, or delete it"
             ) from error
-        return _Summary(found.revision, frozenset(one.sha256 for one in chunks_of(found.parts)))
+        listed = *chunks_of(found.parts), *objects_of(found.parts)
+        return _Summary(found.revision, frozenset(one.sha256 for one in listed))
+
+
+def _hash_in(name: str) -> str:
+    """The name of a chunk or segment, from that of its object or of an unfinished write of it."""
+    return name.partition(".")[0] if name.endswith(UNFINISHED) else name

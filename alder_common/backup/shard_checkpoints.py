@@ -162,7 +162,7 @@ class ShardCheckpoints:
             content=content,
             purged_until=purged_until,
         )
-        request = HoldCheckpointRequest()
+        request = HoldCheckpointRequest(knows_objects=True)
         request.shards.add(collection_id=name.collection_id, shard=name.shard, complete=True)
         async with aclosing(node.hold(request)) as held:
             checkpoint_id = (await anext(held)).checkpoint.checkpoint_id
@@ -180,8 +180,9 @@ class ShardCheckpoints:
                 for chunk in file.chunks
             }
             complete = partial(self.store.put_manifest, manifest, name.folder)
+            needed = [*moves, *(one.sha256 for one in manifest.parts[0].objects)]
             try:
-                async with claimed(self.store.objects, moves, complete, _ignore, self._threads):
+                async with claimed(self.store.objects, needed, complete, _ignore, self._threads):
                     # This must follow the claim. Before it, a pruner could still delete the
                     # previous manifest and its chunks.
                     stored = await self.run(partial(self._stored_chunks, name, set(moves)))

@@ -1,33 +1,42 @@
 """The backup store: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
+``segments/SHA256`` are whole segments, for servers that keep old segments in object storage.
+
 Backups share chunks. A backup's manifest is written after its chunks, and the backup counts as
 existing only from then on. Several commands may use a store concurrently. All calls block.
 """
 
+import mmap
 import os
 import re
 import secrets
 from collections.abc import Iterable
-from typing import Final
+from functools import cached_property
+from typing import IO, Final
 
 from alder.common_errors import corrupt, invalid
 from alder.v1.backup_pb2 import BackupManifest, FileChunk
 from alder_common.backup import manifest
 from alder_common.backup.checkpoints import chunk_of
-from alder_common.backup.objects import objects_at
+from alder_common.backup.objects import Objects, objects_at
 
 CHUNKS: Final = "chunks"
 MANIFESTS: Final = "manifests"
+SEGMENTS: Final = "segments"
+"""A folder of its own, because releases up to 0.2 would prune whatever only a pin protects."""
+UPLOAD_S_MAX: Final = 900.0
+"""The time limit for uploading a segment, which may have a gigabyte."""
 _MANIFEST_NAME: Final = re.compile(r"(\d+-[0-9a-f]+)\.json")
 
 
 class BackupStore:
     """The backups in a directory or a bucket. Methods raise OSError or AlderError."""
 
-    def __init__(self, location: str, retries: int = 8) -> None:
+    def __init__(self, location: str, retries: int = 8, timeout_s: float = 0.0) -> None:
         self.location = location.rstrip("/")
         self.url = self.location if "://" in location else os.path.abspath(location)
-        self.objects = objects_at(location, retries)
+        self.objects = objects_at(location, retries, timeout_s)
+        self._retries = retries
 
     def ids(self, folder: str = MANIFESTS) -> list[str]:
         """Returns the ids of the manifests in ``folder``, oldest first.
@@ -74,6 +83,24 @@ class BackupStore:
         """Returns the size of each stored chunk, keyed by the chunk's name."""
         return {name: one.size_bytes for name, one in self.objects.listing(CHUNKS).items()}
 
+    def segment_sizes(self) -> dict[str, int]:
+        """Returns the size of each stored segment, keyed by its name."""
+        return {name: one.size_bytes for name, one in self.objects.listing(SEGMENTS).items()}
+
+    def lacking(self, segments: Iterable[FileChunk]) -> list[FileChunk]:
+        """Returns those of the segments that are not stored. Makes no request for none."""
+        wanted = {one.sha256: one for one in segments}
+        sizes = self.segment_sizes() if wanted else {}
+        return [one for name, one in wanted.items() if sizes.get(name) != one.size_bytes]
+
+    def put_segment(self, name: str, content: memoryview) -> None:
+        """Uploads a segment in one request, so that a failure leaves no parts behind."""
+        self._for_uploads.put(f"{SEGMENTS}/{name}", content)
+
+    @cached_property
+    def _for_uploads(self) -> Objects:
+        return objects_at(self.location, self._retries, UPLOAD_S_MAX)
+
     def delete_manifest(self, backup_id: str, folder: str) -> None:
         """Deletes the manifest of a backup or a regular checkpoint. Its chunks are kept."""
         self.objects.delete(f"{folder}/{backup_id}.json")
@@ -99,6 +126,12 @@ class BackupStore:
 
     def put_chunk(self, chunk: FileChunk, data: bytes) -> None:
         self.objects.put(f"{CHUNKS}/{chunk.sha256}", data)
+
+
+def mapped(file: IO[bytes]) -> memoryview:
+    """The content of a written file, without a copy on the heap. It outlives the file."""
+    file.flush()
+    return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
 
 
 def ids_of(names: Iterable[str]) -> list[str]:

@@ -35,15 +35,24 @@ _PROFILE_SETTINGS: Final = {
 
 
 def open_s3(
-    bucket: str, prefix: str, retries: int, retry_s: int = 180, checksums: bool = False
+    bucket: str,
+    prefix: str,
+    retries: int,
+    retry_s: int = 180,
+    checksums: bool = False,
+    timeout_s: float = 0.0,
 ) -> S3Store:
     """Creates an S3 client that retries a request at most ``retries`` times within ``retry_s``.
 
-    Raises OSError if the profile can't be read.
+    ``timeout_s`` replaces the default time limit of a request. Raises OSError if the profile can't
+    be read.
     """
     config = _from_profile() if os.environ.get("AWS_PROFILE") else {}
     if checksums:
         config["checksum_algorithm"] = "SHA256"
+    if timeout_s:
+        # The argument `client_options` would discard variables such as AWS_ALLOW_HTTP.
+        config["timeout"] = timedelta(seconds=timeout_s)
     return S3Store(
         bucket,
         prefix=prefix or None,

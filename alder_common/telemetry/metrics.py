@@ -122,6 +122,16 @@ TAIL_BYTES: Final = Metric(
     "alder_leaf_tail_bytes", "Size of the rows that are not sealed yet.", "collection"
 )
 STORED_BYTES: Final = Metric("alder_leaf_disk_bytes", "Size of the replicas' files.", "collection")
+STORAGE_BYTES: Final = Metric("alder_storage_bytes", "Size of the segments in object storage.")
+STORAGE_DISK_BYTES: Final = Metric(
+    "alder_storage_disk_bytes", "Size of the replicas and the disk cache."
+)
+STORAGE_DISK_LIMIT: Final = Metric("alder_storage_disk_limit_bytes", "The limit for that size.")
+STORAGE_REQUESTS: Final = Metric("alder_storage_requests_total", "Requests for byte ranges.")
+STORAGE_FETCHED: Final = Metric("alder_storage_fetched_bytes_total", "Bytes that they returned.")
+STORAGE_FAILURES: Final = Metric("alder_storage_failures_total", "Such requests that failed.")
+STORAGE_HITS: Final = Metric("alder_storage_hits_total", "Blocks found in the disk cache.")
+STORAGE_MISSES: Final = Metric("alder_storage_misses_total", "Blocks not found there.")
 QUARANTINED: Final = Metric(
     "alder_leaf_quarantined_records", "Records in quarantine.", "collection"
 )

@@ -44,6 +44,12 @@ def period_us(collection: Collection) -> int:
     return max(collection.settings.retain_us, collection.settings.history_us)
 
 
+def needs_storage(collection: Collection) -> bool:
+    """True for a collection that is trimmed only if all its leaves have object storage."""
+    is_default = collection.log_trimming is LogTrimming.EXPIRED
+    return collection.keyed and is_default and not collection.settings.retain_us
+
+
 def kept_by_choice(collection: Collection) -> str:
     """Why the collection's settings keep all records; empty if they allow trimming."""
     name, trimming = collection.name, collection.log_trimming

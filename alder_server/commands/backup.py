@@ -129,6 +129,12 @@ def list_backups(store: str, form: str) -> None:
     help="With --only: let a leaf serve queries as soon as it reaches the backup's positions, "
     "without first catching up with its sources.",
 )
+@click.option(
+    "--storage",
+    metavar="STORE",
+    default="",
+    help="The --storage of the restored server. Segments that it lacks are copied there.",
+)
 @format_option
 def restore(
     store: str,
@@ -137,6 +143,7 @@ def restore(
     only: tuple[str, ...],
     to: str | None,
     as_of_backup: bool,
+    storage: str,
     form: str,
 ) -> None:
     """Restore a backup into a data directory.
@@ -149,7 +156,7 @@ def restore(
     cuts = {} if to is None else vectors_of_text(to)
     progress = _Progress()
     plan = restoring.restore(
-        BackupStore(store), backup_id, data, only, cuts, as_of_backup, progress.tell
+        BackupStore(store), backup_id, data, only, cuts, as_of_backup, progress.tell, storage
     )
     if form == "json":
         print_json(

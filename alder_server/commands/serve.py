@@ -56,6 +56,12 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
     help="A directory on another disk, or s3://BUCKET/PREFIX, for regular checkpoints of the "
     "shards. The log of a collection with a key is trimmed only behind them.",
 )
+@click.option(
+    "--storage",
+    metavar="STORE",
+    help="Like --checkpoints, and old segments move to STORE, with the disk as a cache. The log of "
+    "a collection with a key is trimmed.",
+)
 @memory_option
 @gateway_options
 @security_options
@@ -69,6 +75,7 @@ def serve(
     config: Path | None,
     query_processes: int | None,
     checkpoints: str | None,
+    storage: str | None,
     pg_port: str,
     http_port: str,
     metrics_port: int | None,
@@ -85,7 +92,11 @@ def serve(
         check_listen(listen)
         table = load_with_options(config, options)
         settings = settings_from(StandaloneSettings, table, str(config))
-        settings = replace(settings, checkpoints=checkpoints or settings.checkpoints)
+        settings = replace(
+            settings,
+            checkpoints=checkpoints or settings.checkpoints,
+            storage=storage or settings.storage,
+        )
         if shards is not None:
             settings = replace(
                 settings, controller=replace(settings.controller, shards_default=shards)

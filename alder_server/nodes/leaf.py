@@ -56,6 +56,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         documents=merged_documents(limits),
         peers=directory,
         checkpoints=config.checkpoints,
+        storage=config.storage,
     )
     await start(stack, leaf.start, leaf.close)
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)

@@ -98,7 +98,9 @@ async def query_process(
         note = partial(_note_revisions, follower, siblings.revisions, number - 1)
         stack.callback(asyncio.create_task(keep_running("catalog revisions", note)).cancel)
     spill = server.data / SPILL / name
-    leaves = FollowingLeaves(name, siblings.sockets / UPDATES, follower, settings.leaf, spill)
+    leaves = FollowingLeaves(
+        name, siblings.sockets / UPDATES, follower, settings.leaf, spill, settings.storage
+    )
     await start(stack, leaves.start, leaves.close)
     share_metrics(stack, server.metrics_port, leaves.samples)
     directory = Directory(follower)

@@ -73,6 +73,8 @@ class StandaloneSettings:
     """The memory budget of all processes together; 0 for the default."""
     checkpoints: str = ""
     """The directory or bucket in which the leaves store regular checkpoints; empty for none."""
+    storage: str = ""
+    """Like ``checkpoints``, and the leaves also move their old segments there."""
 
     def __post_init__(self) -> None:
         IndexRules(self.aggregator.index_rules)  # Report an error before any process is started.
@@ -204,6 +206,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
             documents=merged_documents(settings.tailer.decode),
             peers=directory,
             checkpoints=settings.checkpoints,
+            storage=settings.storage,
         )
         directory.add_leaf(node.node_id, leaf, leaf.prover)
         directory.add_checkpoints(node.node_id, leaf.checkpoints)

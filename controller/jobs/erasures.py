@@ -122,7 +122,7 @@ class ErasureJobs:
                 if _now_us() - erasure.started_us > _QUIET_US:
                     await self._put(collection, erasure, replace(erasure, waits_for=waits_for))
             else:
-                others = list(_out_of_reach(snapshot, collection, reports))
+                others = list(dict.fromkeys(_out_of_reach(snapshot, collection, reports)))
                 if not self.erase_log and RecordSet.decode(erasure.records).of_log:
                     others.append(f"the Kafka topic of the log of {collection.name}")
                 await self._put(
@@ -170,6 +170,7 @@ def _unpurged(readers: Sequence[Collection], reports: Reports, until: int) -> It
 def _out_of_reach(snapshot: Snapshot, collection: Collection, reports: Reports) -> Iterator[str]:
     for name, node in snapshot.nodes.items():
         if name in reports.by_leaf:
+            yield from reports.by_leaf[name].storage_copies
             for path in reports.by_leaf[name].unused_replicas:
                 if PurePath(path).parent.name.partition("-")[2] == collection.name:
                     yield f"the unused replica {path} on {name}"

@@ -12,6 +12,8 @@ catalog: ""      # s3://bucket/prefix or etcd://host:port/prefix
 log: ""          # kafka://host:port/prefix
 # Where leaves keep checkpoints.
 checkpoints: ""  # s3://bucket/prefix
+# In place of `checkpoints`: where leaves keep checkpoints and old segments.
+storage: ""  # s3://bucket/prefix
 
 auth:
   mode: required  # or "off", in quotes

@@ -13,13 +13,15 @@ from functools import partial
 from pathlib import Path
 
 from alder.catalog.positions import PositionVector
-from alder.common_errors import unavailable
+from alder.common_errors import unavailable, unsupported
 from alder.v1 import backup_pb2
 from leaf.calls.readiness import Readiness
+from leaf.format.segment_object import Location
 from leaf.node import replica_directory
 from leaf.node.open_shards import Shards
 from leaf.node.repair import check_complete
 from leaf.node.threads import uninterrupted
+from leaf.node.tier.checks import as_chunks
 from leaf.shard.shard import Shard
 
 
@@ -30,6 +32,8 @@ class CheckpointCalls:
     shards: Shards
     readiness: Readiness
     threads: Executor
+    storage: str = ""
+    """The URL of the leaf's object storage."""
     _redrives: int = 0
     _redriven_s: float = -math.inf
 
@@ -74,17 +78,31 @@ class CheckpointCalls:
                 if complete:
                     check_complete(held)
                 directory = "/".join(shard.path.parts[-2:])
-                at = await uninterrupted(self.threads, partial(_copy, shard, target / directory))
+                at, objects = await uninterrupted(
+                    self.threads, partial(_copy, shard, target, directory)
+                )
+            if objects and not request.knows_objects:
+                raise unsupported(
+                    f"shard {key[1]} of {collection.name} has segments in object storage, which "
+                    "the caller's version of Alder would leave out; upgrade it"
+                )
             checkpoint.parts.add(
-                directory=directory, topic=collection.log_topic, positions=at.to_proto()
+                directory=directory,
+                topic=collection.log_topic,
+                positions=at.to_proto(),
+                objects=as_chunks(objects),
+                storage=self.storage if objects else "",
             )
         checkpoint.since_redrive_s = self.since_redrive_s
         return checkpoint
 
 
-def _copy(shard: Shard, target: Path) -> PositionVector:
+def _copy(shard: Shard, root: Path, directory: str) -> tuple[PositionVector, list[Location]]:
+    target = root / directory
     target.parent.mkdir(exist_ok=True)
-    positions = shard.checkpoint(target)
+    view = shard.checkpoint_view(target)
     if origin := replica_directory.noted_origin(shard.path):
         replica_directory.note_origin(target, int(origin))
-    return positions
+    if objects := [one.blocks.location for one in view.segments if one.blocks.location]:
+        replica_directory.note_objects(root, shard.path, (one.name for one in objects))
+    return view.positions, objects

@@ -22,6 +22,7 @@ from leaf.calls.readiness import Readiness
 from leaf.calls.uploads import Uploads
 from leaf.node.copying.copier import Copier
 from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.tier.service import Tier
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
@@ -39,6 +40,7 @@ class ReplicaCalls:
     disk_free_bytes: Callable[[], int]
     settings: LeafSettings
     uploads: Uploads | None
+    tier: Tier | None
 
     async def report(self, request: ReplicasRequest) -> ReplicasResponse:
         """Reports the state and size of the requested replicas.
@@ -62,6 +64,8 @@ class ReplicaCalls:
             replicas=map(self._report, keys),
             restarting=WATCHDOG.restarting,
             unused_replicas=map(str, shards.unused()),
+            storage_copies=self.tier.copies_of(request.collection_id) if self.tier else (),
+            has_storage=self.tier is not None,
         )
         if request.with_fragments:
             response.fragments.extend(self.activity.fragments(request.collection_id))
@@ -85,6 +89,8 @@ class ReplicaCalls:
             report.purged_until = shard.view.erasures.purged_until
             if self.uploads and self.shards.placement.serves(key):
                 report.purged_until = min(report.purged_until, self.uploads.purged_until(key))
+            if self.tier:
+                report.purged_until = min(report.purged_until, self.tier.purged_until(key))
         elif refusal := self.shards.refusal([key]):
             report.incomplete = f"can't be opened: {refusal.message}"
             if self.shards.placement.joins(key) and state_of(refusal) == State.FOREIGN:

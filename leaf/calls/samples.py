@@ -34,3 +34,15 @@ def cache_samples(caches: Iterable[leaf_pb2.CacheDescription]) -> Iterator[metri
         yield metrics.CACHE_HITS.of(cache.hits, cache.name)
         yield metrics.CACHE_MISSES.of(cache.misses, cache.name)
         yield metrics.CACHE_EVICTIONS.of(cache.evictions, cache.name)
+
+
+def storage_samples(storage: leaf_pb2.StorageDescription) -> Iterator[metrics.Sample]:
+    """The metric samples of a leaf's use of object storage."""
+    yield metrics.STORAGE_BYTES.of(storage.stored_bytes)
+    yield metrics.STORAGE_DISK_BYTES.of(storage.disk_bytes)
+    yield metrics.STORAGE_DISK_LIMIT.of(storage.disk_bytes_max)
+    yield metrics.STORAGE_REQUESTS.of(storage.requests)
+    yield metrics.STORAGE_FETCHED.of(storage.fetched_bytes)
+    yield metrics.STORAGE_FAILURES.of(storage.failures)
+    yield metrics.STORAGE_HITS.of(storage.hits)
+    yield metrics.STORAGE_MISSES.of(storage.misses)

@@ -136,15 +136,20 @@ class Uploads:
         content = f"{view.counters.digest:x}/{view.counters.quarantined}"
         stored, purged_until = await self._store.newest(name), view.erasures.purged_until
         has_erased = stored is not None and stored.purged_until < purged_until
+        rank = sum(map(placement.is_live, entry.leaves[: entry.leaves.index(self._node_id)]))
         if stored is not None and not has_erased:
             at = PositionVector.from_proto(stored.parts[0].positions)
             is_behind = not view.positions.reaches(at)
-            if at.reaches(view.positions) and (is_behind or stored.content == content):
+            # An outdated list would keep the objects of expired rows. Replicas have different ones.
+            objects = {one.blocks.location.name for one in view.segments if one.blocks.location}
+            is_listed = rank or objects == {one.sha256 for one in stored.parts[0].objects}
+            if at.reaches(view.positions) and (
+                is_behind or (stored.content == content and is_listed)
+            ):
                 return name
             if stored.backup_id != turn.stored_id:
                 turn.stored_id, turn.missed = stored.backup_id, 0
         turn.missed += 1
-        rank = sum(map(placement.is_live, entry.leaves[: entry.leaves.index(self._node_id)]))
         if has_erased or turn.missed > TURNS_PER_RANK * rank:
             await self._store.upload(
                 self._node, name, placement.snapshot.revision, content, purged_until

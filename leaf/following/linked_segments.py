@@ -11,7 +11,7 @@ segments are gone, to free their disk space. A set is removed when its last quer
 import shutil
 import tempfile
 import weakref
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -24,7 +24,9 @@ from alder_common.store.rocksdb import Store
 from leaf.following.updates import StoreFacts
 from leaf.following.view_changes import Stored, StoredName
 from leaf.format import keyspace
-from leaf.node.replica_directory import LINKS, links_prefix
+from leaf.format.segment_object import RESIDENT_SHARE
+from leaf.node.replica_directory import LINKS, links_prefix, note_objects
+from leaf.remote.reading import ObjectStorage
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
@@ -64,8 +66,18 @@ class ShardLinks:
 class LinkedSegments:
     """Opens segments for one query process. Calls block, and raise AlderError or OSError."""
 
-    def __init__(self, process: str, cache: PageCache, memory: StoreMemory | None = None) -> None:
-        """``process`` is the name of the folder for this query process's hard links."""
+    def __init__(
+        self,
+        process: str,
+        cache: PageCache,
+        memory: StoreMemory | None = None,
+        storage: Callable[[Path], ObjectStorage] | None = None,
+    ) -> None:
+        """``process`` is the name of the folder for this query process's hard links.
+
+        ``storage`` returns the object storage of the leaf in a directory.
+        """
+        self._storage = storage
         self._process = process
         self._cache = cache
         self._memory = memory
@@ -82,6 +94,7 @@ class LinkedSegments:
 
         Segments that are open already keep their cached pages.
         """
+        self._keep_pinned(facts, gone)
         sets, moved = [], list[Stored]()
         for one in (_without(one, gone) for one in links.sets):
             if renews_all or one.rows_left < 0:
@@ -97,9 +110,17 @@ class LinkedSegments:
         store = self._store(links.files, facts, begin := min(numbers, default=end))
         opened = self._opened(store, facts, added, moved)
         members = {one.number: one for one in (*moved, *opened.values())}
-        rows = sum(one.rows for one in members.values())
+        rows = sum(map(_weight, members.values()))
         sets.append(_LinkSet(members, range(begin, end), rows // _GONE_SHARE))
         return ShardLinks(links.files, tuple(sets), store), opened
+
+    def _keep_pinned(self, facts: StoreFacts, gone: Sequence[Stored]) -> None:
+        """Links keep files for running queries, and these notes do the same for objects."""
+        folder = facts.path.parents[1] / LINKS / self._process
+        for one in gone:
+            if location := one.blocks.location:
+                note = note_objects(folder, facts.path, [location.name])
+                weakref.finalize(one, note.unlink, missing_ok=True)
 
     def _store(self, files: StoreFiles, facts: StoreFacts, begin: int) -> Store:
         """Links and opens the files from the segment ``begin`` on, until the store is unused."""
@@ -120,9 +141,10 @@ class LinkedSegments:
         self, store: Store, facts: StoreFacts, added: Collection[StoredName], moved: list[Stored]
     ) -> dict[StoredName, Stored]:
         shard = f"{facts.path.parent.name}/{facts.path.name}"
+        storage = self._storage(facts.path.parents[1]) if self._storage else None
         opened = {
             name: (StoredRun if name.is_run else Segment)(
-                SegmentBlocks(store, shard, name.number, self._cache)
+                SegmentBlocks(store, shard, name.number, self._cache, storage)
             )
             for name in sorted(added)
         }
@@ -137,8 +159,13 @@ class LinkedSegments:
         return opened
 
 
+def _weight(stored: Stored) -> int:
+    """The rows of a segment or run, by the share of its data that is on the disk."""
+    return stored.rows // RESIDENT_SHARE if stored.blocks.location else stored.rows
+
+
 def _without(links: _LinkSet, gone: Sequence[Stored]) -> _LinkSet:
-    inside = {one.number: one.rows for one in gone if one.number in links.numbers}
+    inside = {one.number: _weight(one) for one in gone if one.number in links.numbers}
     if not inside:
         return links
     members = links.members

@@ -8,6 +8,7 @@ cause and repair the shard.
 
 import asyncio
 from collections.abc import Hashable, Sequence
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any, cast
 
@@ -31,6 +32,7 @@ from leaf.following.subscriber import Subscriber
 from leaf.node.open_shards import Follower
 from leaf.node.purger import release_snapshots_forever
 from leaf.node.warmup import load_loops_for, warm_up
+from leaf.remote.reading import ObjectStorage
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 
@@ -45,14 +47,21 @@ class FollowingLeaves:
         follower: Follower,
         settings: LeafSettings,
         spill: Path | None = None,
+        storage: str = "",
     ) -> None:
         """``name`` is the process's name; ``address`` is the socket that publishes updates.
 
-        ``spill`` is the directory for data that does not fit into a fragment's memory.
+        ``spill`` is the directory for data that does not fit into a fragment's memory. ``storage``
+        is the leaves' object storage.
         """
         self._pages = PageCache(settings.cache_bytes)
         memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
-        self.shards = FollowedShards(LinkedSegments(name, self._pages, memory))
+        opened = lru_cache(None)(
+            partial(ObjectStorage.at, storage, timeout_s=settings.fetch_timeout_s)
+        )
+        self.shards = FollowedShards(
+            LinkedSegments(name, self._pages, memory, opened if storage else None)
+        )
         self._tools = fragment_tools(settings, spill)
         self._workers = Workers(settings.query_threads, "leaf-query")
         self._readiness = Readiness(name, self.shards, follower, settings)

@@ -10,9 +10,11 @@ a reader that checks both does not need RocksDB's checksums, which take longer t
 
 import struct
 from collections.abc import Mapping, Sequence
-from typing import Final
+from functools import cached_property
+from typing import Final, cast
 
 import numpy as np
+from numpy.typing import NDArray
 
 from leaf.format.frame import CHECKSUM, framed, unframed
 from leaf.format.pages import decoding
@@ -47,6 +49,27 @@ class Directory:
         self._keys = np.ascontiguousarray(rows[:, :_SUFFIX_BYTES]).view(_SUFFIX_TYPE).ravel()
         self._entries = np.ascontiguousarray(rows[:, _SUFFIX_BYTES:]).view(np.uint64).ravel()
         self.size_bytes: Final = len(payload)
+
+    @property
+    def key_array(self) -> NDArray[np.bytes_]:
+        """The key suffixes of all blocks, ascending."""
+        return self._keys
+
+    @cached_property
+    def sizes(self) -> NDArray[np.int64]:
+        """The stored size of each block."""
+        return self._entries.view(">u4")[::2].astype(np.int64)
+
+    @property
+    def checksums(self) -> NDArray[np.uint32]:
+        """The checksum of each block."""
+        return self._entries.view(">u4")[1::2]
+
+    def places(self, keys: Sequence[bytes]) -> list[int]:
+        """The position of each key among all; -1 if the segment has no such block."""
+        wanted = np.frombuffer(b"".join(keys), _SUFFIX_TYPE)
+        places = self._keys.searchsorted(wanted).clip(max=len(self._keys) - 1)
+        return cast("list[int]", np.where(self._keys[places] == wanted, places, -1).tolist())
 
     def keys(self) -> list[bytes]:
         """The key suffixes of all blocks."""

@@ -120,6 +120,13 @@ def check_frame(data: bytes, what: str) -> None:
         raise _corrupt(what)
 
 
+def is_intact(data: bytes, checksum: int) -> bool:
+    """True if a block of any format version has this checksum, in its header and by its bytes."""
+    if len(data) < _HEADER.size or _HEADER.unpack_from(data)[2] != checksum:
+        return False
+    return crc32(memoryview(data)[_HEADER.size :], crc32(data[: _HEADER.size - 4])) == checksum
+
+
 def payload_bytes(data: bytes) -> int:
     """Reads a block's uncompressed size from its header; 0 if the header is truncated."""
     return int(_HEADER.unpack_from(data)[1]) if len(data) >= _HEADER.size else 0

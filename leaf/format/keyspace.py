@@ -52,7 +52,7 @@ SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 """The column families with the blocks of segments; keys begin with the segment's number."""
 
 LEAF_FORMAT: Final = b"6"
-"""The newest format version. A replica gets it when it first archives tombstones."""
+"""The newest version. A replica gets it when it first archives tombstones or uploads a segment."""
 LEAF_BASE_VERSION: Final = b"5"
 FORMAT_KEY: Final = b"format"
 COUNTERS_KEY: Final = b"counters"

@@ -17,6 +17,8 @@ from leaf.format.zonemap import Bound, Zone, encode_zones, joined_zone
 _SUFFIX: Final = struct.Struct(">IBI")
 META_SUFFIX: Final = b"\xff" * 4
 DIRECTORY_SUFFIX: Final = b"\xff" * 3 + b"\xfe"
+LOCATION_SUFFIX: Final = b"\xff" * 3 + b"\xfd"
+"""Only a segment in object storage has this block (:mod:`leaf.format.segment_object`)."""
 PAGE: Final = 0
 TERMS: Final = 1
 TERM_POSTINGS: Final = 2
@@ -32,6 +34,7 @@ WORD_ENDS: Final = 11
 WORD_PAGE: Final = 12
 ZONES: Final = 13
 _PARTS: Final = range(ZONES + 1)
+_OF_SEGMENT: Final = META_SUFFIX, DIRECTORY_SUFFIX, LOCATION_SUFFIX
 COLUMN_PARTS: Final = frozenset({PAGE, TERMS, ZONES})
 """The block kinds that hold a column's values. All other kinds belong to indexes."""
 
@@ -247,5 +250,5 @@ def parts_of(suffix: bytes) -> tuple[int, int, int]:
 
 def family_of(suffix: bytes) -> str:
     """The column family of a block. Raises the same errors as :func:`parts_of`."""
-    is_column = suffix in (META_SUFFIX, DIRECTORY_SUFFIX) or parts_of(suffix)[1] in COLUMN_PARTS
+    is_column = suffix in _OF_SEGMENT or parts_of(suffix)[1] in COLUMN_PARTS
     return keyspace.COLUMNS if is_column else keyspace.POSTINGS

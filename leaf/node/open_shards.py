@@ -36,6 +36,7 @@ from leaf.node.placement import Placement
 from leaf.node.placement import ShardKey as ShardKey
 from leaf.node.replica_directory import beyond_repair
 from leaf.node.replica_stores import ReplicaStores
+from leaf.remote.reading import ObjectStorage
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
@@ -76,9 +77,10 @@ class Shards:
         executor: Executor,
         history: History | None = None,
         documents: MakeDocumentColumns | None = None,
+        storage: ObjectStorage | None = None,
     ) -> None:
         self.node_id = node_id
-        self._stores = ReplicaStores(directory, settings, documents)
+        self._stores = ReplicaStores(directory, settings, documents, storage)
         self._executor = executor
         self._history = history or WholeHistory()
         self.placement = Placement()

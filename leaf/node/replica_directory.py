@@ -7,8 +7,9 @@ block.
 """
 
 import os
+import secrets
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from itertools import count
 from pathlib import Path
@@ -19,8 +20,10 @@ from alder.catalog.positions import PartitionKey
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.states.health import State
+from alder_common.backup.checkpoints import CHECKPOINTS
 
 _ORIGIN_FILE: Final = "ORIGIN"
+_OBJECTS: Final = ".objects"
 LINKS: Final = "links"
 """The folder in a leaf's directory that has one subfolder of hard links per query process."""
 UNPLACED_FILE: Final = "UNPLACED"
@@ -165,6 +168,26 @@ def beyond_repair(replica: Path, node_id: str, missing: str) -> str:
         f"with `alder backup restore STORE --data DIR --only {node_id}`; see 'Lost leaf' in the "
         "manual"
     )
+
+
+def note_objects(folder: Path, replica: Path, names: Iterable[str]) -> Path:
+    """Keeps a replica's objects pinned while the returned file exists. Raises OSError.
+
+    ``folder`` is that of a checkpoint, or that of a query process's links.
+    """
+    path = folder / f"{links_prefix(replica)}{secrets.token_hex(8)}{_OBJECTS}"
+    path.write_text(" ".join(names))
+    return path
+
+
+def objects_in_use(replica: Path) -> set[str]:
+    """The objects that :func:`note_objects` has noted for a replica. Raises OSError."""
+    leaf, names = replica.parents[1], set()
+    for folder in (CHECKPOINTS, LINKS):
+        for path in leaf.glob(f"{folder}/*/{links_prefix(replica)}*{_OBJECTS}"):
+            with suppress(FileNotFoundError):
+                names.update(path.read_text().split())
+    return names
 
 
 def links_prefix(replica: Path) -> str:

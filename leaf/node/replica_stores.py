@@ -24,6 +24,7 @@ from alder_common.store.options import StoreMemory
 from leaf.node import replica_directory
 from leaf.node.placement import Placement, ShardKey
 from leaf.node.replica_directory import UNPLACED_FILE
+from leaf.remote.reading import ObjectStorage
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.recovery import past_of
@@ -36,8 +37,13 @@ class ReplicaStores:
     """The stores of one leaf, and the caches that they share."""
 
     def __init__(
-        self, directory: Path, settings: LeafSettings, documents: MakeDocumentColumns | None
+        self,
+        directory: Path,
+        settings: LeafSettings,
+        documents: MakeDocumentColumns | None,
+        storage: ObjectStorage | None = None,
     ) -> None:
+        self._storage = storage
         self._directory = directory
         self._settings = settings
         self._documents = documents
@@ -190,6 +196,7 @@ class ReplicaStores:
             collection=collection.settings,
             documents=documents,
             scratch=self._directory,
+            storage=self._storage,
         )
         replica_directory.note_origin(path, origin)
         return shard

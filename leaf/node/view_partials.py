@@ -110,7 +110,8 @@ class ViewPartialsBuilder:
         """Removes obsolete partials, and builds missing and outdated ones up to the disk limit."""
         view, stored = shard.view, shard.partial_store
         stored.forget(lambda _, one: not _is_accelerated(one, snapshot))
-        stored.forget_segments(segment.number for segment in view.segments)
+        # A segment that is being uploaded gets its partials before the shard lists it.
+        stored.forget_segments({*(one.number for one in view.segments), *shard.offloading.arriving})
         reader = ValueReader(self.tools.engine, view.schema.fields, shard.keyed, self._cancellation)
         newest = ShardAtCut(0, view, None, None, Filtering((), reader))
         resolver, kept = TypeResolver(self.tools.engine, self._cancellation), stored.kept

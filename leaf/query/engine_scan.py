@@ -29,12 +29,14 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart
+from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart, requested_columns
 from leaf.query.shard_filter import Filtering
-from leaf.query.shard_read import ShardAtCut
+from leaf.query.shard_read import ShardAtCut, reading_whole
+from leaf.remote.reading import reading_for
 from leaf.scan.conditions import conditions
 from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import ValueReader
+from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import rows_key
 from leaf.snapshot.view import ShardView
@@ -61,7 +63,8 @@ class EngineScan:
 
     def scan(self, parts: Sequence[ScanPart]) -> Scan:
         """Prepares to read the fragment's columns from these rows."""
-        return Scan(parts, self.plan, self.row_filter, self.tools, self.cancellation)
+        may_stop = accepts_any_rows(self.fragment)
+        return Scan(parts, self.plan, self.row_filter, self.tools, self.cancellation, may_stop)
 
     def with_ranges(self, scan: Scan) -> Projection:
         """The projection, with the ranges of integers for large joins and for many aggregates."""
@@ -108,7 +111,8 @@ def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> Fragment
     hands_over = context.hands_over and not partials and not context.plan.watched
     copies = hands_over and context.repeats
     if copies and handover.is_small(shards, context.plan.needs, context.fragment):
-        return handover.as_table(shards, context.plan, context.cancellation)
+        with reading_whole(shards, context.plan.needs.stored):
+            return handover.as_table(shards, context.plan, context.cancellation)
     scan = context.scan(_candidates(rest, context))
     if hands_over:
         return handover.as_stream(scan, context.with_ranges(scan), context.cancellation)
@@ -132,6 +136,7 @@ def _partials_and_rest(
     tasks = [(shard, task) for shard in shards for task in shard.tasks]
     partials: list[pa.Table] = []
     rest = []
+    ahead = _read_ahead(tasks, context) if shards[0].reading else None
     for shard, task in tasks:
         context.cancellation.check()
         segment = task.shard_part.data
@@ -144,7 +149,9 @@ def _partials_and_rest(
         if not isinstance(partial, pa.Table):
             if not partials and is_selective(shards):
                 return [], tasks
-            scan = context.scan(_candidates([(shard, task)], context))
+            parts = _candidates([(shard, task)], context)
+            with reading_for(shard.reading, ahead):
+                scan = context.scan(parts)
             if not scan.rows_max:
                 continue
             partial = context.run(scan)
@@ -154,6 +161,15 @@ def _partials_and_rest(
                 return [], tasks
         partials.append(partial)
     return partials, rest
+
+
+def _read_ahead(tasks: Sequence[tuple[ShardAtCut, ScanTask]], context: EngineScan) -> ReadAhead:
+    """One plan for the scans of single segments in object storage."""
+    parts = ((shard, task.selected.part) for shard, task in tasks)
+    steps = (
+        Step(one, shard.filter.known_rows(one)) for shard, one in parts if isinstance(one, Segment)
+    )
+    return ReadAhead(steps, requested_columns(context.plan, context.row_filter))
 
 
 def _candidates(

@@ -40,8 +40,9 @@ from leaf.query.prepared import PreparedFragment
 from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
 from leaf.query.shard_filter import Filtering
-from leaf.query.shard_read import ShardAtCut
+from leaf.query.shard_read import ShardAtCut, reading_whole
 from leaf.query.top_n import found_by_equality, keep_first_rows
+from leaf.remote.reading import Context, Reading
 from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -50,6 +51,8 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
+
+_REMOTE_BYTES: Final = attrgetter("segments.remote_bytes")
 
 
 def run_fragment(
@@ -96,7 +99,9 @@ def run_fragment(
     )
     filtering = Filtering(prepared.terms, reader, mode.excluded_indexes, prepared.terms_decide)
     others: list[ShardAtCut] = []
-    with ReadCounts() as counts:
+    every = [*views.values(), *(joined.views.values() if joined else ())]
+    reading = Context(Reading(cancellation)) if any(map(_REMOTE_BYTES, every)) else None
+    with ReadCounts(reading=reading) as counts:
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in ordered
@@ -245,7 +250,8 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
     if run.mode.point_lookup and run.mode.defers_builds and (job := job_over_few_rows(*context)):
         found = job.run(run.requested)
     else:
-        found = _over_whole_columns(run)
+        with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
+            found = _over_whole_columns(run)
     for shard in run.shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
     return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)

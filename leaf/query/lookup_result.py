@@ -17,12 +17,14 @@ from leaf.compiled import page_loops
 from leaf.query.document_objects import is_object, objects_at
 from leaf.query.prepared import InputColumns, PreparedFragment
 from leaf.query.selective import BRIEF_VALUES, selections
+from leaf.remote.reading import CONTEXT
 from leaf.rows.row_ids import Streams
 from leaf.scan.checks import TAGS
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
+from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows
@@ -38,6 +40,10 @@ class Matched(NamedTuple):
         self, readers: Sequence[BoundColumn], reader: ValueReader
     ) -> list[pa.Array | pa.ChunkedArray]:
         """The values of at least one row. Raises AlderError(CORRUPT)."""
+        reading, plan = CONTEXT.get()
+        if reading and not plan:
+            with reading_ahead(self._steps(), [name for one in readers for name in one.needed]):
+                return self.columns(readers, reader)
         rows, streams = self
         names = [one.stored for one in readers if one.stored]
         is_many = rows.rows_count * len(names) > BRIEF_VALUES
@@ -59,6 +65,11 @@ class Matched(NamedTuple):
         others = [one for one in readers if one.stored not in known]
         rest = _by_segment(rows, streams, others, reader, unread)
         return [known[one.stored] if one.stored in known else next(rest) for one in readers]
+
+    def _steps(self) -> Iterator[Step]:
+        for one in selections(self.rows) if isinstance(self.rows, SegmentRows) else [self.rows]:
+            if isinstance(one.part, Segment):
+                yield Step(one.part, one.rows)
 
 
 def _by_segment(
@@ -98,6 +109,7 @@ class ResultColumns:
             readers[DOCUMENTS] = BoundColumn(leaf_pb2.ColumnBinding(path=DOCUMENTS), (), False)
         self._readers = list(readers.values())
         self.stored: Final = [one.stored for one in self._readers if one.stored]
+        self.needed: Final = [name for one in self._readers for name in one.needed]
         self._schema = pa.schema([(name, one.kind) for name, one in readers.items()])
         self._orders = [
             columns.reader(one.column or one.nulls_first_column) for one in selection.orders

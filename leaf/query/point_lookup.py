@@ -61,7 +61,7 @@ class PointLookup:
         for shard in shards:
             rows = shard.found
             if rows is None and (search := search_of(shard, self._prepared, self._rows_max)):
-                search.needed_later = columns.stored
+                search.needed_later, search.requested_later = columns.stored, columns.needed
                 rows = search.rows(left)
             if rows is not None:
                 found.append(Matched(rows, shard.view.streams))

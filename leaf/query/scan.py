@@ -18,10 +18,13 @@ from leaf.engine.duckdb_pool import Cancellation
 from leaf.engine.projection import Projection, engine_names
 from leaf.query.model import FragmentTools
 from leaf.query.shard_read import ShardAtCut
+from leaf.remote.reading import CONTEXT, Context, reading_for
 from leaf.scan import list_reads
 from leaf.scan.batches import Batch, Part, engine_schema, row_bytes
 from leaf.scan.checks import IntegerKeys
 from leaf.scan.row_filter import RowFilter
+from leaf.segment.documents import DOCUMENTS
+from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
@@ -58,7 +61,10 @@ class Scan:
         row_filter: RowFilter | None,
         tools: FragmentTools,
         cancellation: Cancellation,
+        may_stop: bool = False,
     ) -> None:
+        """``may_stop``: the consumer probably needs only the first rows."""
+        self._may_stop = may_stop
         self._parts = [one for one in parts if one.selected.rows_count]
         self._plan = plan
         # A row that is filtered out could not reveal that it has a value of an unknown type.
@@ -67,6 +73,7 @@ class Scan:
         self._cancellation = cancellation
         self.rows_max: Final = sum(map(self._rows_of, self._parts))
         """The number of rows before the row filter, or that of their elements if it is larger."""
+        self._reading = self._planned()
 
     @cached_property
     def schema(self) -> pa.Schema:
@@ -74,7 +81,8 @@ class Scan:
         needs = self._plan.needs
         many = self.rows_max > INLINE_ROWS_MAX
         parts = [one.selected.part for one in self._parts] if many else []
-        return engine_schema(needs, engine_names(len(needs.schema())), parts)
+        with reading_for(*self._reading or CONTEXT.get()):
+            return engine_schema(needs, engine_names(len(needs.schema())), parts)
 
     def batches(self) -> Generator[pa.RecordBatch, None, None]:
         """Reads the rows, in the order of the parts. An empty batch may lack the columns."""
@@ -115,7 +123,7 @@ class Scan:
 
         def run(one: ScanPart, batch: Batch) -> tuple[ScanPart, T, ReadCounts]:
             self._cancellation.check()
-            with ReadCounts(evicts) as counts:
+            with ReadCounts(evicts, self._reading) as counts:
                 return one, call(one, batch), counts
 
         jobs = (partial(run, one, batch) for one in self._parts for batch in self._batches_of(one))
@@ -130,6 +138,20 @@ class Scan:
         """Reads all rows. Raises AlderError(LIMIT) if they have more than ``bytes_max`` bytes."""
         with closing(self.batches()) as batches:
             return bounded_table(self.schema, batches, bytes_max)
+
+    def _planned(self) -> Context | None:
+        """How to read the segments in object storage; None if there are none."""
+        if not any(one.shard.view.segments.remote_bytes for one in self._parts):
+            return None
+        # A scan of one segment may be a step of an operator's plan for all.
+        if len(self._parts) == 1 and (outer := CONTEXT.get()).plan and not self._may_stop:
+            return outer
+        selections = [one.selected for one in self._parts]
+        names = requested_columns(
+            self._plan, None if all(one.exact for one in self._parts) else self._filter
+        )
+        steps = (Step(one.part, one.rows) for one in selections if isinstance(one.part, Segment))
+        return Context(self._parts[0].shard.reading, ReadAhead(steps, names, self._may_stop))
 
     def _rows_of(self, one: ScanPart) -> int:
         """Counts elements too, because few documents may have too many to be read at once."""
@@ -162,6 +184,14 @@ class Scan:
                 raise unknown_values(name)
         causes = None if shard.changes is None else shard.changes.causes
         return list_reads.record_batch(batch, self._plan.needs, self.schema, causes)
+
+
+def requested_columns(plan: Projection, row_filter: RowFilter | None) -> list[str]:
+    """The columns of a scan that are worth requesting from object storage ahead of need."""
+    names = [*plan.needs.stored, *(one.name for one in plan.needs.members)]
+    # Documents are most of a segment, and only those of the matching rows are read.
+    is_filtered = row_filter is not None and bool(row_filter.conditions)
+    return [one for one in names if not (is_filtered and one == DOCUMENTS)]
 
 
 def unknown_values(column: str) -> AlderError:

@@ -27,6 +27,8 @@ from leaf.indexes import zones
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import LARGE_ROWS_MIN
 from leaf.query.shard_read import ShardAtCut
+from leaf.remote.reading import CONTEXT
+from leaf.remote.requests import AT_ONCE
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import EQUAL_OR_IN
 from leaf.segment.equalities import Equality
@@ -90,8 +92,12 @@ class Search:
         self._equalities = [*filter(is_equality, checks)]
         self._candidates = self._searched = self._with_rows = self._counted = 0
         self._paths: list[str] = []
+        # A round of requests takes longer than many searches.
+        self._first_wave = AT_ONCE if shard.view.segments.remote_bytes else _FIRST_WAVE
         self.needed_later: Sequence[str] = ()
         """Columns that are read along with those of the checks, if very few rows are left."""
+        self.requested_later: Sequence[str] = ()
+        """Like ``needed_later``, but of any kind, and only requested from object storage."""
 
     def count(self) -> int | None:
         """The number of rows. None is read if an index has their number."""
@@ -101,7 +107,7 @@ class Search:
     def rows(self, enough: int | None = None, counts: bool = False) -> SegmentRows | None:
         """All rows, or the first ``enough``."""
         found, places = _NO_ROWS, self._shard.places
-        size = _WAVE_MAX if enough is None else _FIRST_WAVE
+        size = _WAVE_MAX if enough is None else self._first_wave
         try:
             while places and (enough is None or len(found) < enough):
                 wanted = inf if enough is None else enough - len(found)
@@ -118,7 +124,7 @@ class Search:
         Unless the column decides ``alone``, rows that tie with the last one are included.
         """
         places, bests = self._best_first(column, descending)
-        found, keys, size = _NO_ROWS, np.empty(0, np.int64), _FIRST_WAVE
+        found, keys, size = _NO_ROWS, np.empty(0, np.int64), self._first_wave
         try:
             while places:
                 if len(keys) >= limit:
@@ -274,10 +280,10 @@ class Search:
             ranges = [one.column for one in unknown if one not in self._equalities]
             if any(one.index for one in raw_columns(rows.segments, ranges)):
                 raise _GivenUp
-        names = [one.column for one in unknown]
+        names, later = [one.column for one in unknown], tuple[str, ...]()
         if len(rows) <= _LIKELY_ROWS_MAX:
-            names += self.needed_later
-        values = stored_values_of(rows, names, self._shard.cancellation)
+            names, later = [*names, *self.needed_later], (*self.requested_later,)
+        values = stored_values_of(rows, names, self._shard.cancellation, later)
         met = unknown[0].of(values[0])
         for check, column in zip(unknown[1:], values[1:], strict=False):
             met = met & check.of(column)
@@ -292,9 +298,16 @@ class Search:
 
 
 def stored_values_of(
-    rows: SegmentRows, names: Sequence[str], cancellation: Cancellation
+    rows: SegmentRows, names: Sequence[str], cancellation: Cancellation, later: Sequence[str] = ()
 ) -> list[pa.Array]:
-    """The values of stored columns in at least one row. Raises AlderError(CORRUPT)."""
+    """The values of stored columns in at least one row. Raises AlderError(CORRUPT).
+
+    The columns ``later`` are requested from object storage along with them.
+    """
+    reading, plan = CONTEXT.get()
+    if reading and not plan:
+        with rows.reading([*names, *later]):
+            return stored_values_of(rows, names, cancellation)
     if len(rows) * len(names) > BRIEF_VALUES:
         pages = sum([one.rows for one in rows.segments]) // PAGE_ROWS + len(rows.segments)
         if pages * len(names) > BRIEF_VALUES // 2:

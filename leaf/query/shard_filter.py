@@ -5,7 +5,10 @@ later ones. The live tail has no index, so its ids and values are compared.
 """
 
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from concurrent.futures import wait
+from contextlib import suppress
+from contextvars import copy_context
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
@@ -16,6 +19,8 @@ from alder_common.arrays.buffers import single_array
 from leaf.format.segment_meta import Index
 from leaf.query.alternatives import candidate_rows
 from leaf.query.index_filter import CandidateRows, IndexScope, stored_equality
+from leaf.remote.reading import CONTEXT, NO_WAITING, ObjectStorage, WouldWait, reading_for
+from leaf.remote.requests import AT_ONCE
 from leaf.scan.checks import Comparison
 from leaf.scan.conditions import Condition
 from leaf.scan.row_values import ValueReader
@@ -63,12 +68,37 @@ class ShardFilter:
         stops early, at a LIMIT, has made at most twice the lookups that it needed.
         """
         if segment not in self._found:
-            expected = map(self._segments.__getitem__, self.expected)
-            others = (one for one in expected if one is not segment and one not in self._found)
-            some = [segment, *islice(others, self._costly_lookups)]
-            rows = sum(one.rows for one in some[1:])
-            self._costly_lookups += sum(self._reader.map(self._search, some, rows))
+            if segment.blocks.location and segment.blocks.storage:
+                self._search_remote(segment, segment.blocks.storage)
+            else:
+                some = [segment, *islice(self._others(segment), self._costly_lookups)]
+                rows = sum(one.rows for one in some[1:])
+                self._costly_lookups += sum(self._reader.map(self._search, some, rows))
         return self._found[segment]
+
+    def known_rows(self, segment: Segment) -> Rows | None:
+        """The candidate rows of a segment, if it has been searched; None stands for all rows."""
+        return self._found[segment].rows if segment in self._found else None
+
+    def _others(self, segment: Segment) -> Iterator[Segment]:
+        expected = map(self._segments.__getitem__, self.expected)
+        return (one for one in expected if one is not segment and one not in self._found)
+
+    def _search_remote(self, segment: Segment, storage: ObjectStorage) -> None:
+        """If a search has to wait for object storage, that of other segments waits with it."""
+        reading = CONTEXT.get().reading
+        with suppress(WouldWait), reading_for(reading, NO_WAITING):
+            self._search(segment)
+            return
+        others = (one for one in self._others(segment) if one.blocks.location)
+        with reading_for(reading):
+            searches = [
+                storage.searches.submit(copy_context().run, self._search, one)
+                for one in (segment, *islice(others, AT_ONCE - 1))
+            ]
+        wait(searches)
+        # The error of another segment is raised if that segment turns out to be needed.
+        searches[0].result()
 
     def _search(self, segment: Segment) -> bool:
         check = self._reader.cancellation.check

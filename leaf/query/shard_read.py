@@ -6,6 +6,7 @@ because rows that were alive then may have been removed.
 """
 
 from collections.abc import Container, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from itertools import chain
 from operator import attrgetter
 from typing import Final, NamedTuple, cast
@@ -23,8 +24,10 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
 from leaf.query.pruning import pruned
 from leaf.query.shard_filter import Filtering, ShardFilter
+from leaf.remote.reading import CONTEXT, reading_for
 from leaf.rows.row_ids import cut_ends
 from leaf.scan.row_values import ShardPart
+from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
@@ -64,6 +67,8 @@ class ShardAtCut:
         stored: PartialStore | None = None,
     ) -> None:
         self.cancellation: Final = filtering.reader.cancellation
+        self.reading: Final = CONTEXT.get().reading
+        """For the threads that scan, which may run after the fragment has returned."""
         self._visible = at = visibility_of(view, cut)
         if not at.is_current or view.tail_rows > _BRIEF_TAIL_ROWS:
             self.cancellation.may_take_long()
@@ -188,7 +193,7 @@ class ShardAtCut:
         for task in self._segment_tasks.values() if self._tasks is None else self._tasks:
             hits, misses = hits + task.cache_hit, misses + task.cache_missed
         reused = sum(map(attrgetter("cache_hit"), self.kept))
-        return leaf_pb2.ShardScan(
+        found = leaf_pb2.ShardScan(
             shard=self.number,
             operators=operators,
             positions=_positions_of(self.view),
@@ -207,6 +212,12 @@ class ShardAtCut:
             rollup=self.rollup,
             rollup_segments=len(self.kept),
         )
+        for scope, fetched in self.reading.fetched.copy().items() if self.reading else ():
+            if scope in self.view.segments.scope_set:
+                found.storage_requests += fetched.requests
+                found.storage_bytes += fetched.size_bytes
+                found.storage_hits += fetched.hits
+        return found
 
 
 def _changed_rows(
@@ -262,3 +273,14 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
     if keeps and found.is_current:
         view.derived["visibility"] = cut, found
     return found
+
+
+def reading_whole(
+    shards: Sequence[ShardAtCut], names: Sequence[str]
+) -> AbstractContextManager[None]:
+    """Announces that a ``with`` block reads whole columns, one segment after the other."""
+    if not (shards and shards[0].reading):
+        return nullcontext()
+    parts = (task.selected.part for one in shards for task in one.tasks if not task.pruned)
+    steps = (Step(part, None) for part in parts if isinstance(part, Segment))
+    return reading_for(shards[0].reading, ReadAhead(steps, names))

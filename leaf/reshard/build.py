@@ -25,6 +25,7 @@ from alder_common.interfaces.tiers import MakeDocumentColumns
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
+from leaf.remote.reading import ObjectStorage
 from leaf.reshard.clock import step_starts
 from leaf.reshard.deletions import copy_pending, copy_tombstones
 from leaf.reshard.keys import KeyCopier
@@ -49,22 +50,27 @@ def build_shard(
     parents: Mapping[Path, range],
     settings: LeafSettings,
     documents: MakeDocumentColumns | None,
+    storage: str = "",
 ) -> PositionVector:
     """Builds the new shard of a split or merge in the new directory ``target``.
 
     The new shard covers the given slots. ``parents`` describes the old shards: it maps the
     checkpoint directory of each old shard to the slots of that shard. These directories must not be
     open elsewhere. Returns the positions of the new shard. After an error, the caller must delete
-    ``target``.
+    ``target``. ``storage`` is the store of the old shards' segments in object storage.
 
     Raises AlderError: UNAVAILABLE if a retry with newer checkpoints may work, CORRUPT if a
     checkpoint is damaged, and other reasons if a retry won't help.
     """
     cache = PageCache(CACHE_BYTES)
     with ExitStack() as stack:
-        stores, states = [], []
+        stores, states, objects = [], [], None
+        if storage:
+            # The staging folder is in the leaf's directory, which has the cache.
+            objects = ObjectStorage.at(storage, target.parents[1], settings.fetch_timeout_s)
+            stack.callback(objects.close)
         for path in parents:
-            store, state = open_replica(path, path.name, cache, None)
+            store, state = open_replica(path, path.name, cache, None, objects)
             stores.append(stack.enter_context(closing(store)))
             states.append(state)
         kept = collection.settings

@@ -77,6 +77,8 @@ class BoundColumn:
             name = "_key" if path == "_id" and keyed else path
             self._needs = _FROM_ROW_IDS.get(name) or ColumnNeeds((name,))
         names = self._needs.stored
+        self.needed: Final = names
+        """The stored columns from which the values are made."""
         is_plain = len(names) == 1 and names[0] != DOCUMENTS and not names[0].startswith("json:")
         is_plain = is_plain and column_type(names[0]) == self.kind and self.kind in FORMS
         self.stored: Final = names[0] if is_plain and not derived_column(path) else None

@@ -1,20 +1,22 @@
 """Reads the stored blocks of one segment on demand and caches them in decoded form.
 
 Columns, documents and indexes all read through this module, so that every read is counted and every
-error names the segment and the shard.
+error names the segment and the shard. Nothing above it knows whether a block comes from RocksDB or
+from object storage.
 """
 
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain, groupby
 from typing import Final, TypeVar, cast
 
 import pyarrow as pa
 import xxhash
 
-from alder.common_errors import corrupt
+from alder.common_errors import corrupt, unavailable
 from alder.errors import AlderError
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
@@ -24,16 +26,20 @@ from leaf.format.meta_block import legacy_zones
 from leaf.format.segment_meta import (
     COLUMN_PARTS,
     DIRECTORY_SUFFIX,
+    LOCATION_SUFFIX,
     META_SUFFIX,
     TERMS,
     ZONES,
     ColumnMeta,
+    family_of,
     suffix,
 )
+from leaf.format.segment_object import Layout, Location, decode_location
 from leaf.format.zonemap import Zones, decode_zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.zones import ZoneMap
+from leaf.remote.reading import ObjectStorage, Wanted, read_blocks, request_blocks
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.read_counts import may_evict, note_cached, note_read
 
@@ -48,13 +54,23 @@ _LISTED_CACHE_BYTES_MIN: Final = 16 << 20
 class SegmentBlocks:
     """Reads and caches the stored blocks of one segment. Thread-safe; calls may block on I/O."""
 
-    def __init__(self, store: Store, name: str, number: int, cache: PageCache) -> None:
+    def __init__(
+        self,
+        store: Store,
+        name: str,
+        number: int,
+        cache: PageCache,
+        storage: ObjectStorage | None = None,
+    ) -> None:
         """Prepares to read one segment. ``name`` is the shard's name, for error messages."""
         self.number: Final = number
         self.scope: Final = cache.scope()
         """A number that is unique to this opened segment, used as the prefix of its cache keys."""
         self.is_legacy = False
         """As in the segment's metadata. Whoever reads that sets it."""
+        self.location: Location | None = None
+        """The segment's object, if it is in object storage. :meth:`locate` sets it."""
+        self.storage: Final = storage
         self._store = store
         self._name = name
         self.cache: Final = cache
@@ -73,14 +89,47 @@ class SegmentBlocks:
 
     def reopened(self, cache: PageCache) -> "SegmentBlocks":
         """Creates a second reader of this segment's blocks, which uses the given cache."""
-        return SegmentBlocks(self._store, self._name, self.number, cache)
+        return SegmentBlocks(self._store, self._name, self.number, cache, self.storage)
 
     def move_to(self, store: Store) -> None:
         """Switches to another store that has the same segment, so the old store can be closed."""
         self._store = store
 
+    def locate(self) -> None:
+        """Finds out whether the segment is in object storage. Raises AlderError(CORRUPT)."""
+        if (data := self.stored(keyspace.COLUMNS, LOCATION_SUFFIX)) is not None:
+            self.location = decode_location(data, self.what("the location"))[0]
+
+    def layout(self) -> Layout:
+        """Where the blocks are in the segment's object. Raises AlderError(CORRUPT)."""
+        found = cast("Layout | None", self.peek_cached(LOCATION_SUFFIX))
+        if found is None:
+            data = self.block(keyspace.COLUMNS, LOCATION_SUFFIX)
+            location, resident = decode_location(data, self.what("the location"))
+            found = Layout(location.name, self._directory(), resident)
+            self.replace_cached(LOCATION_SUFFIX, found, found.size_bytes)
+        return found
+
+    def wanted(self, layout: Layout, places: Sequence[int]) -> Wanted:
+        """Names blocks in the segment's object. Raises AlderError(UNAVAILABLE) without a store."""
+        if self.storage is None:
+            raise unavailable(
+                f"{self.what('a block')} is in object storage, and the leaf has none; start it "
+                "with the `storage` that it had"
+            )
+        return Wanted(self.storage, layout, self.scope, places)
+
+    def request(self, keys: Sequence[bytes]) -> None:
+        """Requests blocks of a segment in object storage together, which are read one by one."""
+        layout = self.layout()
+        places = {*layout.directory.places(keys)} - {-1}
+        if far := sorted(one for one in places if not layout.resident.item(one)):
+            request_blocks(self.wanted(layout, far))
+
     def stored(self, family: str, key: bytes) -> bytes | None:
         """Reads a block of this segment; None if the store does not have it. Raises CORRUPT."""
+        if self.location and len(key) > len(META_SUFFIX):
+            return _read_remote({self: [key]})[0][0]
         note_read(self.scope)
         try:
             return self._store.get(family, keyspace.number_key(self.number) + key)
@@ -121,7 +170,10 @@ class SegmentBlocks:
 
     def columns(self, keys: Sequence[bytes]) -> list[bytes]:
         """Reads several column blocks in one store call. Raises CORRUPT if any block is missing."""
-        found = self._listed(keyspace.COLUMNS, keys)
+        if self.location:
+            found: list[bytes | None] | None = _read_remote({self: keys})[0]
+        else:
+            found = self._listed(keyspace.COLUMNS, keys)
         if found is None:
             prefix = keyspace.number_key(self.number)
             note_read(self.scope, len(keys))
@@ -244,10 +296,18 @@ class SegmentBlocks:
 def read_together(wanted: Sequence[tuple[SegmentBlocks, int, bytes]]) -> list[bytes | None]:
     """Reads blocks of a shard's segments by kind and key, in few calls to the store."""
     by_segment: dict[tuple[SegmentBlocks, str], list[int]] = {}
+    remote: dict[SegmentBlocks, list[int]] = {}
     for at, (blocks, part, _) in enumerate(wanted):
-        family = keyspace.COLUMNS if part in COLUMN_PARTS else keyspace.POSTINGS
-        by_segment.setdefault((blocks, family), []).append(at)
+        if blocks.location:
+            remote.setdefault(blocks, []).append(at)
+        else:
+            family = keyspace.COLUMNS if part in COLUMN_PARTS else keyspace.POSTINGS
+            by_segment.setdefault((blocks, family), []).append(at)
     found: list[bytes | None] = [None] * len(wanted)
+    if remote:
+        fetched = _read_remote({one: [wanted[at][2] for at in own] for one, own in remote.items()})
+        for at, data in zip(chain(*remote.values()), chain(*fetched), strict=True):
+            found[at] = data
     groups: dict[tuple[Store, str], list[int]] = {}
     for (blocks, family), places in by_segment.items():
         is_many = len(places) >= _LISTED_BLOCKS_MIN
@@ -267,6 +327,48 @@ def read_together(wanted: Sequence[tuple[SegmentBlocks, int, bytes]]) -> list[by
         for at, data in zip(places, stored, strict=True):
             found[at] = data
     return found
+
+
+def _read_remote(wanted: Mapping[SegmentBlocks, Sequence[bytes]]) -> list[list[bytes | None]]:
+    """Reads blocks of segments in object storage. Only the directory says that one is absent."""
+    requested, places, resident = [], [], []
+    for blocks, keys in wanted.items():
+        layout = blocks.layout()
+        places.append(layout.directory.places(keys))
+        listed = {place: key for place, key in zip(places[-1], keys, strict=True) if place >= 0}
+        near = {place: key for place, key in listed.items() if layout.resident.item(place)}
+        resident.append(dict(zip(near, read_stored(blocks, [*near.values()]), strict=True)))
+        far = sorted(listed.keys() - near.keys())
+        requested.append(blocks.wanted(layout, far) if far else None)
+        note_read(blocks.scope, len(keys))
+    fetched = iter(read_blocks(needed) if (needed := [*filter(None, requested)]) else ())
+    return [
+        [*map((near | next(fetched) if one else near).get, own)]
+        for own, near, one in zip(places, resident, requested, strict=True)
+    ]
+
+
+def read_stored(blocks: SegmentBlocks, keys: Sequence[bytes]) -> list[bytes]:
+    """Reads blocks of any kind that RocksDB must have. Raises AlderError(CORRUPT)."""
+    prefix, found = keyspace.number_key(blocks.number), []
+    try:
+        for family, same in groupby(keys, family_of):
+            found += blocks._store.get_many(family, [prefix + key for key in same])
+    except AlderError as error:
+        raise blocks._unread(error) from error
+    if None in found:
+        raise corrupt(f"{blocks.what('a block')} is missing")
+    return cast("list[bytes]", found)
+
+
+def stored_locations(store: Store, numbers: Sequence[int]) -> dict[int, Location]:
+    """The objects of those of the segments that are in object storage. Raises CORRUPT."""
+    keys = [keyspace.number_key(number) + LOCATION_SUFFIX for number in numbers]
+    return {
+        number: decode_location(data, f"the location of segment {number}")[0]
+        for number, data in zip(numbers, store.get_many(keyspace.COLUMNS, keys), strict=True)
+        if data is not None
+    }
 
 
 @dataclass(slots=True)

@@ -9,8 +9,8 @@ For aggregations and for scattered rows, a column of numbers or codes is cached 
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache, partial
 from itertools import islice, pairwise
 from typing import Final, cast
 
@@ -19,12 +19,12 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import converted, numbers_of, short_decimal, strings_at, taken
-from leaf.format.dictionary import StoredDictionary
+from leaf.format.dictionary import TERMS_PER_PAGE, StoredDictionary
 from leaf.format.frame import unframed
 from leaf.format.page_lookup import PageLookup, Value, is_plain
 from leaf.format.page_runs import decode_pages, is_compiled
 from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
-from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
+from leaf.format.segment_meta import PAGE, TERMS, ColumnMeta, suffix
 from leaf.format.shredding import value_type
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.read_counts import may_evict
@@ -94,6 +94,15 @@ class ColumnPages:
             parts = np.split(rows, rows.searchsorted(begins[1:]))
         spans = zip(begins, parts, strict=True)
         return [self._of_span(name, begin, part) for begin, part in spans if len(part)]
+
+    def request(self, names: Iterable[str], rows: Rows | range) -> None:
+        """Requests the pages of some rows from object storage, for reading column by column."""
+        if self._blocks.location and len(rows):
+            metas = (self._columns[name] for name in names if name in self._columns)
+            pages = cache(lambda page_rows: np.unique(np.asarray(rows) // page_rows).tolist())
+            self._blocks.request(
+                [suffix(one.number, PAGE, page) for one in metas for page in pages(one.page_rows)]
+            )
 
     def expanded(self, name: str, compact: pa.Array) -> pa.Array:
         """Converts values from the compact form to the column's type."""
@@ -264,15 +273,28 @@ class ColumnPages:
         found = []
         name = ""
         try:
-            for (name, _), pages in zip(wanted, self._pages_of(wanted), strict=True):
-                meta = self._columns[name]
-                values = _values(pages)
-                if meta.coded:
-                    values = _texts(self._blocks.dictionary(name, meta), values)
-                found.append(values)
+            for one, pages in zip(wanted, self._pages_of(wanted), strict=True):
+                name = one[0]
+                found.append(_values(pages))
+            if self._blocks.location:
+                self._request_terms([name for name, _ in wanted], found)
+            for at, (name, _) in enumerate(wanted):
+                if (meta := self._columns[name]).coded:
+                    found[at] = _texts(self._blocks.dictionary(name, meta), found[at])
         except UNDECODABLE as error:
             raise undecodable(self._what(name), error) from error
         return found
+
+    def _request_terms(self, names: Sequence[str], codes: Sequence[Sequence[Value]]) -> None:
+        """Requests the pages of all dictionaries at once. A small dictionary has none."""
+        metas = map(self._columns.__getitem__, names)
+        keys = {
+            suffix(meta.number, TERMS, 1 + code // TERMS_PER_PAGE)
+            for meta, own in zip(metas, codes, strict=True)
+            for code in (own if meta.coded else ())
+            if isinstance(code, int) and code >= 0
+        }
+        self._blocks.request([*keys])
 
     def codes_at(self, name: str, rows: Rows) -> list[Value]:
         """The dictionary codes of a column in the given ascending rows, as Python objects."""

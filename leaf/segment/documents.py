@@ -222,6 +222,7 @@ class DocumentReader:
                     template.slots if isinstance(template, Template) else self._needs(number)
                 ):
                     users.setdefault(key, []).append(at)
+        self._pages.request({key.column if isinstance(key, Slot) else key for key in users}, rows)
         inputs: list[dict[Any, pa.Array]] = [{} for _ in numbers]
         for key, some in users.items():
             is_used = np.zeros(len(numbers), np.bool_)

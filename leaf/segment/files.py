@@ -21,6 +21,7 @@ from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.directory import entry_of
 from leaf.format.segment_meta import Block
+from leaf.remote.reading import ObjectStorage
 from leaf.rows.tombstones import TombstoneBlock
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
@@ -74,7 +75,15 @@ class BlockWriter:
 class SegmentFiles:
     """Creates, opens and deletes the segments of a shard. Thread-safe; calls may block on I/O."""
 
-    def __init__(self, store: Store, name: str, cache: PageCache, number_next: int) -> None:
+    def __init__(
+        self,
+        store: Store,
+        name: str,
+        cache: PageCache,
+        number_next: int,
+        storage: ObjectStorage | None = None,
+    ) -> None:
+        self.storage: Final = storage
         self._store = store
         self._name = name
         self._cache = cache
@@ -84,6 +93,8 @@ class SegmentFiles:
         self._unused: list[int] = []
         self.stored: Final[set[int]] = set()
         """The segments that have blocks in the store, apart from those being written."""
+        self.objects: Final[dict[int, str]] = {}
+        """The object of each of them that is in object storage."""
         self.removed = 0
         """How many segments have been deleted so far."""
 
@@ -99,13 +110,15 @@ class SegmentFiles:
         The segment's blocks are scheduled for deletion when the returned object is
         garbage-collected.
         """
-        segment = Segment(SegmentBlocks(self._store, self._name, number, self._cache))
+        segment = Segment(SegmentBlocks(self._store, self._name, number, self._cache, self.storage))
         self.watch(segment, number)
         return segment
 
-    def watch(self, segment: object, number: int) -> None:
+    def watch(self, segment: Segment | StoredRun, number: int) -> None:
         """Schedules the blocks of a segment or run for deletion when it is garbage-collected."""
         self.stored.add(number)
+        if location := segment.blocks.location:
+            self.objects[number] = location.name
         weakref.finalize(segment, self._unused.append, number).atexit = False
 
     def writer(self, number: int) -> BlockWriter:
@@ -155,6 +168,8 @@ class SegmentFiles:
             self._unused.extend(numbers)
             raise
         self.stored.difference_update(numbers)
+        for number in numbers:
+            self.objects.pop(number, None)
         self.removed += len(numbers)
 
 

@@ -16,7 +16,6 @@ import numpy as np
 from numpy.typing import NDArray
 
 from alder.catalog.index_settings import NONE, IndexSetting
-from alder.common_errors import corrupt
 from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import spellings
 from alder_common.store.rocksdb import Store
@@ -42,6 +41,7 @@ from leaf.format.segment_meta import (
 from leaf.format.shredding import path_of, table_of
 from leaf.format.zonemap import Zone
 from leaf.indexes.registry import WORDS_ONLY, has_index, partwise
+from leaf.remote.reading import ObjectStorage
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.builder import closing_blocks, index_of, member_index_of, tag_of
 from leaf.segment.files import BlockWriter
@@ -100,6 +100,7 @@ def merge_stored(
     writer: BlockWriter,
     compute: Compute,
     workers: int = 1,
+    storage: ObjectStorage | None = None,
 ) -> SegmentEntry | None:
     """Merges segments of one shard, and writes the new segment to the store.
 
@@ -109,19 +110,17 @@ def merge_stored(
     """
     what = f"a block in one of the segments {list(plan.inputs)} of shard {name}"
 
-    def block(segment: int, key: bytes) -> bytes:
-        data = store.get(keyspace.COLUMNS, keyspace.number_key(segment) + key)
-        if data is None:
-            raise corrupt(f"{what} is missing")
-        return data
+    def blocks_of(at: int) -> SegmentBlocks:
+        return SegmentBlocks(store, name, plan.inputs[at], PageCache(_CACHE_BYTES), storage)
 
     def opened(at: int) -> Segment:
-        return Segment(SegmentBlocks(store, name, plan.inputs[at], PageCache(_CACHE_BYTES)))
+        return Segment(blocks_of(at))
 
-    inputs = [
-        Input(decode_meta(block(segment, META_SUFFIX), what), partial(block, segment))
-        for segment in plan.inputs
-    ]
+    inputs = []
+    for blocks in map(blocks_of, range(len(plan.inputs))):
+        blocks.locate()
+        block = partial(blocks.block, keyspace.COLUMNS)
+        inputs.append(Input(decode_meta(block(META_SUFFIX), what), block))
     pinned = pinned_paths(plan.cluster_by, plan.indexes)
     inputs, sparse, paths = prepare_sparse(inputs, opened, pinned, compute)
     return _Merge(inputs, what, plan, writer, compute).run(opened, sparse, paths, workers)

@@ -3,27 +3,33 @@
 from collections import defaultdict
 from contextvars import ContextVar
 
+from leaf.remote.reading import CONTEXT, Context
+
 
 class ReadCounts:
     """For each segment, how many blocks this thread reads from the store, and from the cache.
 
     Blocks are counted inside a ``with`` block. The counters are keyed by ``Segment.scope``, which
     identifies an opened segment. ``evicts``: the blocks may push others out of the cache.
+    ``reading``, if given, makes the requests for segments in object storage.
     """
 
-    __slots__ = ("_token", "cached", "evicts", "read")
+    __slots__ = ("_reading", "_token", "cached", "evicts", "read")
 
-    def __init__(self, evicts: bool = True) -> None:
+    def __init__(self, evicts: bool = True, reading: Context | None = None) -> None:
+        self._reading = reading
         self.evicts = evicts
         self.read: dict[int, int] = defaultdict(int)
         self.cached: dict[int, int] = defaultdict(int)
 
     def __enter__(self) -> "ReadCounts":
-        self._token = _current.set(self)
+        self._token = _current.set(self), self._reading and CONTEXT.set(self._reading)
         return self
 
     def __exit__(self, *_: object) -> None:
-        _current.reset(self._token)
+        _current.reset(self._token[0])
+        if self._token[1]:
+            CONTEXT.reset(self._token[1])
 
 
 _current: ContextVar[ReadCounts | None] = ContextVar("counts", default=None)

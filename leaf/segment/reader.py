@@ -110,6 +110,11 @@ class Segment(SegmentSummary):
         return None if opened is None else opened.stored
 
     @property
+    def stored_meta(self) -> SegmentMeta:
+        """The metadata, with the columns as they are stored."""
+        return self._opened.stored
+
+    @property
     def is_clustered(self) -> bool:
         """True if the rows are sorted by ``cluster_by`` paths, and not by row id."""
         return bool(self._opened.meta.cluster_by)
@@ -289,6 +294,8 @@ class Segment(SegmentSummary):
         return self._table(self._opened.meta.row_columns(), rows)
 
     def _table(self, names: Iterable[str], rows: Rows | range) -> pa.Table:
+        names = [*names]
+        self._opened.pages.request(names, rows)
         read = ((one, self.column(one, rows)) for one in names if one not in (DOCUMENTS, TEMPLATES))
         columns = {name: one for name, one in read if one.null_count < len(one)}
         return pa.table(columns | self._opened.documents.as_pushed(rows))

@@ -48,8 +48,9 @@ def _in_id_order(segment: Segment, row_ids: RowIds) -> Rows:
 
 
 def _in_any_order(segment: Segment, row_ids: RowIds) -> Rows:
-    """Finds few rows by a hash index."""
-    if len(row_ids) > _HASHED_IDS_MAX or not segment.has_index("_birth", Index.HASHES):
+    """Finds few rows by a hash index, unless that would have to wait for object storage."""
+    is_indexed = segment.has_index("_birth", Index.HASHES) and not segment.blocks.location
+    if len(row_ids) > _HASHED_IDS_MAX or not is_indexed:
         return np.flatnonzero(is_member(segment.row_ids(), row_ids))
     answers = (index.find("in", row_ids.tolist()) for index in segment.indexes("_birth"))
     rows = next(answer for answer in answers if answer is not None).rows().rows()

@@ -89,6 +89,11 @@ class Segments(tuple[Segment, ...]):
         """The stored rows of all segments."""
         return int(self.rows.sum())
 
+    @cached_property
+    def remote_bytes(self) -> int:
+        """The size of the segments that are in object storage."""
+        return int(self.each("remote", lambda one: (one.blocks.location or (0, 0))[1]).sum())
+
     def bounds(self, column: str) -> Zones:
         """A zone map of a column in which each segment is one zone. Reads no block."""
         return self.derived(("bounds", column), lambda: self._bounds(column))

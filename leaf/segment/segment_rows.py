@@ -1,9 +1,10 @@
 """Some rows of many segments, and their values, which are read for all segments at once."""
 
-from collections.abc import Iterator, Sequence
-from itertools import chain
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
+from itertools import chain, starmap
 from operator import attrgetter
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -15,8 +16,10 @@ from leaf.compiled.page_source import BLOCK_BITS, PAGE_BITS, ROW_BITS, ROW_MASK
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import ZONES
 from leaf.format.zonemap import Zones
+from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.raw_blocks import ZONE_FIELDS, RawColumn, fetch
+from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 
 Positions = NDArray[np.int64]
@@ -78,6 +81,10 @@ class SegmentRows:
         for at in np.flatnonzero(np.diff(ends)).tolist():
             yield self.segments[at], positions[ends[at] : ends[at + 1]] & ROW_MASK
 
+    def reading(self, names: Iterable[str]) -> AbstractContextManager[None]:
+        """Announces that a ``with`` block reads these columns, for segments in object storage."""
+        return reading_ahead(starmap(Step, self.by_segment()), names)
+
     def zones(self, name: str) -> Zones | None:
         """The zone of each row, in a column of numbers; None if some segment has no such zones."""
         columns = raw_columns(self.segments, [name])
@@ -130,7 +137,15 @@ class SegmentRows:
 
 def raw_columns(segments: Sequence[Segment], names: Sequence[str]) -> list[RawColumn]:
     """Each named column in each segment. Raises AlderError(CORRUPT)."""
-    return [one.raw_columns.get(name) or one.raw_column(name) for name in names for one in segments]
+    found = [one.raw_columns.get(name) for name in names for one in segments]
+    if all(found):
+        return cast("list[RawColumn]", found)
+    # A column begins with the head of its dictionary, which a step without rows requests.
+    steps = (Step(one, np.empty(0, np.int64)) for one in segments)
+    with nullcontext() if CONTEXT.get().plan else reading_ahead(steps, names):
+        return [
+            one.raw_columns.get(name) or one.raw_column(name) for name in names for one in segments
+        ]
 
 
 def _read(

@@ -42,6 +42,7 @@ class SegmentSummary:
         data, self.checksum = blocks.head()
         meta = decode_meta(data, blocks.what("the metadata"), with_lists=False)
         blocks.is_legacy = meta.is_legacy
+        blocks.locate()
         self._stored_meta = encode_meta(meta) if meta.is_legacy else data
         self._has_sparse = bool(meta.sparse)
         self.rows: Final = meta.rows

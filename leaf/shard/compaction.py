@@ -5,7 +5,8 @@ old segments. The blocks of an old segment are deleted when its last reader has 
 """
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from math import inf
@@ -70,6 +71,7 @@ class Compaction:
         """The last state of the shard in which all was archived that could be."""
         self.with_erased: frozenset[int] = frozenset()
         """The segments that have erased rows."""
+        self._reserved: frozenset[int] = frozenset()
         self._choice: tuple[tuple[object, ...], Sequence[SegmentEntry]] = (), ()
 
     @property
@@ -79,9 +81,10 @@ class Compaction:
             return False
         if not self._choice[0] and len(self._replica.view.segments) > _SEGMENTS_FEW:
             return True  # The first choice examines every segment, which is left to `begin`.
-        return (
-            self._is_archiving_due() or self._expiry.due(self._replica.view) or bool(self._chosen())
-        )
+        return self._is_archiving_due() or self._is_purge_due() or bool(self._chosen())
+
+    def _is_purge_due(self) -> bool:
+        return self._expiry.due(self._replica.view) and not self._is_cut_off
 
     def purge(self) -> None:
         """Drops the segments whose rows have all expired, and drops obsolete tombstones.
@@ -91,7 +94,7 @@ class Compaction:
         Raises AlderError: CORRUPT for a damaged block, UNAVAILABLE if the store can't be written.
         """
         replaced, view = self._replica.tombstones_replaced, self._replica.view
-        if not self._expiry.due(view):
+        if not self._is_purge_due():
             return
         oldest, change = oldest_cut(view), None
         gone, has_moved = self._expiry.scan(view, oldest)
@@ -167,10 +170,29 @@ class Compaction:
         plan = MergePlan(0, inputs, collection.cluster_by_paths, dropped, collection.indexes)
         plan = self._with_history(plan, chosen, view)
         with replica.lock:
-            if self._merge is not None or not replica.manifest.numbers.issuperset(inputs):
+            if self._merge is not None or not replica.manifest.numbers - self._reserved >= {
+                *inputs
+            }:
                 return None
             self._merge = replace(plan, segment=replica.segments.new_number())
             return self._merge
+
+    @contextmanager
+    def reserved(self, number: int) -> Iterator[tuple[Segment, SegmentEntry] | None]:
+        """Keeps merges away from a segment. Yields None if it is gone or is being merged."""
+        with self._replica.lock:
+            found = next((one for one in self.idle_segments() if one[0].number == number), None)
+            self._reserved = frozenset({number})
+        try:
+            yield found
+        finally:
+            self._reserved = frozenset()
+
+    def idle_segments(self) -> Iterator[tuple[Segment, SegmentEntry]]:
+        """The segments that no merge reads. The caller holds the replica's lock."""
+        busy = self._merge.inputs if self._merge else ()
+        pairs = zip(self._replica.view.segments, self._replica.manifest.segments, strict=True)
+        return (pair for pair in pairs if pair[0].number not in busy)
 
     def _with_history(
         self, plan: MergePlan, inputs: Sequence[SegmentEntry], view: ShardView
@@ -200,7 +222,8 @@ class Compaction:
         replica, files, written = self._replica, self._replica.segments, []
         for output in plan.outputs:
             writer = files.writer(output.segment)
-            if entry := merge_stored(replica.store, self._name, output, writer, compute, workers):
+            arguments = output, writer, compute, workers, files.storage
+            if entry := merge_stored(replica.store, self._name, *arguments):
                 written.append(entry)
         merged = [files.open(entry.segment) for entry in written]
         before = replica.view
@@ -237,7 +260,8 @@ class Compaction:
             view.tombstones.archive,
             self._since_load_s() < self._settings.merge_rest_s,
         )
-        rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading
+        unavailable = self._reserved.union([*self._replica.segments.objects] * self._is_cut_off)
+        rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading, unavailable
         # The key holds no segment and no run, which would keep their blocks on disk.
         key = entries, view.segments.scope_set, archive.identity, rest
         if key != self._choice[0]:
@@ -246,6 +270,12 @@ class Compaction:
             state = MergeState(entries, view.segments, archive, *rest)
             self._choice = key, next_merge(state, self._settings)
         return self._choice[1]
+
+    @property
+    def _is_cut_off(self) -> bool:
+        """True if segments in object storage can't be read, which must not stop other merges."""
+        files = self._replica.segments
+        return bool(files.objects) and (not files.storage or files.storage.requests.seems_down)
 
     def _is_at_rest(self) -> bool:
         """True if the shard is idle, meaning that it has received no rows for a while.

@@ -5,6 +5,7 @@ erased records. So it does not matter whether the erasure or its records arrive 
 the log still has them (invariant I1).
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -46,6 +47,20 @@ def without_erased(
     return rows, quarantined.filter(~np.isin(quarantined["offset"].to_numpy(), erased))
 
 
+def fetch_erased(view: ShardView, records: RecordSet) -> None:
+    """Brings erased rows from object storage into the caches, before the replica is locked."""
+    if view.segments.remote_bytes:
+        deque(_stored_rows(view, RecordRows(view.streams, records)), maxlen=0)
+
+
+def _stored_rows(view: ShardView, erased: RecordRows) -> Iterator[pa.Table]:
+    for part in parts_with(view, erased.firsts, view.streams.ordinal_bits):
+        rows = np.flatnonzero(erased.mask(row_ids := part.row_ids()))
+        rows = rows[~np.isin(row_ids[rows], view.erasures.hidden, assume_unique=True)]
+        read = part.table if isinstance(part, Segment) else part.table.take
+        yield from (read(rows[at : at + _READ_ROWS]) for at in range(0, len(rows), _READ_ROWS))
+
+
 class Erasing:
     """One commit. The caller holds the replica's lock, and has written all applied pushes.
 
@@ -65,7 +80,7 @@ class Erasing:
         """Hides the rows at every position. ``until`` is the offset after the erasure record."""
         state, keys = self._view.erasures, set()
         hidden = [state.hidden]
-        for table in self._stored_rows():
+        for table in _stored_rows(self._view, self._erased):
             hidden.append(table["_birth"].to_numpy())
             self._subtract(hidden[-1], table, table.num_rows)
             if "_key" in table.column_names:
@@ -103,14 +118,6 @@ class Erasing:
             for stream in streams.keys() - key_map.decode(entry).keys():
                 self._batch.delete(keyspace.LIVING, name_prefix(stream) + key)
         self._commit(versions, resolved)
-
-    def _stored_rows(self) -> Iterator[pa.Table]:
-        view, erased = self._view, self._erased
-        for part in parts_with(view, erased.firsts, view.streams.ordinal_bits):
-            rows = np.flatnonzero(erased.mask(row_ids := part.row_ids()))
-            rows = rows[~np.isin(row_ids[rows], view.erasures.hidden, assume_unique=True)]
-            read = part.table if isinstance(part, Segment) else part.table.take
-            yield from (read(rows[at : at + _READ_ROWS]) for at in range(0, len(rows), _READ_ROWS))
 
     def _subtract(self, row_ids: RowIds, table: pa.Table, rows: int) -> None:
         seeds = seeds_of(places_of(row_ids), self._origins[streams_of(row_ids)])

@@ -6,7 +6,8 @@
 4. Old segments are merged with their neighbours in time, unless a bulk load is running.
 
 Segments in which every row is dead are merged only with each other, unless they are small, so that
-current queries never read them.
+current queries never read them. A segment in object storage is merged with others only if it is
+small.
 """
 
 from collections.abc import Mapping, Sequence
@@ -18,7 +19,7 @@ from leaf.rows.tombstones import Archive
 from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
-from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge
+from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge, is_mostly_gone
 
 OLD_COLUMN_BYTES_MAX: Final = 512 << 20
 """Some readers decode a whole column, so old segments are not merged beyond this size of one."""
@@ -28,7 +29,10 @@ _SPLIT_SHARE: Final = 4
 
 @dataclass(frozen=True, slots=True)
 class MergeState:
-    """All that the choice depends on. ``droppable`` has the removable rows by segment."""
+    """All that the choice depends on. ``droppable`` has the removable rows by segment.
+
+    ``unavailable`` are the segments that are being uploaded, or that can't be fetched now.
+    """
 
     entries: Sequence[SegmentEntry]
     segments: Segments
@@ -37,21 +41,24 @@ class MergeState:
     with_erased: frozenset[int]
     is_at_rest: bool
     is_loading: bool
+    unavailable: frozenset[int] = frozenset()
 
 
 def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEntry]:
     """The segments to merge next; none if no merge is needed."""
-    if erased := [one for one in state.entries if one.segment in state.with_erased]:
+    available = [one for one in state.entries if one.segment not in state.unavailable]
+    if erased := [one for one in available if one.segment in state.with_erased]:
         return erased[:1]
-    policy = MergePolicy(
-        settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max
-    )
+    policy = MergePolicy.of(settings)
     dead = {number: len(rows) for number, rows in state.archive.dead.items()}
-    weighed = _weighed(state.entries, state.segments, policy)
+    weighed = _weighed(available, state.segments, policy)
+    remote = {one.number for one in state.segments if one.blocks.location}
     current, history = list[SegmentEntry](), list[SegmentEntry]()
     for one in weighed:
         is_history = dead.get(one.segment, 0) == one.rows >= _history_rows_min(settings)
-        (history if is_history else current).append(one)
+        is_finished = one.segment in remote and not policy.is_small(one)
+        if not is_finished or is_mostly_gone(one, state.droppable):
+            (history if is_history else current).append(one)
     for entries in (current, history):
         if chosen := choose_merges(entries, policy, state.droppable, state.is_at_rest):
             return chosen[0]

@@ -21,9 +21,11 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from leaf.format.keyspace import SegmentEntry
+from leaf.settings import LeafSettings
 
 TIER_ROWS_MIN: Final = 1024
 """All segments with fewer rows belong to the lowest tier."""
+_SMALL_SHARE: Final = 4
 _AT_REST_RATIO_MAX: Final = 2
 """When a shard is idle, a segment is merged with smaller ones only if their sizes are close.
 
@@ -42,6 +44,21 @@ class MergePolicy:
     factor: int
     rows_max: int
     bytes_max: int
+
+    @classmethod
+    def of(cls, settings: LeafSettings) -> "MergePolicy":
+        """The policy for merges by size."""
+        return cls(settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max)
+
+    def fits(self, entry: SegmentEntry) -> bool:
+        """False for a segment that exceeds a limit, as the result of a merge by time does."""
+        return entry.rows <= self.rows_max and entry.size_bytes <= self.bytes_max
+
+    def is_small(self, entry: SegmentEntry) -> bool:
+        """True if a segment is worth merging even if it has to be fetched from object storage."""
+        return _SMALL_SHARE * entry.rows <= self.rows_max and (
+            _SMALL_SHARE * entry.size_bytes <= self.bytes_max
+        )
 
     def is_full(self, entry: SegmentEntry) -> bool:
         """True if a segment exceeds half of a limit, so that two such segments may not fit."""
@@ -68,13 +85,13 @@ def choose_merges(
     If no group is found and the shard is idle (``at_rest``), segments are merged across tiers.
     """
     chosen: list[tuple[SegmentEntry, ...]] = [
-        (entry,) for entry in segments if _is_mostly_gone(entry, droppable)
+        (entry,) for entry in segments if is_mostly_gone(entry, droppable)
     ]
     if policy.factor < 2:
         return chosen
     tiers: dict[int, list[SegmentEntry]] = {}
     for entry in segments:
-        if _is_mostly_gone(entry, droppable):
+        if is_mostly_gone(entry, droppable):
             continue
         if not policy.is_full(entry):
             tiers.setdefault(tier_of(entry.rows, policy.factor), []).append(entry)
@@ -114,7 +131,8 @@ def choose_old_merge(
     return ()
 
 
-def _is_mostly_gone(entry: SegmentEntry, droppable: Mapping[int, int]) -> bool:
+def is_mostly_gone(entry: SegmentEntry, droppable: Mapping[int, int]) -> bool:
+    """True if at least half of a segment's rows can be removed."""
     return 2 * droppable.get(entry.segment, 0) >= entry.rows
 
 

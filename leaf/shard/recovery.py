@@ -24,6 +24,7 @@ from alder_common.store.options import StoreMemory
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord
+from leaf.remote.reading import ObjectStorage
 from leaf.rows.erasure_state import ErasureState
 from leaf.rows.push_acceptance import AcceptanceState
 from leaf.rows.retention import LogTime
@@ -88,7 +89,11 @@ class Recovered:
 
 
 def open_replica(
-    path: Path, name: str, cache: PageCache, memory: StoreMemory | None
+    path: Path,
+    name: str,
+    cache: PageCache,
+    memory: StoreMemory | None,
+    storage: ObjectStorage | None = None,
 ) -> tuple[Store, Recovered]:
     """Opens or creates the store of the shard ``name``.
 
@@ -97,7 +102,7 @@ def open_replica(
     """
     store = Store(path, keyspace.FAMILIES, memory=memory)
     try:
-        return store, recover(store, name, cache)
+        return store, recover(store, name, cache, storage)
     except Exception as error:
         _close(store)
         # A decoding failure that was caused by lack of memory is not damage.
@@ -156,7 +161,9 @@ def _close(store: Store) -> None:
         store.close()
 
 
-def recover(store: Store, name: str, cache: PageCache) -> Recovered:
+def recover(
+    store: Store, name: str, cache: PageCache, storage: ObjectStorage | None = None
+) -> Recovered:
     """Loads the store of the shard ``name``, and removes leftovers of unfinished seals and merges.
 
     Raises AlderError(CORRUPT) if the store is inconsistent, meaning that its state does not match
@@ -173,7 +180,8 @@ def recover(store: Store, name: str, cache: PageCache) -> Recovered:
     tombstones = stored_tombstones(store, manifest, counters, name, cache)
     _remove_orphans(store, manifest)
     segments = Segments(
-        Segment(SegmentBlocks(store, name, entry.segment, cache)) for entry in manifest.segments
+        Segment(SegmentBlocks(store, name, entry.segment, cache, storage))
+        for entry in manifest.segments
     )
     erasures = ErasureState.decode(store.get(keyspace.META, keyspace.ERASURES_KEY) or b"")
     marks = store.scan(keyspace.META, keyspace.SETTLED_PREFIX, prefix_end(keyspace.SETTLED_PREFIX))

@@ -1,11 +1,12 @@
 """Scrubbing: reads everything that a shard stores and reports each damaged block.
 
 Queries verify only the blocks that they read. A scrub also finds damage in the other blocks, early
-enough that the shard can still be rebuilt from another replica or from the log.
+enough that the shard can still be rebuilt from another replica or from the log. For the
+objects of segments in object storage, see :mod:`leaf.node.tier.checks`.
 """
 
 from collections.abc import Callable, Iterator, Mapping
-from itertools import chain
+from itertools import chain, compress
 from typing import Final
 
 from alder.common_errors import corrupt
@@ -29,7 +30,7 @@ from leaf.format.segment_meta import (
     suffix,
 )
 from leaf.indexes.registry import KINDS
-from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.blocks import SegmentBlocks, read_stored, stored_locations
 from leaf.segment.page_cache import PageCache
 from leaf.segment.tombstone_runs import StoredRun
 from leaf.snapshot.memtable import TailBlock
@@ -157,6 +158,11 @@ class Scrub:
         prefix = keyspace.number_key(entry.segment)
         try:
             meta = decode_meta(*self._required(prefix + META_SUFFIX, f"the metadata of {what}"))
+            if stored_locations(self._store, [entry.segment]):
+                self._check_resident(
+                    SegmentBlocks(self._store, self._name, entry.segment, PageCache(0))
+                )
+                return
             if meta.is_legacy:
                 needed = {META_SUFFIX, *_needed(meta.columns)}
             else:
@@ -192,6 +198,13 @@ class Scrub:
         if intact and size_bytes != entry.size_bytes:
             # Without a directory, only the total size reveals that an optional block is lost.
             yield f"a block of {what} is missing"
+
+    def _check_resident(self, blocks: SegmentBlocks) -> None:
+        """Checks what RocksDB has of a segment in object storage. Raises AlderError(CORRUPT)."""
+        layout = blocks.layout()
+        for data in read_stored(blocks, [*compress(layout.directory.keys(), layout.resident)]):
+            if damage := self._damage(data, blocks.what("a block")):
+                raise corrupt(damage)
 
     def _required(self, key: bytes, what: str) -> tuple[bytes, str]:
         if (data := self._store.get(keyspace.COLUMNS, key)) is None:

@@ -21,6 +21,7 @@ from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
 from alder_common.store.options import StoreMemory
 from leaf.format import keyspace
+from leaf.remote.reading import ObjectStorage
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
 from leaf.rows.pushed_rows import PushedRows, parse_quarantine, parse_rows
@@ -32,7 +33,8 @@ from leaf.settings import LeafSettings
 from leaf.shard.compaction import Compaction
 from leaf.shard.completeness import Completeness
 from leaf.shard.digest_history import DigestHistory
-from leaf.shard.erasing import Erasing, without_erased
+from leaf.shard.erasing import Erasing, fetch_erased, without_erased
+from leaf.shard.offloading import Offloading
 from leaf.shard.purging import Purging
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.recovery import open_replica
@@ -68,6 +70,7 @@ class Shard:
         collection: CollectionSettings | None = None,
         documents: Callable[[Iterable[str]], DocumentColumns] | None = None,
         scratch: Path | None = None,
+        storage: ObjectStorage | None = None,
     ) -> None:
         """Opens or creates the replica.
 
@@ -76,7 +79,8 @@ class Shard:
         events that omit values. The function is called with the paths of the shard's fields, and
         returns the decoder that turns such documents into columns. ``clock`` returns the time in
         seconds, and affects only the timing of background work such as sealing. ``scratch`` is
-        the directory for the files of large pushes; without it, they stay on the heap.
+        the directory for the files of large pushes; without it, they stay on the heap. ``storage``
+        reads the segments that are in object storage.
 
         Raises the same errors as :func:`leaf.shard.recovery.open_replica`.
         """
@@ -84,8 +88,8 @@ class Shard:
         self.keyed: Final = keyed
         self._collection = collection or CollectionSettings()
         self._name = f"{path.parent.name}/{path.name}"
-        store, recovered = open_replica(path, self._name, cache, memory)
-        segments = SegmentFiles(store, self._name, cache, recovered.manifest.segment_next)
+        store, recovered = open_replica(path, self._name, cache, memory, storage)
+        segments = SegmentFiles(store, self._name, cache, recovered.manifest.segment_next, storage)
         self._maintained: PositionVector | None = None
         self._tail = TailGrowth(settings, scratch, clock)
         self._acceptance = recovered.acceptance(collection_id)
@@ -130,6 +134,7 @@ class Shard:
             self.partial_store,
             self.digests,
         )
+        self.offloading = Offloading(self._replica, self.compaction, self.partial_store)
         for stored in (*recovered.segments, *recovered.tombstones.archive.runs):
             segments.watch(stored, stored.number)
 
@@ -204,6 +209,8 @@ class Shard:
         if not early.accepted:
             return early
         table, deletions, erasures = split_deletions(rows, push)
+        if erasures:
+            fetch_erased(self.view, RecordSet.union(erasures.values()))
         parsed = self._parsed(table, push)
         quarantined = parse_quarantine(quarantine, push)
         with self._replica.lock:
@@ -339,13 +346,21 @@ class Shard:
 
     def checkpoint(self, target: Path) -> PositionVector:
         """Writes a checkpoint of all applied data to a new directory. Returns its positions."""
+        return self.checkpoint_view(target).positions
+
+    def checkpoint_view(self, target: Path) -> ShardView:
+        """Like :meth:`checkpoint`, but returns the snapshot that the checkpoint has."""
         self.sync()
         # Flush before taking the lock, so that pushes are blocked only briefly.
         self._replica.store.flush_all()
         with self._replica.lock:
             self._writer.write_all()
             self._replica.store.checkpoint(target)
-            return self.view.positions
+            return self.view
+
+    def objects(self) -> set[str]:
+        """The objects of the segments that the shard or a reader in this process has."""
+        return {*self._replica.segments.objects.copy().values()}
 
     def size_bytes(self) -> int:
         """The size of the shard's files on disk."""

@@ -18,7 +18,7 @@ import struct
 import threading
 import zlib
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 import duckdb
@@ -156,6 +156,20 @@ class PartialStore:
                 self._store.write(batch)
                 for key in gone:
                     del self._entries[key]
+
+    def copy(self, segment: int, to: int) -> None:
+        """Copies a segment's partials to another number for the same rows. Raises AlderError."""
+        with self._lock:
+            batch, copies = self._store.batch(), {}
+            for name in [name for name, number in self._entries if number == segment]:
+                for kind in (_INDEX, _PARTIAL):
+                    data = self._store.get(keyspace.PARTIALS, _key(kind, name, segment))
+                    if data is not None:
+                        batch.put(keyspace.PARTIALS, _key(kind, name, to), data)
+                copies[name, to] = replace(self._entries[name, segment], segment=to)
+            if copies:
+                self._write_to_files(batch)
+                self._entries |= copies
 
     def find(self, name: bytes, segment: Segment) -> StoredPartial | None:
         """The given fragment's stored partial for a segment, if it has a valid one."""

@@ -99,6 +99,7 @@ def _print_tables(state: ClusterStatus, partitions: bool) -> None:
         ),
         right=("MB", "of MB", "hits", "misses", "evictions"),
     )
+    _print_storage(state)
     if disks := [(one.node, disk) for one in state.machines for disk in one.disks]:
         click.echo()
         print_table(
@@ -117,6 +118,30 @@ def _print_tables(state: ClusterStatus, partitions: bool) -> None:
         )
     if state.unreachable:
         print(f"no answer from: {', '.join(state.unreachable)}", file=sys.stderr)
+
+
+def _print_storage(state: ClusterStatus) -> None:
+    figures = "stored MB", "disk MB", "of MB", "requests", "failed", "fetched MB", "hits", "misses"
+    rows = [
+        (
+            leaf.node_id,
+            one.url,
+            *(
+                f"{size / 1e6:,.1f}"
+                for size in (one.stored_bytes, one.disk_bytes, one.disk_bytes_max)
+            ),
+            f"{one.requests:,}",
+            f"{one.failures:,}",
+            f"{one.fetched_bytes / 1e6:,.1f}",
+            f"{one.hits:,}",
+            f"{one.misses:,}",
+        )
+        for leaf in state.leaves
+        if (one := leaf.storage)
+    ]
+    if rows:
+        click.echo()
+        print_table(("leaf", "storage", *figures), rows, right=figures)
 
 
 def _state(state: ClusterStatus, node: Node) -> str:

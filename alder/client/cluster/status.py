@@ -78,12 +78,28 @@ class CacheState:
 
 
 @dataclass(frozen=True, slots=True)
+class StorageState:
+    """A leaf's use of object storage. Requests and hits are counted since the leaf started."""
+
+    url: str
+    stored_bytes: int
+    disk_bytes: int
+    disk_bytes_max: int
+    requests: int
+    fetched_bytes: int
+    failures: int
+    hits: int
+    misses: int
+
+
+@dataclass(frozen=True, slots=True)
 class LeafState:
     """A leaf (a node that stores shards) that answered the status request."""
 
     node_id: str
     shards: tuple[ShardState, ...]
     caches: tuple[CacheState, ...]
+    storage: StorageState | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,6 +249,7 @@ class ClusterStatus:
                     leaf.node_id,
                     tuple(map(ShardState.from_proto, leaf.shards)),
                     tuple(map(CacheState.from_proto, leaf.caches)),
+                    from_message(StorageState, leaf.storage) if leaf.HasField("storage") else None,
                 )
                 for leaf in message.leaves
             ),

@@ -31,7 +31,7 @@ data = "/data/alder"
 {{- if ne $role "controller" }}
 controller = "{{ include "alder.name" (list $top "controller") }}:7700"
 {{- end }}
-{{- range $key, $url := pick $top.Values "catalog" "log" "checkpoints" }}
+{{- range $key, $url := pick $top.Values "catalog" "log" "checkpoints" "storage" }}
 {{- if $url }}
 {{ $key }} = {{ quote $url }}
 {{- end }}

@@ -30,6 +30,7 @@ from leaf.node.copying.peers import PeerReplica, Peers
 from leaf.node.copying.staging import Impossible, Staging, adopt
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.threads import interruptible, uninterrupted
+from leaf.node.tier.service import Tier
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.reshard.build import build_shard
 from leaf.settings import LeafSettings
@@ -56,6 +57,7 @@ class BuildTools:
     settings: LeafSettings
     documents: MakeDocumentColumns | None
     store: ShardCheckpoints | None
+    tier: Tier | None = None
     transfers: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(TRANSFERS_MAX))
 
 
@@ -89,6 +91,8 @@ class Build:
     unscrubbed: bool = False
     """True if the returned directory has not been scrubbed yet."""
     _fetched_bytes: int = 0
+    _remote_bytes: dict[Path, int] = field(default_factory=dict)
+    """For each copy, the size of its segments in object storage."""
 
     async def from_peers(self, shard: int, leaves: Sequence[str]) -> Path | None:
         """Copies a shard from one of the given leaves, preferring this leaf itself."""
@@ -131,10 +135,16 @@ class Build:
             slots[path] = range(one.slot_begin, one.slot_end)
         target = await self.stack.enter_async_context(tools.staging.directory())
         own = range(child.slot_begin, child.slot_end)
-        arguments = target, self.collection, own, slots, tools.settings, tools.documents
+        storage = tools.tier.store.location if tools.tier else ""
+        arguments = target, self.collection, own, slots, tools.settings, tools.documents, storage
+        # The new shard is built whole on the disk. It takes its share of each parent's objects.
+        remote_bytes = sum(
+            self._remote_bytes.get(path, 0) * min(len(own), len(whole)) // len(whole)
+            for path, whole in slots.items()
+        )
         self.tell(f"is being built from shard {' and '.join(str(one.shard) for one in parents)}")
         try:
-            with tools.staging.room(self._fetched_bytes):
+            with tools.staging.room(self._fetched_bytes + remote_bytes):
                 await tools.workers.run_in_background(
                     partial(build_shard, *arguments), tools.threads
                 )
@@ -267,4 +277,14 @@ class Build:
         # The copy may have read a source file that was discovered after this attempt began.
         collection = shards.collection(self.key) or self.collection
         arguments = path, collection, origin, shards.generation, behind, scrub, stop.check
-        return await interruptible(self.tools.threads, partial(adopt, *arguments), stop, None)
+        at, objects = await interruptible(
+            self.tools.threads, partial(adopt, *arguments), stop, None
+        )
+        if objects:
+            if self.tools.tier is None:
+                raise unavailable(
+                    "the copy has segments in object storage, but this leaf has no `storage`"
+                )
+            await self.stack.enter_async_context(self.tools.tier.adopting(self.key, objects))
+            self._remote_bytes[path] = sum(one.size_bytes for one in objects)
+        return at

@@ -21,8 +21,10 @@ from alder.errors import AlderError, Reason
 from alder_common.store.failures import store_failure
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
+from leaf.format.segment_object import Location
 from leaf.node import replica_directory
 from leaf.node.threads import uninterrupted
+from leaf.segment.blocks import stored_locations
 from leaf.shard.recovery import outline
 from leaf.shard.scrub import Scrub
 
@@ -90,8 +92,8 @@ def adopt(
     behind: bool,
     scrub: bool,
     check: Callable[[], None],
-) -> PositionVector:
-    """Validates a copied replica, assigns it to this leaf, and returns its positions.
+) -> tuple[PositionVector, list[Location]]:
+    """Validates a copied replica, and assigns it to this leaf. Returns its positions and objects.
 
     This is a blocking call. If ``path`` does not exist, an empty replica is created. Set the flag
     ``behind`` if the copy may lack rows that queries have already seen. The copy must then catch up
@@ -109,6 +111,7 @@ def adopt(
         reading = Scrub(store, manifest, collection.name, check)
         if scrub and (damage := next(reading.damages_everywhere(), "")):
             raise corrupt(damage)
+        objects = [*stored_locations(store, sorted(manifest.numbers)).values()]
         batch = store.batch()
         batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
         if behind:
@@ -116,4 +119,4 @@ def adopt(
             batch.put(keyspace.META, keyspace.REFILL_KEY, since)
         store.write(batch)
     replica_directory.note_origin(path, origin)
-    return positions
+    return positions, objects

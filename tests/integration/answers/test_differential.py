@@ -1,9 +1,10 @@
 """Generated statements return the same rows as DuckDB over the raw documents.
 
 The configurations are: standalone and cluster; 1, 2 and 5 shards; sealed, unsealed and half sealed
-rows. Each configuration gets its own statements. All of them run with the plan class that the
-planner chooses, half of them (all with ``--long``) also with the class ``gather``, and some with
-other execution settings. The half sealed standalone server has query processes.
+rows; and sealed rows in object storage, without a disk cache and with a tiny one. Each
+configuration gets its own statements. All of them run with the plan class that the planner chooses,
+half of them (all with ``--long``) also with the class ``gather``, and some with other execution
+settings. The half sealed standalone server has query processes.
 
 ``--statement NUMBER`` runs only that statement, in every configuration.
 """
@@ -30,9 +31,9 @@ from waiting import eventually
 from alder.client import Connection, Error, Token
 
 SEED = 2026
-STATEMENTS = 360
+STATEMENTS = 540
 STATEMENTS_LONG = 52_200
-PARTITIONED = 36
+PARTITIONED = 54
 PARTITIONED_LONG = 5_400
 """The number of statements, summed over all configurations."""
 SHARD_COUNTS = (1, 2, 5)
@@ -40,11 +41,18 @@ SHARDS_OF_REFS = {1: 2, 2: 5, 5: 1}
 """Maps the shard count of one collection to that of the collection it is joined with."""
 SEAL_ROWS = {"sealed": 1, "unsealed": 10**6, "half": 500}
 FIRST_ROWS = 600
-KINDS = ("standalone", "cluster")
+CONFIGURATIONS = [
+    *product(("standalone", "cluster"), SEAL_ROWS),
+    ("standalone", "remote"),
+    ("standalone", "cached"),
+]
+CACHE_BYTES = 300_000
 SHARES = {"standalone": 3, "cluster": 1}
 """Relative number of statements per configuration. A cluster is slower, so it gets fewer."""
 TURNS = [
-    place for place in product(KINDS, SEAL_ROWS, SHARD_COUNTS) for _ in range(SHARES[place[0]])
+    (kind, state, shards)
+    for (kind, state), shards in product(CONFIGURATIONS, SHARD_COUNTS)
+    for _ in range(SHARES[kind])
 ]
 """The configurations to which statements are assigned round-robin, by statement number."""
 CHOSEN = ""
@@ -146,7 +154,7 @@ def generator(truth: Reference) -> StatementGenerator:
 
 @pytest.fixture(
     scope="module",
-    params=list(product(KINDS, SEAL_ROWS)),
+    params=CONFIGURATIONS,
     ids="-".join,
 )
 def loaded(
@@ -157,7 +165,7 @@ def loaded(
 ) -> Iterator[Loaded]:
     kind, state = request.param
     root = tmp_path_factory.mktemp(f"{kind}-{state}")
-    deployment = _deployment(kind, root, SEAL_ROWS[state])
+    deployment = _deployment(kind, root, state)
     deployment.start()
     try:
         with deployment.connect() as connection, deployment.connect() as other:
@@ -173,19 +181,38 @@ def loaded(
                 rows = connection.execute(sql, min_positions=token).fetchall()
                 assert rows == [(len(documents if name.startswith("docs") else refs),)]
             eventually(lambda: _is_in_state(connection, state), f"being {state}")
+            if state == "cached":
+                _add_tiny_cache(deployment, root, connection)
             yield Loaded((connection, other), tokens, kind, state)
     finally:
         codes = deployment.stop()
     assert set(codes.values()) == {0}, f"a process did not drain: {codes}"
 
 
-def _deployment(kind: str, root: Path, seal_rows: int) -> Deployment:
-    settings = {"seal_rows": seal_rows, "seal_age_s": 3600.0}
+def _deployment(kind: str, root: Path, state: str) -> Deployment:
+    settings = {"seal_rows": SEAL_ROWS.get(state, 1), "seal_age_s": 3600.0}
+    if state not in SEAL_ROWS:
+        settings |= {"disk_bytes": 1, "cache_bytes": 1 << 20, "merge_rest_s": 3600.0}
+        return standalone(root, settings, storage=str(root / "store"))
     if kind == "cluster":
         return cluster(root, settings)
-    if seal_rows == SEAL_ROWS["half"]:
+    if state == "half":
         return standalone(root, settings, query_processes=2)
     return standalone(root, settings)
+
+
+def _add_tiny_cache(deployment: Deployment, root: Path, connection: Connection) -> None:
+    deployment.processes["serve"].stop()
+    deployment.start()
+    [leaf] = eventually(lambda: connection.status().leaves, "the restart", Error)
+    limit = (leaf.storage.disk_bytes + CACHE_BYTES) * 8 // 7
+    config = root / "serve.toml"
+    config.write_text(config.read_text().replace("disk_bytes = 1\n", f"disk_bytes = {limit}\n"))
+    deployment.processes["serve"].stop()
+    deployment.start()
+    count = f"SELECT count(*) FROM {_name(1)} WHERE length(_doc) > 0"
+    eventually(lambda: connection.execute(count).fetchall(), "the restart", Error)
+    assert any((root / "data/leaf-0/cache").glob("*.*"))
 
 
 def _name(shards: int) -> str:
@@ -203,7 +230,7 @@ def _load(connection: Connection, shards: int, documents: list[str], state: str)
     )
     token = Token()
     # If everything is sealed, each append costs every shard a segment with hundreds of columns.
-    batch = volume.size(500, 300) if state == "sealed" else 300
+    batch = volume.size(500, 300) if SEAL_ROWS.get(state, 1) == 1 else 300
     for begin in range(0, len(documents), batch):
         token |= connection.append(name, documents[begin : begin + batch])
         if state == "half" and shards == 1 and begin + batch == FIRST_ROWS:
@@ -222,6 +249,9 @@ def _is_in_state(connection: Connection, state: str) -> bool:
     if state == "unsealed":
         assert sum(segments) == 0
         return True
+    if state not in SEAL_ROWS:
+        pinned = Path(connection.status().leaves[0].storage.url, "segments").glob("*")
+        return not any(tails) and len(list(pinned)) >= sum(segments)
     if state == "sealed":
         assert any(tails) or all(segments)
         return not any(tails)

@@ -156,6 +156,7 @@ def standalone(
     leaves: int = 1,
     tailer_settings: Mapping[str, object] | None = None,
     query_processes: int = QUERY_PROCESSES,
+    storage: str = "",
 ) -> Deployment:
     """`alder serve`, by default with one query process."""
     port = free_port()
@@ -165,6 +166,7 @@ def standalone(
     arguments = ["serve", "--data", str(root / "data"), "--listen", f"127.0.0.1:{port}"]
     arguments += ["--leaves", str(leaves), "--config", str(config)]
     arguments += ["--query-processes", str(query_processes)]
+    arguments += ["--storage", storage] if storage else []
     serve = ManagedProcess("serve", arguments, root / "serve.log")
     return Deployment(f"127.0.0.1:{port}", {"serve": serve})
 

@@ -13,7 +13,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-from shard_model import merge_now, seal_now
+from shard_model import merge_now, offload_now, seal_now
 
 from alder.catalog.model import (
     DEBEZIUM,
@@ -226,7 +226,7 @@ class Fed:
         return True
 
     def shake(self, chance: random.Random) -> None:
-        """Randomly seals, merges, reopens, or does nothing."""
+        """Randomly seals, merges, reopens, moves a segment to object storage, or does nothing."""
         what = chance.randrange(12)
         if what == 0:
             seal_now(self.shard)
@@ -235,6 +235,8 @@ class Fed:
         elif what == 2:
             self.shard.close()
             self.shard = self._opened()
+        elif what == 3:
+            offload_now(self.shard, 1)
 
     def rows(self, cut: PositionVector) -> dict[str, tuple[PartitionKey, int, Document]]:
         """As :meth:`Model.at`; the column of ``n`` agrees with the documents."""

@@ -7,7 +7,7 @@ from itertools import accumulate
 from pathlib import Path
 
 from leaf_model import rows_bytes
-from shard_model import merge_now, seal_now
+from shard_model import merge_now, offload_now, seal_now, shared_storage
 
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
@@ -123,7 +123,7 @@ class Replica:
     def opened(self) -> Shard:
         return Shard(
             self.path / "1-c" / "0", 1, self.model.keyed, LeafSettings(merge_factor=3),
-            PageCache(1 << 16), collection=self.model.kept,
+            PageCache(1 << 16), collection=self.model.kept, storage=shared_storage(),
         )  # fmt: skip
 
     def push(self, rows_max: int) -> None:
@@ -158,6 +158,8 @@ class Replica:
             self.shard.compaction.purge()
         while self.chance.random() < 0.5 and merge_now(self.shard):
             pass
+        if sum(self.positions) % 7 == 0:
+            offload_now(self.shard, 1)
         if self.chance.random() < 0.05:
             self.shard.collect()
             self.shard.close()

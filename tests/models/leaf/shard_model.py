@@ -1,7 +1,11 @@
 """A replica without a leaf, which tests open, write, seal and merge step by step."""
 
+import atexit
+import shutil
+import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
+from functools import cache
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any
@@ -10,11 +14,13 @@ from unittest.mock import patch
 from leaf_model import Document, rows_bytes
 
 from alder.catalog.model import CollectionSettings
+from alder_common.backup.store import BackupStore, mapped
 from alder_common.catalog.schema import FirstSeen
 from alder_common.interfaces.tiers import DocumentColumns
 from leaf.engine.duckdb_pool import Engine
 from leaf.kernels.runner import Kernels
 from leaf.query.model import FragmentTools
+from leaf.remote.reading import ObjectStorage
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment import tombstone_runs
 from leaf.segment.builder import seal
@@ -30,6 +36,7 @@ def shard_at(
     keyed: bool = False,
     kept: CollectionSettings | None = None,
     documents: Callable[[Iterable[str]], DocumentColumns] | None = None,
+    storage: ObjectStorage | None = None,
     **settings: Any,
 ) -> Shard:
     """Opens or creates a replica in a folder; ``settings`` are leaf settings."""
@@ -41,6 +48,7 @@ def shard_at(
         PageCache(1 << 20),
         collection=kept,
         documents=documents,
+        storage=storage or shared_storage(),
     )
 
 
@@ -131,3 +139,25 @@ def merge_now(shard: Shard) -> bool:
     shard.compaction.merge(plan, lambda function, *args, **kwargs: function(*args, **kwargs), 2)
     shard.compaction.end(plan)
     return True
+
+
+@cache
+def shared_storage() -> ObjectStorage:
+    """Object storage with a tiny cache. Objects are named by content, so all tests can share it."""
+    folder = Path(tempfile.mkdtemp(prefix="alder-objects-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    storage = ObjectStorage.at(str(folder), folder, 60.0)
+    storage.cache.limit_to(1 << 16)
+    return storage
+
+
+def offload_now(shard: Shard, count: int | None = None) -> None:
+    """Moves all local segments, or the first ``count``, to the shard's object storage."""
+    for one in shard.offloading.candidates(0)[:count]:
+        store = BackupStore(shard.offloading.replica.segments.storage.requests.url)
+        with tempfile.TemporaryFile() as file:
+
+            def upload(location, _, store=store, file=file):
+                return nullcontext(store.put_segment(location.name, mapped(file)))
+
+            assert shard.offloading.offload(one.entry.segment, file, upload)

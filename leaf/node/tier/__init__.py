@@ -1,0 +1,1 @@
+"""Keeps old segments in object storage: uploads, pins, the disk limit, and checks."""

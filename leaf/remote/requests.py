@@ -1,0 +1,157 @@
+"""Sends requests for byte ranges of segments to object storage, many at once and with retries.
+
+Every failure is UNAVAILABLE, even that of a missing object, because a wrong bucket looks the same.
+CORRUPT would start a repair that wipes the replica (invariant I9).
+"""
+
+import random
+import threading
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from math import inf
+from typing import Final
+
+from alder.common_errors import unavailable
+from alder.errors import AlderError
+from alder_common.backup.objects import Objects
+from alder_common.backup.store import SEGMENTS
+from leaf.remote.range_cache import Counter, RangeCache
+
+AT_ONCE: Final = 64
+ATTEMPTS_MAX: Final = 6
+BACKOFF_S: Final = 0.03
+"""The pause before the second attempt. It doubles each time."""
+_HEDGE_S_MIN: Final = 0.1
+_HEDGE_FACTOR: Final = 4
+"""A request is sent a second time after it has taken this many times as long as usual."""
+_SLOW_BYTES_PER_S: Final = 4 << 20
+_POLL_S: Final = 0.05
+_DOWN_S: Final = 120.0
+"""After a failed request, background work avoids the store for so long, unless one succeeds."""
+
+
+@dataclass(eq=False, slots=True)
+class Request:
+    """A byte range of a segment. When ``ended`` is set, it has ``data`` or an ``error``."""
+
+    name: str
+    begin: int
+    end: int
+    data: bytes = b""
+    error: str = ""
+    ended: threading.Event = field(default_factory=threading.Event)
+    sent_s: float = inf
+    is_hedged: bool = False
+
+    def fail(self, error: str) -> None:
+        """Ends the request, unless it has ended."""
+        if not self.ended.is_set():
+            self.error = error
+            self.ended.set()
+
+
+class Requests:
+    """The requests of one process to one store. Thread-safe."""
+
+    def __init__(self, objects: Objects, url: str, cache: RangeCache, timeout_s: float) -> None:
+        """``cache`` keeps the statistics. ``timeout_s`` covers all attempts of a request."""
+        self.url: Final = url
+        self._objects = objects
+        self._cache = cache
+        self._timeout_s = timeout_s
+        self._threads = ThreadPoolExecutor(AT_ONCE, "leaf-fetch")
+        self._usual_s = _HEDGE_S_MIN
+        self._answered_s = self._failed_s = -inf
+
+    def close(self) -> None:
+        """Drops the requests that were not sent yet."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    @property
+    def seems_down(self) -> bool:
+        """True if the last request has failed, not long ago."""
+        return self._failed_s > max(self._answered_s, time.monotonic() - _DOWN_S)
+
+    def start(self, name: str, begin: int, end: int) -> Request:
+        """Sends a request, or queues it."""
+        request = Request(name, begin, end)
+        self._threads.submit(self._send, request)
+        return request
+
+    def read(self, name: str, begin: int, end: int) -> bytes:
+        """Reads a byte range, bypassing the cache. Raises AlderError(UNAVAILABLE)."""
+        request = self.start(name, begin, end)
+        self.wait([request], lambda: None)
+        return request.data
+
+    def wait(self, requests: Iterable[Request], check: Callable[[], None]) -> None:
+        """Waits for all requests. Raises AlderError(UNAVAILABLE), and the errors of ``check``."""
+        waiting, begun_s = list(requests), time.monotonic()
+        while waiting:
+            is_late = not waiting[0].ended.wait(_POLL_S)
+            check()
+            if failed := next((one for one in waiting if one.error), None):
+                self._failed_s = time.monotonic()
+                raise self.failure(failed.name, failed.error)
+            waiting = [one for one in waiting if one.error or not one.ended.is_set()]
+            for one in waiting if is_late else ():
+                self._hurry(one, begun_s)
+
+    def failure(self, name: str, cause: str) -> AlderError:
+        """The error for a segment that can't be read."""
+        return unavailable(
+            f"older rows are in object storage, and {self.url}/{SEGMENTS}/{name} can't be read: "
+            f"{cause}; try again, or limit the query to recent rows"
+        )
+
+    def _hurry(self, request: Request, waiting_since_s: float) -> None:
+        now_s, transfer_s = time.monotonic(), (request.end - request.begin) / _SLOW_BYTES_PER_S
+        # A request may stay in the queue for as long as the store answers others.
+        since_s = min(request.sent_s, max(waiting_since_s, self._answered_s))
+        hedge_s = max(_HEDGE_S_MIN, _HEDGE_FACTOR * self._usual_s) + transfer_s
+        if now_s - since_s > self._timeout_s + transfer_s:
+            request.fail(f"there was no response within {self._timeout_s:g} s")
+        elif not request.is_hedged and now_s - request.sent_s > hedge_s:
+            request.is_hedged = True
+            self._threads.submit(self._attempt, request)
+
+    def _send(self, request: Request) -> None:
+        request.sent_s, cause = time.monotonic(), "the request failed unexpectedly"
+        try:
+            for attempt in range(ATTEMPTS_MAX):
+                pause_s = attempt and BACKOFF_S * 2 ** (attempt - 1) * random.uniform(0.5, 1.5)
+                if request.ended.wait(pause_s):
+                    return
+                cause = self._attempt(request)
+        finally:
+            request.fail(cause)
+
+    def _attempt(self, request: Request) -> str:
+        """Returns why the attempt has failed; empty if it has not."""
+        key, begun_s = f"{SEGMENTS}/{request.name}", time.monotonic()
+        self._cache.count(Counter.REQUESTS)
+        try:
+            data = self._objects.get_range(key, request.begin, request.end)
+        except FileNotFoundError:
+            cause = (
+                "the store has no such object (is `storage` the store that the leaf used before?)"
+            )
+            request.fail(cause)
+        except AlderError as error:
+            cause = error.message
+        except OSError as error:
+            cause = error.strerror or str(error)
+        else:
+            self._cache.count(Counter.FETCHED_BYTES, len(data))
+            if len(data) == request.end - request.begin:
+                self._answered_s = time.monotonic()
+                self._usual_s += (self._answered_s - begun_s - self._usual_s) / 16
+                if not request.ended.is_set():
+                    request.data = data
+                    request.ended.set()
+                return ""
+            cause = "the response was truncated"
+        self._cache.count(Counter.FAILURES)
+        return cause

@@ -1,0 +1,291 @@
+"""Queries on segments in object storage: their results, their requests, and failures."""
+
+import random
+import threading
+from contextlib import closing, contextmanager
+from contextvars import ContextVar
+from itertools import count
+
+import pytest
+from asked_shard import AskedShard, fragment_of
+from faulty_store import faulty_storage
+from shard_model import fragment_tools, merge_now, offload_now, shard_at
+
+from alder.errors import AlderError, Reason
+from alder_common.fragments.physical_plan import FragmentMode
+from leaf.engine.duckdb_pool import Cancellation, NeedsThread
+from leaf.query.executor import run_fragment
+from leaf.remote import requests
+from leaf.remote.range_cache import Counter
+from leaf.segment.page_cache import PageCache
+from leaf.settings import LeafSettings
+from leaf.shard.shard import Shard
+
+SEGMENTS, ROWS = 6, 5_000
+STATEMENTS = [
+    "SELECT _doc FROM c WHERE word = 'w{0}'",
+    "SELECT count(*) FROM c WHERE word = 'absent{0}'",
+    "SELECT n, f FROM c WHERE few = {0} % 101 AND f < 300",
+    "SELECT kind, count(*), sum(n), max(f) FROM c WHERE n <> {0} GROUP BY 1",
+    "SELECT n FROM c WHERE n > {0} ORDER BY f DESC, n LIMIT 7",
+    "SELECT count(*) FROM c WHERE word LIKE '%{0}7'",
+]
+
+
+def word(n):
+    return f"w{n * 7919 % 100_003}"
+
+
+@contextmanager
+def filled(path, storage, **settings):
+    """A shard whose page cache keeps no page, so that each query reads all that it needs."""
+    tools = fragment_tools()
+    with closing(shard_at(path, storage=storage, **settings)) as shard, closing(tools.engine):
+        shard.offloading.replica.segments._cache.size_max = 0
+        asked = AskedShard(shard, tools)
+        for first in range(0, SEGMENTS * ROWS, ROWS):
+            rows = [
+                {
+                    "n": n,
+                    "word": word(n),
+                    "few": n % 101,
+                    "kind": f"k{n % 3}",
+                    "f": n * 37 % 1009 / 3,
+                }
+                for n in range(first, first + ROWS)
+            ]
+            asked.push(rows, seal=True)
+        yield asked
+
+
+def results(asked, sql, **mode):
+    return sorted(asked.ask(sql, **{"memoise": False, "kernels": False, **mode}), key=repr)
+
+
+@pytest.fixture(autouse=True)
+def _short_pauses(monkeypatch):
+    monkeypatch.setattr(requests, "BACKOFF_S", 0.0001)
+
+
+@pytest.mark.parametrize("cache_bytes", [0, 40_000, 1 << 30])
+def test_results_do_not_depend_on_where_the_blocks_are(tmp_path, cache_bytes):
+    with (
+        faulty_storage(tmp_path, cache_bytes) as (storage, objects),
+        filled(tmp_path, storage) as asked,
+    ):
+        every = [sql.format(value) for sql in STATEMENTS for value in (7919, 42)]
+        modes = {"kernels": True}, {"point_lookup": False}, {"memoise": True}, {}
+        before = [[results(asked, sql, **mode) for sql in every] for mode in modes]
+        offload_now(asked.shard)
+        asked.shard.collect()
+        for mode, expected in zip(modes, before, strict=True):
+            assert [results(asked, sql, **mode) for sql in every] == expected
+        assert objects.reads
+        assert storage.cache[Counter.SIZE_BYTES] <= cache_bytes + 8192
+        assert not asked.shard.damage()
+        objects.reads.clear()
+        assert [results(asked, sql) for sql in every] == expected
+        assert bool(objects.reads) == (cache_bytes < 1 << 30)
+
+
+@pytest.mark.parametrize(
+    ("sql", "waits_max", "requests_max"),
+    [
+        ("SELECT n FROM c WHERE word = 'w7918'", 1, SEGMENTS),
+        (f"SELECT _doc FROM c WHERE word = '{word(12_345)}'", 3, SEGMENTS + 8),
+        ("SELECT kind, sum(few), max(f) FROM c GROUP BY 1", 1, 3 * SEGMENTS),
+        ("SELECT _doc FROM c LIMIT 1", 2, 8),
+    ],
+)
+def test_a_query_sends_its_requests_in_few_waves(
+    tmp_path, monkeypatch, sql, waits_max, requests_max
+):
+    with faulty_storage(tmp_path) as (storage, _), filled(tmp_path, storage) as asked:
+        offload_now(asked.shard)
+        asked.shard.offloading.replica.segments._cache.size_max = 1 << 20
+        # A request belongs to the wave after the last one that its thread has waited for.
+        waves, known = {}, ContextVar("wave", default=0)
+        start, wait = storage.requests.start, storage.requests.wait
+
+        def started(*arguments):
+            waves[request := start(*arguments)] = known.get() + 1
+            return request
+
+        def waited(some, check):
+            known.set(max(known.get(), *map(waves.get, some)))
+            wait(some, check)
+
+        monkeypatch.setattr(storage.requests, "start", started)
+        monkeypatch.setattr(storage.requests, "wait", waited)
+        results(asked, sql)
+        assert 0 < max(waves.values()) <= waits_max
+        assert asked.scan.storage_requests == len(waves) <= requests_max
+        assert asked.scan.storage_bytes == sum(one.end - one.begin for one in waves)
+
+
+def fail(_):
+    raise OSError(5, "Input/output error")
+
+
+def absent(_):
+    raise FileNotFoundError
+
+
+FAULTS = {
+    "Input/output error": fail,
+    "no such object": absent,
+    "truncated": lambda data: data[:-1],
+    "checksum is wrong": lambda data: bytes(len(data)),
+}
+
+
+@pytest.mark.parametrize("cause", FAULTS)
+def test_a_failed_fetch_is_neither_no_match_nor_damage(tmp_path, cause):
+    with (
+        faulty_storage(tmp_path, 1 << 30) as (storage, objects),
+        filled(tmp_path, storage) as asked,
+    ):
+        every = [sql.format(7919) for sql in STATEMENTS[:1] + STATEMENTS[2:]]
+        expected = [results(asked, sql) for sql in every]
+        offload_now(asked.shard, SEGMENTS - 1)
+        objects.respond = FAULTS[cause]
+        for sql in every:
+            with pytest.raises(AlderError, match=f"object storage.*{cause}") as raised:
+                results(asked, sql)
+            assert raised.value.reason is Reason.UNAVAILABLE
+        assert not asked.shard.damage()
+        asked.push([{"n": 10**6, "word": "new"}])
+        assert (
+            len(results(asked, f"SELECT word FROM c WHERE n >= {(SEGMENTS - 1) * ROWS}"))
+            == ROWS + 1
+        )
+        objects.respond = lambda data: data
+        assert [results(asked, sql, at=SEGMENTS * ROWS) for sql in every] == expected
+
+
+def test_random_faults_give_the_right_result_or_an_error(tmp_path):
+    chance, outcomes = random.Random(1), set()
+
+    def flipped(data):
+        at = chance.randrange(len(data))
+        return data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :]
+
+    with faulty_storage(tmp_path, 60_000) as (storage, objects), filled(tmp_path, storage) as asked:
+        expected = {sql: results(asked, sql.format(7919)) for sql in STATEMENTS}
+        offload_now(asked.shard)
+        faults = [fail, flipped, flipped, lambda data: data[: len(data) // 2], *[bytes] * 5]
+        objects.respond = lambda data: chance.choice(faults)(data)
+        for sql in STATEMENTS * 8:
+            for path in chance.sample(
+                cached := list((tmp_path / "cache").glob("*.*")), len(cached) // 2
+            ):
+                path.write_bytes(flipped(path.read_bytes()))
+            try:
+                assert results(asked, sql.format(7919)) == expected[sql]
+                outcomes.add("right")
+            except AlderError as error:
+                outcomes.add(error.reason)
+        assert "right" in outcomes <= {"right", Reason.UNAVAILABLE}
+
+
+def test_a_request_without_a_response_is_sent_again_and_then_given_up(tmp_path):
+    ended, turns = threading.Event(), count()
+    with faulty_storage(tmp_path, timeout_s=1.5) as (storage, objects):
+        (tmp_path / "store/segments").mkdir(parents=True)
+        (tmp_path / "store/segments/a").write_bytes(b"0123")
+        objects.respond = lambda data: (next(turns) == 1 or ended.wait()) and data
+        try:
+            assert storage.requests.read("a", 1, 3) == b"12"
+            assert not storage.requests.seems_down
+            with pytest.raises(AlderError, match=r"no response within 1\.5 s"):
+                storage.requests.read("a", 1, 3)
+            assert storage.requests.seems_down
+            assert len(objects.reads) == 4
+        finally:
+            ended.set()
+
+
+def test_a_fragment_on_the_event_loop_never_waits_for_the_store(tmp_path):
+    with faulty_storage(tmp_path) as (storage, objects), filled(tmp_path, storage) as asked:
+        offload_now(asked.shard)
+        views, fragment = {0: asked.shard.view}, fragment_of(STATEMENTS[0].format(7919))
+        with pytest.raises(NeedsThread):
+            run_fragment(
+                views, fragment, None, False, asked.tools, Cancellation(True), FragmentMode()
+            )
+        assert not objects.reads
+
+
+def test_a_large_scan_does_not_displace_the_working_set(tmp_path):
+    with (
+        faulty_storage(tmp_path, 150_000) as (storage, objects),
+        filled(tmp_path, storage) as asked,
+    ):
+        offload_now(asked.shard)
+        usual = f"SELECT sum(f) FROM c WHERE n < {ROWS}"
+        expected = results(asked, usual)
+        results(asked, "SELECT max(length(_doc)) FROM c")
+        assert asked.scan.storage_bytes > 150_000
+        objects.reads.clear()
+        assert results(asked, usual) == expected
+        assert not objects.reads
+        assert asked.scan.storage_hits
+
+
+def test_the_cache_evicts_the_least_recently_used_object(tmp_path):
+    with (
+        faulty_storage(tmp_path, 1 << 30) as (storage, _),
+        filled(tmp_path, storage) as asked,
+    ):
+        offload_now(asked.shard)
+        each = [
+            f"SELECT sum(f) FROM c WHERE n // 1 >= 0 AND n BETWEEN {n} AND {n + ROWS - 1}"
+            for n in range(0, SEGMENTS * ROWS, ROWS)
+        ]
+        for sql in (*each[:4], each[0]):
+            results(asked, sql)
+            threading.Event().wait(0.02)  # The clock of files is coarse.
+        storage.cache.limit_to(storage.cache[Counter.SIZE_BYTES] + 4096)
+        results(asked, each[4])
+        fetched = [
+            results(asked, each[at]) and asked.scan.storage_requests > 0 for at in (0, 4, 3, 1)
+        ]
+        assert fetched == [False, False, False, True]
+
+
+def test_small_segments_are_merged_out_of_the_store_unless_it_is_down(tmp_path, monkeypatch):
+    with (
+        faulty_storage(tmp_path) as (storage, objects),
+        filled(tmp_path, storage, merge_factor=3) as asked,
+    ):
+        expected = results(asked, "SELECT _doc FROM c")
+        offload_now(asked.shard, 3)
+        objects.respond = fail
+        with pytest.raises(AlderError):
+            results(asked, "SELECT _doc FROM c")
+        assert merge_now(asked.shard)
+        assert [bool(one.blocks.location) for one in asked.shard.view.segments] == [True] * 3 + [
+            False
+        ]
+        objects.respond = bytes
+        results(asked, "SELECT _doc FROM c")
+        objects.reads.clear()
+        assert merge_now(asked.shard)
+        asked.shard.collect()
+        assert not asked.shard.objects()
+        assert len(objects.reads) <= 3 * 12
+        assert results(asked, "SELECT _doc FROM c") == expected
+
+
+def test_a_shard_without_its_store_refuses_only_old_rows(tmp_path):
+    with faulty_storage(tmp_path) as (storage, _), filled(tmp_path, storage) as asked:
+        offload_now(asked.shard, 1)
+    tools = fragment_tools()
+    shard = Shard(tmp_path / "1-c/0", 1, False, LeafSettings(), PageCache(0))
+    with closing(shard), closing(tools.engine):
+        asked = AskedShard(shard, tools)
+        assert len(results(asked, f"SELECT word FROM c WHERE n >= {ROWS}")) == (SEGMENTS - 1) * ROWS
+        with pytest.raises(AlderError, match="start it with the `storage`") as raised:
+            results(asked, "SELECT word FROM c")
+        assert raised.value.reason is Reason.UNAVAILABLE
+        assert not shard.damage()

@@ -1,0 +1,40 @@
+"""Which segment moves to object storage next."""
+
+from leaf.format.keyspace import SegmentEntry
+from leaf.settings import LeafSettings
+from leaf.shard.offload_choice import LocalSegment, fitted, next_offload
+
+MB = 1 << 20
+
+
+def moved(sizes, limit_mb, other_mb=0, history=()):
+    """The positions of the segments that move, in order. ``sizes`` are MiB, the oldest first."""
+    left = [
+        LocalSegment(0, SegmentEntry(at, size * 10_000, size * MB), at, at in history)
+        for at, size in enumerate(sizes)
+    ]
+    order = []
+    while True:
+        used_bytes = other_mb * MB + sum(one.entry.size_bytes for one in left)
+        if not (chosen := next_offload(left, used_bytes, limit_mb * MB, LeafSettings())):
+            return order
+        left.remove(chosen)
+        order.append(chosen.entry.segment)
+
+
+def test_with_enough_disk_only_finished_segments_move():
+    assert moved([100] * 16, 10**6) == []
+    assert moved([400, 100, 400, *[100] * 8], 10**6) == [0, 2]
+    assert moved([100] * 18, 10**6) == [0, 1]
+
+
+def test_a_full_disk_moves_history_and_then_the_oldest_large_segments():
+    assert moved([5, 60, 60, 60, 60, 5], 300, history={3}) == [3, 1]
+    assert moved([5, 60, 60, 60, 60, 5], 300, other_mb=100) == [1, 2, 3]
+    assert moved([5, 5, 5], 30, other_mb=500) == [0]
+
+
+def test_the_newest_segment_fits_beside_any_other_data():
+    settings = fitted(LeafSettings(disk_bytes=256 * MB))
+    assert moved([settings.segment_bytes_max // MB] * 3, 256, other_mb=10**4) == [0, 1]
+    assert fitted(LeafSettings()) == LeafSettings()
