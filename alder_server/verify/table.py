@@ -159,7 +159,7 @@ def _as_stored(table: Table, collection: Collection) -> Table:
 
 
 def _insertion(table: Table, collection: Collection, key: Sequence[str]) -> str:
-    """The SQL that hashes documents. It writes their values anew, so equal ones have one text."""
+    """The SQL that hashes documents. It serializes them again, so equal ones have one text."""
     declared = collection.table.columns if collection.table else ()
     defaults = {one.name: one.default for one in declared}
     names = [one.name for one in table.columns]
