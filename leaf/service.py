@@ -10,6 +10,7 @@ import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -59,7 +60,6 @@ from leaf.node.warmup import warm_up
 from leaf.node.worker_processes import WorkerProcesses
 from leaf.remote.reading import ObjectStorage
 from leaf.settings import LeafSettings
-from leaf.shard.offload_choice import fitted
 from leaf.shard.shard import Shard
 from leaf.snapshot.mapped_rows import remove_leftovers
 
@@ -99,8 +99,10 @@ class Leaf:
         if storage:
             if checkpoints.rstrip("/") not in ("", storage.rstrip("/")):
                 raise invalid("`storage` also keeps the checkpoints; remove `checkpoints`")
-            settings, checkpoints = fitted(settings), storage
+            checkpoints = storage
             self._objects = ObjectStorage.at(storage, directory, settings.fetch_timeout_s)
+        else:
+            settings = replace(settings, disk_bytes=0)
         history = history or WholeHistory()
         self._store = ShardCheckpoints(checkpoints) if checkpoints else None
         self._node_id = node_id

@@ -6,6 +6,7 @@ Backups share chunks. A backup's manifest is written after its chunks, and the b
 existing only from then on. Several commands may use a store concurrently. All calls block.
 """
 
+import io
 import mmap
 import os
 import re
@@ -129,7 +130,9 @@ class BackupStore:
 
 
 def mapped(file: IO[bytes]) -> memoryview:
-    """The content of a written file, without a copy on the heap. It outlives the file."""
+    """The content of a written file, without a copy."""
+    if isinstance(file, io.BytesIO):
+        return file.getbuffer()
     file.flush()
     return memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
 

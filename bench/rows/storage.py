@@ -125,7 +125,8 @@ def _tiered(world: World, folder: Path, *arguments: str, checkpoint_s: float = 3
 def _load(world: World, alder: Alder) -> float:
     """Loads a few events, so that the view can be bound to their fields, and times the rest."""
     admin, events = alder.plain, world.options.storage_events
-    first = jsonbench.write(world.files / f"jsonbench-{_FIRST_EVENTS}.jsonl", _FIRST_EVENTS)
+    first = jsonbench.write(world.scratch / "first-events.jsonl", _FIRST_EVENTS)
+    os.utime(first, (0, 0))  # The rows of a file have its time, and these must be the oldest.
     admin.create_collection("events", shards=1, replicas=1, source_urls=[f"file://{first}"])
     await_rows(admin, "events", _FIRST_EVENTS)
     admin.execute(f"CREATE VIEW steps AS {_ROLLUP}")

@@ -105,6 +105,12 @@ class Layout:
         by_size = self.offsets.searchsorted(self.offsets[place] + size_bytes)
         return int(min(by_size, self._extents.searchsorted(self._extents[place], "right")))
 
+    def columns_after(self, place: int, size_bytes: int) -> Places:
+        """The next pages and dictionaries of any column, up to a total size."""
+        is_wanted = np.isin(self._extents[place:] & 0xFF, (PAGE, TERMS)) & ~self.resident[place:]
+        places = np.flatnonzero(is_wanted) + place
+        return places[self.directory.sizes[places].cumsum() <= size_bytes]
+
     def runs(self, places: Places, gap_bytes: int, bytes_max: int) -> list[tuple[int, int]]:
         """Covers ascending blocks with ranges of places, which may include small gaps."""
         begins, ends = self.offsets[places], self.offsets[places + 1]

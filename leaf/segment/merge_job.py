@@ -8,7 +8,6 @@ manifest lists it, so a merge that fails or crashes leaves only unused blocks be
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 from itertools import count
 from typing import Final
 
@@ -19,7 +18,6 @@ from alder.catalog.index_settings import NONE, IndexSetting
 from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import spellings
 from alder_common.store.rocksdb import Store
-from leaf.format import keyspace
 from leaf.format.dictionary import mean_term_bytes, pages_after
 from leaf.format.frame import payload_bytes
 from leaf.format.keyspace import SegmentEntry
@@ -58,6 +56,7 @@ from leaf.segment.merge_columns import (
 from leaf.segment.merge_lists import Input, PreparedLists, merged_meta, prepared
 from leaf.segment.merge_sparse import SparseInput, merge_entries, prepare_sparse
 from leaf.segment.page_cache import PageCache
+from leaf.segment.read_ahead import ColumnStream
 from leaf.segment.reader import Segment
 from leaf.segment.row_order import key_columns
 from leaf.segment.sparse_choice import pinned_paths
@@ -119,7 +118,7 @@ def merge_stored(
     inputs = []
     for blocks in map(blocks_of, range(len(plan.inputs))):
         blocks.locate()
-        block = partial(blocks.block, keyspace.COLUMNS)
+        block = ColumnStream(blocks)
         inputs.append(Input(decode_meta(block(META_SUFFIX), what), block))
     pinned = pinned_paths(plan.cluster_by, plan.indexes)
     inputs, sparse, paths = prepare_sparse(inputs, opened, pinned, compute)

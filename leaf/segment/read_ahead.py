@@ -13,9 +13,19 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from leaf.format.segment_meta import PAGE, TEMPLATES, TERMS, ColumnMeta, sparse_names
+from leaf.format import keyspace
+from leaf.format.segment_meta import META_SUFFIX, PAGE, TEMPLATES, TERMS, ColumnMeta, sparse_names
 from leaf.format.segment_object import Layout, Places
-from leaf.remote.reading import CONTEXT, HELD_BYTES_MAX, Reading, Wanted, reading_for
+from leaf.remote.reading import (
+    CONTEXT,
+    HELD_BYTES_MAX,
+    REQUEST_BYTES_MAX,
+    Reading,
+    Wanted,
+    reading_for,
+    request_blocks,
+)
+from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 
@@ -101,6 +111,27 @@ class ReadAhead:
         is_new = name not in self._names
         self._names[name] = None
         return is_new
+
+
+class ColumnStream:
+    """Reads the column blocks of a segment for a merge, which takes them about in their order."""
+
+    def __init__(self, blocks: SegmentBlocks) -> None:
+        self._blocks = blocks
+        self._requested = range(0)
+        """The offsets in the object at which a read needs no further request."""
+
+    def __call__(self, key: bytes) -> bytes:
+        """Reads a block that must exist. Raises AlderError."""
+        blocks = self._blocks
+        if blocks.location and key != META_SUFFIX:
+            layout = blocks.layout()
+            (place,) = layout.directory.places([key])
+            if place >= 0 and (offset := layout.offsets.item(place)) not in self._requested:
+                self._requested = range(offset, offset + REQUEST_BYTES_MAX // 2)
+                places = layout.columns_after(place, REQUEST_BYTES_MAX)
+                request_blocks(blocks.wanted(layout, places.tolist()))
+        return blocks.block(keyspace.COLUMNS, key)
 
 
 def reading_ahead(steps: Iterable[Step], names: Iterable[str]) -> AbstractContextManager[None]:

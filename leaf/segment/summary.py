@@ -55,6 +55,11 @@ class SegmentSummary:
         self.row_id_floors: Final[RowIds] = _row_id_floors(meta)
         """For each of the ``last_row_ids``, a lower bound of that partition's row ids."""
 
+    @property
+    def newest(self) -> tuple[int, int]:
+        """Orders segments by age. The rows of a file may all have the same event time."""
+        return self.time_high_us, int(self.last_row_ids.max())
+
     @cached_property
     def merge_facts(self) -> MergeFacts:
         """What the merge policy must know beyond the segment's size."""

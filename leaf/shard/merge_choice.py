@@ -6,8 +6,10 @@
 4. Old segments are merged with their neighbours in time, unless a bulk load is running.
 
 Segments in which every row is dead are merged only with each other, unless they are small, so that
-current queries never read them. A segment in object storage is merged with others only if it is
-small.
+current queries never read them.
+
+A segment in object storage is merged by size only if it is small. If a small disk made it move
+before it was full, it is merged once by time, because each segment costs requests.
 """
 
 from collections.abc import Mapping, Sequence
@@ -49,16 +51,19 @@ def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEnt
     available = [one for one in state.entries if one.segment not in state.unavailable]
     if erased := [one for one in available if one.segment in state.with_erased]:
         return erased[:1]
-    policy = MergePolicy.of(settings)
+    policy = MergePolicy.on_disk(settings)
     dead = {number: len(rows) for number, rows in state.archive.dead.items()}
     weighed = _weighed(available, state.segments, policy)
     remote = {one.number for one in state.segments if one.blocks.location}
     current, history = list[SegmentEntry](), list[SegmentEntry]()
+    moved = list[SegmentEntry](), list[SegmentEntry]()
     for one in weighed:
         is_history = dead.get(one.segment, 0) == one.rows >= _history_rows_min(settings)
         is_finished = one.segment in remote and not policy.is_small(one)
         if not is_finished or is_mostly_gone(one, state.droppable):
             (history if is_history else current).append(one)
+        else:
+            moved[is_history].append(one)
     for entries in (current, history):
         if chosen := choose_merges(entries, policy, state.droppable, state.is_at_rest):
             return chosen[0]
@@ -68,7 +73,14 @@ def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEnt
             return [one]
     if state.is_loading or policy.factor < 2:
         return ()
-    return _old(current, state, policy, settings) or _old(history, state, policy, settings)
+    if chosen_old := _old(current, state, policy, settings) or _old(
+        history, state, policy, settings
+    ):
+        return chosen_old
+    # The disk has space for one result at a time, until that has moved too.
+    if not all(policy.fits(one) for one in state.entries if one.segment not in remote):
+        return ()
+    return _early(moved[False], state, settings) or _early(moved[True], state, settings)
 
 
 def splits(rows: int, dead: int, settings: LeafSettings) -> bool:
@@ -93,6 +105,16 @@ def _old(
             full[at] = replace(one, size_bytes=max(one.size_bytes, least))
     full.sort(key=lambda one: segments[one.segment].time_low_us)
     return choose_old_merge(full, larger, settings.young_segments)
+
+
+def _early(
+    entries: Sequence[SegmentEntry], state: MergeState, settings: LeafSettings
+) -> Sequence[SegmentEntry]:
+    """Chooses among the segments in object storage, or the dead ones of these."""
+    policy, segments = MergePolicy.of(settings), {one.number: one for one in state.segments}
+    by_time = _weighed(entries, state.segments, policy) if entries else []
+    by_time.sort(key=lambda one: segments[one.segment].newest)
+    return choose_old_merge(by_time, policy, 0)
 
 
 def _weighed(

@@ -25,6 +25,9 @@ from leaf.settings import LeafSettings
 
 TIER_ROWS_MIN: Final = 1024
 """All segments with fewer rows belong to the lowest tier."""
+_DISK_SHARE: Final = 4
+"""A segment may take 1/N of a disk limit, so that the newest can stay when an older one moves."""
+_BYTES_MIN: Final = 8 << 20
 _SMALL_SHARE: Final = 4
 _AT_REST_RATIO_MAX: Final = 2
 """When a shard is idle, a segment is merged with smaller ones only if their sizes are close.
@@ -50,8 +53,16 @@ class MergePolicy:
         """The policy for merges by size."""
         return cls(settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max)
 
+    @classmethod
+    def on_disk(cls, settings: LeafSettings) -> "MergePolicy":
+        """The same with segments that are small enough to stay within a disk limit."""
+        policy, share_bytes = cls.of(settings), settings.disk_bytes // _DISK_SHARE
+        if not settings.disk_bytes:
+            return policy
+        return replace(policy, bytes_max=min(policy.bytes_max, max(share_bytes, _BYTES_MIN)))
+
     def fits(self, entry: SegmentEntry) -> bool:
-        """False for a segment that exceeds a limit, as the result of a merge by time does."""
+        """False for a segment that exceeds a limit, as the result of a merge by time may."""
         return entry.rows <= self.rows_max and entry.size_bytes <= self.bytes_max
 
     def is_small(self, entry: SegmentEntry) -> bool:

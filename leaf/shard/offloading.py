@@ -56,7 +56,7 @@ class Offloading:
             dead = self.replica.view.tombstones.archive.dead
             idle = list(self.compaction.idle_segments())
         return [
-            LocalSegment(shard, entry, one.time_high_us, len(dead.get(one.number, ())) == one.rows)
+            LocalSegment(shard, entry, one.newest, len(dead.get(one.number, ())) == one.rows)
             for one, entry in idle
             if not one.blocks.location
         ]

@@ -92,8 +92,8 @@ class Leaf:
     def upload(self):
         add(self.shard, {n: {"n": n} for n in range(self.end, self.end + 3)}, self.end)
         seal_now(self.shard)
-        number = self.shard.offloading.candidates(0)[0].entry.segment
-        self.uploader.offload(self.shard, number, self.holder, 1, lambda: None)
+        entry = self.shard.offloading.candidates(0)[0].entry
+        self.uploader.offload(self.shard, entry, self.holder, 1, lambda: None)
 
     def merge(self):
         merge_now(self.shard)

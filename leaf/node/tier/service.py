@@ -45,6 +45,8 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 MEASURE_S: Final = 10.0
 """A replica whose segments have not changed is measured again after this time."""
+SETTLE_S: Final = 30.0
+"""The cache gives way to the replicas once they have stayed larger for so long."""
 _GROWTH_SHARE: Final = 8
 """The cache leaves 1/N of the limit free, for what replicas grow by between two measurements."""
 
@@ -71,6 +73,8 @@ class Tier:
         self._threads = ThreadPoolExecutor(4, "leaf-storage")
         self._sizes: dict[Shard, tuple[object, float, int]] = {}
         """The version of each replica's files, and when they were measured to have which size."""
+        self._recent: list[tuple[float, int]] = []
+        """The last measurements of all replicas together."""
         self._limit_bytes = settings.disk_bytes
         self._purged: dict[ShardKey, int] = {}
         self._failures: dict[str, tuple[AlderError, float]] = {}
@@ -215,7 +219,7 @@ class Tier:
             upload = partial(
                 self._uploader.offload,
                 shard,
-                chosen.entry.segment,
+                chosen.entry,
                 self._holder(key),
                 self._revision,
                 check,
@@ -261,7 +265,13 @@ class Tier:
         if not self._settings.disk_bytes:
             free_bytes = shutil.disk_usage(self._directory).free
             self._limit_bytes = (used_bytes + cache[Counter.SIZE_BYTES] + free_bytes) // 2
-        spare_bytes = self._limit_bytes - self._limit_bytes // _GROWTH_SHARE - used_bytes
+        # The output of a merge may exceed the limit, or each merge would empty the cache.
+        self._recent = [one for one in self._recent if one[0] > time.monotonic() - SETTLE_S]
+        self._recent.append((time.monotonic(), used_bytes))
+        settled_bytes = max(
+            min(size for _, size in self._recent), used_bytes - self._settings.segment_bytes_max
+        )
+        spare_bytes = self._limit_bytes - self._limit_bytes // _GROWTH_SHARE - settled_bytes
         cache.limit_to(max(0, spare_bytes))
 
     @property

@@ -1,13 +1,14 @@
 """Uploads one segment: pins its name, stores its object, and lets the shard switch to it."""
 
+import io
 import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
-from typing import Final
+from typing import IO, Final
 
 import numpy as np
 
@@ -15,6 +16,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder_common.backup.pins import Holder
 from alder_common.backup.store import BackupStore, mapped
+from leaf.format.keyspace import SegmentEntry
 from leaf.format.segment_object import Layout, Location
 from leaf.node.tier.leaf_pins import LeafPins
 from leaf.remote.range_cache import RangeCache
@@ -23,6 +25,8 @@ from leaf.shard.shard import Shard
 
 UPLOAD_BYTES_PER_S_MIN: Final = 2 << 20
 """An upload may take ``timeout_s``, plus the time that it needs at this rate."""
+IN_MEMORY_BYTES_MAX: Final = 256 << 20
+"""A larger object is put together in a file. A leaf with such segments has a large disk."""
 _POLL_S: Final = 0.1
 
 
@@ -42,7 +46,12 @@ class Uploader:
         return any(one.is_alive() for one in self._abandoned)
 
     def offload(
-        self, shard: Shard, number: int, holder: Holder, revision: int, check: Callable[[], None]
+        self,
+        shard: Shard,
+        entry: SegmentEntry,
+        holder: Holder,
+        revision: int,
+        check: Callable[[], None],
     ) -> bool:
         """Moves a segment, unless it is busy. Blocks, until ``check`` raises AlderError.
 
@@ -57,8 +66,11 @@ class Uploader:
                 self._warm_up(layout, content)
                 yield
 
-        with tempfile.TemporaryFile(dir=self.cache.folder) as file:
-            return shard.offloading.offload(number, file, uploaded)
+        with ExitStack() as stack:
+            file: IO[bytes] = io.BytesIO()
+            if entry.size_bytes > IN_MEMORY_BYTES_MAX:
+                file = stack.enter_context(tempfile.TemporaryFile(dir=self.cache.folder))
+            return shard.offloading.offload(entry.segment, file, uploaded)
 
     def _warm_up(self, layout: Layout, content: memoryview) -> None:
         """While the disk has space to spare, queries need not notice that a segment has moved."""

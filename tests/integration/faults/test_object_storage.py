@@ -8,6 +8,7 @@ import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from datetime import UTC, datetime, timedelta
 
 import fork_server
 import pytest
@@ -121,7 +122,10 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
                 text = json.loads(document(n))["s"]
                 try:
                     cursor = connection.execute("SELECT n, s FROM t WHERE k = 3 OR s = ?", [text])
-                    rows, read = cursor.fetchall(), cursor.trailer.positions["t"]["log", 0]
+                    rows, read = (
+                        cursor.fetchall(),
+                        cursor.trailer.collections[0].positions["log", 0],
+                    )
                 except alder.Error as error:
                     outcomes.append(error.reason.name)
                 else:
@@ -212,7 +216,7 @@ def test_ingest_and_local_queries_go_on_while_the_store_hangs(tmp_path, proxy):
 @pytest.mark.quick
 def test_a_tolerant_query_reports_the_shard_whose_object_is_gone(tmp_path):
     with serving(tmp_path, tmp_path / "store", leaves=2) as (_, connection):
-        fill(connection, shards=2)
+        fill(connection, shards=2, shard_by_path="n", replicas=1)
         eventually(
             lambda: all(leaf.storage.stored_bytes for leaf in connection.status().leaves), "uploads"
         )
@@ -225,7 +229,7 @@ def test_a_tolerant_query_reports_the_shard_whose_object_is_gone(tmp_path):
                 connection.execute(sql).fetchall()
             cursor = connection.execute(f"SET policy = 'COVERAGE >= 0.4'; {sql}")
             assert cursor.fetchall()
-            assert [one.shard for one in cursor.trailer.missing] == [1]
+            assert list(cursor.trailer.collections[0].shards_missing) == [1]
             connection.execute("RESET ALL")
 
 
@@ -252,8 +256,11 @@ def test_erase_and_drop_reach_the_store_and_the_cache(tmp_path):
 def test_retention_deletes_objects(tmp_path):
     store = BackupStore(str(tmp_path / "store"))
     with serving(tmp_path, store.location) as (_, connection):
-        fill(connection, settings=alder.CollectionSettings(retain_us=4_000_000))
-        old = store.segment_sizes().keys()
+        kept = alder.CollectionSettings(retain_us=60_000_000)
+        connection.create_collection("t", shards=1, time_path="at", settings=kept)
+        at = (datetime.now(UTC) - timedelta(seconds=50)).isoformat()
+        connection.append("t", [{"n": n, "at": at} for n in range(ROWS)])
+        old = eventually(store.segment_sizes, "the upload").keys()
 
         def are_gone():
             connection.append("t", [document(0)])

@@ -2,7 +2,8 @@
 
 from leaf.format.keyspace import SegmentEntry
 from leaf.settings import LeafSettings
-from leaf.shard.offload_choice import LocalSegment, fitted, next_offload
+from leaf.shard.merge_policy import MergePolicy
+from leaf.shard.offload_choice import LocalSegment, next_offload
 
 MB = 1 << 20
 
@@ -10,13 +11,17 @@ MB = 1 << 20
 def moved(sizes, limit_mb, other_mb=0, history=()):
     """The positions of the segments that move, in order. ``sizes`` are MiB, the oldest first."""
     left = [
-        LocalSegment(0, SegmentEntry(at, size * 10_000, size * MB), at, at in history)
+        LocalSegment(0, SegmentEntry(at, size * 10_000, size * MB), (0, at), at in history)
         for at, size in enumerate(sizes)
     ]
     order = []
     while True:
         used_bytes = other_mb * MB + sum(one.entry.size_bytes for one in left)
-        if not (chosen := next_offload(left, used_bytes, limit_mb * MB, LeafSettings())):
+        if not (
+            chosen := next_offload(
+                left, used_bytes, limit_mb * MB, LeafSettings(disk_bytes=limit_mb * MB)
+            )
+        ):
             return order
         left.remove(chosen)
         order.append(chosen.entry.segment)
@@ -35,6 +40,6 @@ def test_a_full_disk_moves_history_and_then_the_oldest_large_segments():
 
 
 def test_the_newest_segment_fits_beside_any_other_data():
-    settings = fitted(LeafSettings(disk_bytes=256 * MB))
-    assert moved([settings.segment_bytes_max // MB] * 3, 256, other_mb=10**4) == [0, 1]
-    assert fitted(LeafSettings()) == LeafSettings()
+    size = MergePolicy.on_disk(LeafSettings(disk_bytes=256 * MB)).bytes_max // MB
+    assert moved([size] * 3, 256, other_mb=10**4) == [0, 1]
+    assert moved([5, size + 1, 5], 256) == [1]
