@@ -54,6 +54,7 @@ from leaf.node.refill import Refills
 from leaf.node.repair import Repair
 from leaf.node.scrubber import Scrubber
 from leaf.node.threads import uninterrupted
+from leaf.node.tier.disk_limit import within_limit
 from leaf.node.tier.service import Tier
 from leaf.node.view_partials import ViewPartialsBuilder
 from leaf.node.warmup import warm_up
@@ -99,7 +100,7 @@ class Leaf:
         if storage:
             if checkpoints.rstrip("/") not in ("", storage.rstrip("/")):
                 raise invalid("`storage` also keeps the checkpoints; remove `checkpoints`")
-            checkpoints = storage
+            settings, checkpoints = within_limit(settings), storage
             self._objects = ObjectStorage.at(storage, directory, settings.fetch_timeout_s)
         else:
             settings = replace(settings, disk_bytes=0)

@@ -49,6 +49,11 @@ def columns_of(key: str) -> list[str]:
     return [column_name(tag, key[2:]) for tag in _TAGS[key[:2]]]
 
 
+def has_width(tag: str) -> bool:
+    """True for the types of the columns that some key is about."""
+    return any(tag in tags for tags in _TAGS.values())
+
+
 def of_bounds(low: int, high: int) -> Spellings:
     """The flags of integers between these bounds."""
     return WIDE if max(-low, high) >= WIDE_MIN else NONE

@@ -15,7 +15,7 @@ from bench import figures
 from bench.generators import jsonbench
 from bench.harness.alder import MERGED_S, SEAL_ROWS, Alder, await_rows, await_settled
 from bench.harness.object_store import DELAY_S, URL, object_store
-from bench.harness.slow_proxy import SlowProxy, rounds
+from bench.harness.slow_proxy import Exchange, SlowProxy, rounds
 from bench.report import Row, at_most
 from bench.world import World
 from leaf.remote.range_cache import CACHE
@@ -79,7 +79,7 @@ def keyed_ingest(world: World) -> Row:
         lines = [line.strip()[1:] for line, _ in zip(file, range(20 * _BATCH), strict=False)]
     chance, samples, sent = np.random.default_rng(1), [], 0
     with ExitStack() as stack:
-        stack.enter_context(object_store(world.scratch / "ingest-store"))
+        proxy = stack.enter_context(object_store(world.scratch / "ingest-store"))
         alder = _tiered(world, world.scratch / "ingest", checkpoint_s=seconds / 15)
         stack.callback(alder.stop)
         alder.plain.create_collection("events", key_path="id", shards=1)
@@ -104,10 +104,11 @@ def keyed_ingest(world: World) -> Row:
         )
     row.compare("upserts", "documents/s", sent / seconds)
     row.compare("segments in the store at the end", "MB", stored_mb)
-    # A merge has the output of at most a quarter of the limit, beside its inputs.
+    merge_mb = max((one.size_bytes for one in _uploads(proxy)), default=0) / 1e6
+    row.compare("the largest of them, which is the output of one merge", "MB", merge_mb)
     for name, third in zip(("first", "second", "last"), np.array_split(samples, 3), strict=True):
         leaf_mb, log_mb = third.max(0).tolist()
-        verdict = at_most("<= the limit and one merge", leaf_mb, 1.25 * limit_mb, 1)
+        verdict = at_most("<= the limit and one merge", leaf_mb, limit_mb + merge_mb, 1)
         row.compare(f"the leaf's peak in the {name} third", "MB", leaf_mb, verdicts=[verdict])
         row.compare(f"the log's peak in the {name} third", "MB", log_mb)
     return row
@@ -146,8 +147,11 @@ def _compare_sizes(row: Row, servers: Mapping[str, Alder], proxy: SlowProxy) -> 
     row.compare("on the disk", "MB", disks["tiered"], {"local": disks["local"]})
     row.compare("in the store", "MB", stored / 1e6)
     row.compare("segments", "segments", status.shards("events")[0].segments)
-    uploads = [one for one in proxy.exchanges if one.method == "PUT" and "/segments/" in one.path]
-    row.compare("uploads of segments", "requests", len(uploads))
+    row.compare("uploads of segments", "requests", len(_uploads(proxy)))
+
+
+def _uploads(proxy: SlowProxy) -> list[Exchange]:
+    return [one for one in proxy.exchanges if one.method == "PUT" and "/segments/" in one.path]
 
 
 def _compare_recent(row: Row, servers: Mapping[str, Alder], proxy: SlowProxy, events: int) -> None:

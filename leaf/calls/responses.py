@@ -1,5 +1,6 @@
 """Converts fragment results and shard states to response messages."""
 
+import threading
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -7,21 +8,25 @@ from functools import reduce
 from typing import Final
 
 from alder.catalog.positions import PositionVector
+from alder.common_errors import ignoring
 from alder.conversion.arrow_ipc import chunks, to_bytes
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.fragments.fragment_answer import FragmentAnswer
 from alder_common.lru import CacheUsage
+from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import ShardKey
 from leaf.node.served import ServedShard
 from leaf.query.model import FragmentResult
 from leaf.query.shard_read import visibility_of
+from leaf.remote.reading import Reading, reading_for
 from leaf.rows.digests import to_hex
 from leaf.rows.row_ids import cut_ends
 from leaf.shard.shard import Shard
 from leaf.snapshot.view import ShardView
 
+_STORAGE_WAIT_S: Final = 0.5
 _TINY_BYTES: Final = 8 << 10
 
 
@@ -173,4 +178,15 @@ def describe_caches(caches: Mapping[str, CacheUsage]) -> list[leaf_pb2.CacheDesc
 
 def rows_alive(view: ShardView) -> int:
     """Counts the rows that are neither deleted nor expired at the newest cut. Raises CORRUPT."""
-    return visibility_of(view, None).rows_count()
+    at = visibility_of(view, None)
+    if not view.segments.remote_bytes:
+        return at.rows_count()
+    # The status must not wait for object storage. Without it, expired rows may be counted.
+    stop = Cancellation()
+    (timer := threading.Timer(_STORAGE_WAIT_S, stop.cancel)).start()
+    try:
+        with reading_for(Reading(stop)), ignoring(Reason.UNAVAILABLE), ignoring(Reason.DEADLINE):
+            return at.rows_count()
+    finally:
+        timer.cancel()
+    return at.summary.rows_max

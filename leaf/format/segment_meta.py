@@ -18,7 +18,8 @@ _SUFFIX: Final = struct.Struct(">IBI")
 META_SUFFIX: Final = b"\xff" * 4
 DIRECTORY_SUFFIX: Final = b"\xff" * 3 + b"\xfe"
 LOCATION_SUFFIX: Final = b"\xff" * 3 + b"\xfd"
-"""Only a segment in object storage has this block (:mod:`leaf.format.segment_object`)."""
+NOTES_SUFFIX: Final = b"\xff" * 3 + b"\xfc"
+"""Only a segment in object storage has these two blocks (:mod:`leaf.format.segment_object`)."""
 PAGE: Final = 0
 TERMS: Final = 1
 TERM_POSTINGS: Final = 2
@@ -34,7 +35,7 @@ WORD_ENDS: Final = 11
 WORD_PAGE: Final = 12
 ZONES: Final = 13
 _PARTS: Final = range(ZONES + 1)
-_OF_SEGMENT: Final = META_SUFFIX, DIRECTORY_SUFFIX, LOCATION_SUFFIX
+_OF_SEGMENT: Final = META_SUFFIX, DIRECTORY_SUFFIX, LOCATION_SUFFIX, NOTES_SUFFIX
 COLUMN_PARTS: Final = frozenset({PAGE, TERMS, ZONES})
 """The block kinds that hold a column's values. All other kinds belong to indexes."""
 

@@ -4,15 +4,16 @@ The object has the segment's blocks in the order of their keys, so each column a
 contiguous, and the directory gives the offset of every block. The directory, the metadata and a
 trailer with their sizes follow. No reader needs these three; they make the object self-contained.
 
-RocksDB keeps the metadata, the directory, the object's location, and the *resident* blocks: small
-ones that most reads begin with, and the row ids, which deletions and updates need.
+RocksDB keeps the metadata, the directory, the object's location, notes for planning, and the
+*resident* blocks: small ones that most reads begin with, and the row ids, which updates need.
 """
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
+import orjson
 from numpy.typing import NDArray
 
 from leaf.format.directory import Directory
@@ -36,6 +37,8 @@ _LOCATION: Final = struct.Struct(">32sQ")
 _TRAILER: Final = struct.Struct(">II8s")
 _MAGIC: Final = b"ALDERSG1"
 _KEY: Final = np.dtype([("column", ">u4"), ("part", "u1"), ("page", ">u4")])
+Notes = Mapping[str, frozenset[str]]
+"""Facts that planning needs, which would otherwise be computed from a segment's blocks."""
 Places = NDArray[np.intp]
 """Positions of blocks in a directory."""
 
@@ -65,6 +68,18 @@ def decode_location(data: bytes, what: str) -> tuple[Location, NDArray[np.bool_]
         name, size_bytes = _LOCATION.unpack_from(payload)
         bits = np.frombuffer(payload, np.uint8, offset=_LOCATION.size)
     return Location(name.hex(), size_bytes), np.unpackbits(bits).view(np.bool_)
+
+
+def encode_notes(notes: Notes) -> bytes:
+    """Serializes a segment's notes."""
+    return framed(orjson.dumps({key: sorted(flags) for key, flags in notes.items()}))
+
+
+def decode_notes(data: bytes, what: str) -> Notes:
+    """The inverse of :func:`encode_notes`. Raises AlderError(CORRUPT)."""
+    payload = unframed(data, what)
+    with decoding(what):
+        return {key: frozenset(flags) for key, flags in orjson.loads(payload).items()}
 
 
 def choose_resident(directory: Directory, row_id_column: int) -> NDArray[np.bool_]:

@@ -28,13 +28,14 @@ from leaf.format.segment_meta import (
     DIRECTORY_SUFFIX,
     LOCATION_SUFFIX,
     META_SUFFIX,
+    NOTES_SUFFIX,
     TERMS,
     ZONES,
     ColumnMeta,
     family_of,
     suffix,
 )
-from leaf.format.segment_object import Layout, Location, decode_location
+from leaf.format.segment_object import Layout, Location, Notes, decode_location, decode_notes
 from leaf.format.zonemap import Zones, decode_zones
 from leaf.indexes import registry
 from leaf.indexes.base import ColumnIndex
@@ -45,6 +46,7 @@ from leaf.segment.read_counts import may_evict, note_cached, note_read
 
 T = TypeVar("T")
 _SCOPE: Final = struct.Struct(">Q")
+_NOTE_BYTES: Final = 400
 _LISTED_BLOCKS_MIN: Final = 8
 """So many blocks are checked against the directory, in place of RocksDB's slow checksums."""
 _LISTED_CACHE_BYTES_MIN: Final = 16 << 20
@@ -108,6 +110,14 @@ class SegmentBlocks:
             location, resident = decode_location(data, self.what("the location"))
             found = Layout(location.name, self._directory(), resident)
             self.replace_cached(LOCATION_SUFFIX, found, found.size_bytes)
+        return found
+
+    def notes(self) -> Notes:
+        """The notes of a segment in object storage. Raises AlderError(CORRUPT)."""
+        found = cast("Notes | None", self.peek_cached(NOTES_SUFFIX))
+        if found is None:
+            found = decode_notes(self.block(keyspace.COLUMNS, NOTES_SUFFIX), self.what("the notes"))
+            self.keep(NOTES_SUFFIX, found, ENTRY_BYTES + _NOTE_BYTES * len(found))
         return found
 
     def wanted(self, layout: Layout, places: Sequence[int]) -> Wanted:

@@ -23,18 +23,29 @@ from leaf.format.segment_meta import (
     DIRECTORY_SUFFIX,
     LOCATION_SUFFIX,
     META_SUFFIX,
+    NOTES_SUFFIX,
     Block,
     family_of,
 )
-from leaf.format.segment_object import Layout, Location, choose_resident, encode_location, footer
+from leaf.format.segment_object import (
+    Layout,
+    Location,
+    choose_resident,
+    encode_location,
+    encode_notes,
+    footer,
+)
 from leaf.segment.blocks import read_stored
+from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.shard.compaction import Compaction
 from leaf.shard.offload_choice import LocalSegment
 from leaf.shard.state import ReplicaState
 from leaf.snapshot.partial_store import PartialStore
+from leaf.snapshot.spellings import StoredSpellings
 
+_CACHE_BYTES: Final = 32 << 20
 _READ_BYTES: Final = 4 << 20
 Upload = Callable[[Location, Layout], AbstractContextManager[object]]
 """Stores the written file as an object, and keeps that pinned during a ``with`` block."""
@@ -102,7 +113,14 @@ class Offloading:
         file.write(end)
         location = Location(checksum.hexdigest(), file.tell())
         located = encode_location(location, resident)
-        closing = {LOCATION_SUFFIX: located, DIRECTORY_SUFFIX: listed, META_SUFFIX: meta}
+        # A copy, so that what is read here does not displace the pages of queries.
+        notes = StoredSpellings().notes_of(segment.reopened(PageCache(_CACHE_BYTES)))
+        closing = {
+            NOTES_SUFFIX: encode_notes(notes),
+            LOCATION_SUFFIX: located,
+            DIRECTORY_SUFFIX: listed,
+            META_SUFFIX: meta,
+        }
         kept += [Block(keyspace.COLUMNS, key, data) for key, data in closing.items()]
         return kept, location, Layout(location.name, directory, resident)
 

@@ -202,6 +202,7 @@ class Scrub:
     def _check_resident(self, blocks: SegmentBlocks) -> None:
         """Checks what RocksDB has of a segment in object storage. Raises AlderError(CORRUPT)."""
         layout = blocks.layout()
+        blocks.notes()
         for data in read_stored(blocks, [*compress(layout.directory.keys(), layout.resident)]):
             if damage := self._damage(data, blocks.what("a block")):
                 raise corrupt(damage)

@@ -1,16 +1,18 @@
 """Finds a shard's spellings (:mod:`alder_common.sql.spellings`), and checks assumed ones.
 
 The spellings are those of all stored rows, whatever the cut of a query, so they are cheap to keep.
+A segment in object storage keeps *notes* of them on the disk. Otherwise planning any query would
+fetch a column of every segment.
 """
 
-from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import partial, reduce
 from math import inf
 from typing import Final, NamedTuple
 
 import pyarrow as pa
 
-from alder.catalog.field_types import EMPTY_LIST, column_name
+from alder.catalog.field_types import EMPTY_LIST, column_name, split_column_name
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
@@ -28,6 +30,7 @@ from alder_common.sql.inner_strings import (
     structure_path,
 )
 from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
+from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.view import ShardView
@@ -71,7 +74,7 @@ class StoredSpellings:
                 continue
             for column in columns_of(key):
                 of_segment = partial(self._of_segment, column=column, member=member)
-                found.update(_of_segments(view, (column, member), [column], of_segment))
+                found.update(_of_segments(view, _note_of(column, member), [column], of_segment))
                 found.update(one.spellings for one in self._of_tail(view, column, member))
         return reduce(partial(merged_for, key), found, NONE)
 
@@ -89,13 +92,34 @@ class StoredSpellings:
 
             check_assumptions(assuming, stored)
 
+    def notes_of(self, segment: Segment) -> dict[str, Spellings]:
+        """What :meth:`of` would read blocks for, except inside large JSON. Raises CORRUPT."""
+        notes, meta = {}, segment.stored_meta
+        sparse = (column_name(tag, path) for tag, paths in meta.sparse.items() for path in paths)
+        for column in (*segment.ordinary, *sparse):
+            tag, path = split_column_name(column)
+            is_small = path not in meta.lists and not segment.blocks.is_legacy
+            if tag in ("string", "list<string>") or (tag == "json" and is_small):
+                notes[_note_of(column, "")] = segment.spellings(column)
+            if integer_widths.has_width(tag):
+                notes[_note_of(column, _WIDTH)] = self._width(segment, column)
+            if tag in _PARSED:
+                own = segment.members(path)
+                notes[structure_key(path)] = own.structure
+                for name in own.structure if is_small else own.stored:
+                    if name.startswith("string:"):
+                        key = name.removeprefix("string:")
+                        notes[key] = own.spellings(key)
+        return notes
+
     def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
         for column in integer_widths.columns_of(key):
             yield from self._widths_of_segments(view, column)
             yield from (one.spellings for one in self._of_tail(view, column, _WIDTH))
         path = integer_widths.numbers_path(key)
         if "json" in view.schema.fields.get(path, ()):
-            structures = _of_parts(view, (path,), [column_name("json", path)], _structure(path))
+            columns = [column_name("json", path)]
+            structures = _of_parts(view, structure_key(path), columns, _structure(path))
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
 
@@ -105,7 +129,8 @@ class StoredSpellings:
             if (bounds.known | (bounds.nulls == bounds.sizes)).all():
                 low, high = bounds.lows.min(initial=0), bounds.highs.max(initial=0)
                 return [integer_widths.of_bounds(int(low), int(high))]
-        return _of_segments(view, (column, _WIDTH), [column], partial(self._width, column=column))
+        examine = partial(self._width, column=column)
+        return _of_segments(view, _note_of(column, _WIDTH), [column], examine)
 
     def _width(self, segment: Segment, column: str) -> Spellings:
         if column.startswith("int:"):
@@ -158,7 +183,7 @@ def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
     path = members.field_path(structure_path(key) or key)
     columns = [column_name(tag, path) for tag in _PARSED]
     if structure_path(key):
-        yield from _of_parts(view, key, columns, _structure(path))
+        yield from _of_parts(view, structure_key(path), columns, _structure(path))
         yield other_values(view.schema, path)
     else:
         yield from _of_parts(view, key, columns, lambda part: part.members(path).spellings(key))
@@ -170,7 +195,7 @@ def _structure(path: str) -> Callable[[Segment | MemtableChunk], Spellings]:
 
 def _of_parts(
     view: ShardView,
-    key: Hashable,
+    key: str,
     columns: Sequence[str],
     examine: Callable[[Segment | MemtableChunk], Spellings],
 ) -> Iterator[Spellings]:
@@ -179,17 +204,30 @@ def _of_parts(
 
 
 def _of_segments(
-    view: ShardView, key: Hashable, columns: Sequence[str], examine: Callable[[Segment], Spellings]
+    view: ShardView, key: str, columns: Sequence[str], examine: Callable[[Segment], Spellings]
 ) -> frozenset[Spellings]:
     """The distinct results for the segments that have one of the columns. Each is examined once."""
-    segments, key, distinct = view.segments, ("spellings", key), dict[Spellings, Spellings]()
+    segments, name, distinct = (
+        view.segments,
+        ("spellings", key, *columns),
+        dict[Spellings, Spellings](),
+    )
 
     def of(segment: Segment) -> Spellings | None:
         if all(segment.summary(column).empty for column in columns):
             return None
-        return distinct.setdefault(found := examine(segment), found)
+        found = segment.blocks.notes().get(key) if segment.blocks.location else None
+        return distinct.setdefault(found := examine(segment) if found is None else found, found)
 
-    return segments.derived(key, lambda: frozenset(segments.each(key, of, object)) - {None})
+    def of_all() -> frozenset[Spellings]:
+        with reading_ahead((Step(one, None) for one in segments), columns):
+            return frozenset(segments.each(name, of, object)) - {None}
+
+    return segments.derived(name, of_all)
+
+
+def _note_of(column: str, member: str) -> str:
+    return f"\0{column}\0{member}"
 
 
 def other_values(schema: Schema, path: str) -> members.Structure:

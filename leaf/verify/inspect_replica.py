@@ -5,14 +5,15 @@ directory.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from alder.catalog.positions import PositionVector
-from alder.common_errors import invalid, unsupported
+from alder.common_errors import ignoring, invalid, unsupported
+from alder.errors import Reason
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.keyspace import Manifest, SegmentEntry
@@ -22,6 +23,7 @@ from leaf.format.segment_meta import (
     TERMS,
     ColumnMeta,
     SegmentMeta,
+    family_of,
     parts_of,
 )
 from leaf.rows.digests import to_hex
@@ -193,16 +195,15 @@ def _fields(
         columns = metas[entry.segment].columns
         names = {meta.number: name for name, meta in columns.items()}
         blocks = SegmentBlocks(store, "inspected", entry.segment, PageCache(0))
-        for family in keyspace.SEGMENT_FAMILIES:
-            for key, value in store.scan(family, prefix, prefix_end(prefix)):
-                block = key[len(prefix) :]
-                name = names.get(int.from_bytes(block[:COLUMN_BYTES], "big"))
-                if name is None:
-                    continue
-                sizes[name, family] += len(key) + len(value)
-                _, part, page = parts_of(block)
-                sizes[name, "terms"] += len(value) if part == TERMS else 0
-                if (part, page) == (TERMS, 0):
+        for block, size_bytes in _block_sizes(store, blocks):
+            name = names.get(int.from_bytes(block[:COLUMN_BYTES], "big"))
+            if name is None:
+                continue
+            sizes[name, family_of(block)] += len(prefix) + len(block) + size_bytes
+            _, part, page = parts_of(block)
+            sizes[name, "terms"] += size_bytes if part == TERMS else 0
+            if (part, page) == (TERMS, 0):
+                with ignoring(Reason.UNAVAILABLE):  # It is in object storage.
                     terms[name] += blocks.dictionary(name, columns[name]).count
     by_name: defaultdict[str, list[ColumnMeta]] = defaultdict(list)
     for segment in metas.values():
@@ -223,3 +224,16 @@ def _fields(
     ]
     found.sort(key=lambda field: (-field.columns_bytes - field.postings_bytes, field.column))
     return tuple(found)
+
+
+def _block_sizes(store: Store, blocks: SegmentBlocks) -> Iterator[tuple[bytes, int]]:
+    """The key suffix and the size of each block of a segment, wherever it is."""
+    blocks.locate()
+    if blocks.location:
+        directory = blocks.layout().directory
+        yield from zip(directory.keys(), directory.sizes.tolist(), strict=True)
+        return
+    prefix = keyspace.number_key(blocks.number)
+    for family in keyspace.SEGMENT_FAMILIES:
+        for key, value in store.scan(family, prefix, prefix_end(prefix)):
+            yield key.removeprefix(prefix), len(value)

@@ -9,7 +9,6 @@ import asyncio
 import logging
 import math
 import random
-import shutil
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +31,7 @@ from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.replica_directory import objects_in_use
 from leaf.node.threads import interruptible, uninterrupted
 from leaf.node.tier.checks import SAMPLES, check_sample, lacking, missing_error, sampled
+from leaf.node.tier.disk_limit import DiskLimit
 from leaf.node.tier.leaf_pins import LeafPins
 from leaf.node.tier.release import owner_of
 from leaf.node.tier.uploader import Uploader
@@ -43,12 +43,6 @@ from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
-MEASURE_S: Final = 10.0
-"""A replica whose segments have not changed is measured again after this time."""
-SETTLE_S: Final = 30.0
-"""The cache gives way to the replicas once they have stayed larger for so long."""
-_GROWTH_SHARE: Final = 8
-"""The cache leaves 1/N of the limit free, for what replicas grow by between two measurements."""
 
 
 class Tier:
@@ -71,11 +65,7 @@ class Tier:
         self._uploader = Uploader(self.store, self._pins, storage.cache, settings.fetch_timeout_s)
         self._pruner = Pruner(self.store)
         self._threads = ThreadPoolExecutor(4, "leaf-storage")
-        self._sizes: dict[Shard, tuple[object, float, int]] = {}
-        """The version of each replica's files, and when they were measured to have which size."""
-        self._recent: list[tuple[float, int]] = []
-        """The last measurements of all replicas together."""
-        self._limit_bytes = settings.disk_bytes
+        self._disk = DiskLimit(directory, storage.cache, settings)
         self._purged: dict[ShardKey, int] = {}
         self._failures: dict[str, tuple[AlderError, float]] = {}
         """The last failure of each kind of work, and when to try again."""
@@ -158,8 +148,8 @@ class Tier:
         return leaf_pb2.StorageDescription(
             url=self.store.url,
             stored_bytes=sum(one.view.segments.remote_bytes for one in shards),
-            disk_bytes=self._used_bytes + cache[Counter.SIZE_BYTES],
-            disk_bytes_max=self._limit_bytes,
+            disk_bytes=self._disk.used_bytes + cache[Counter.SIZE_BYTES],
+            disk_bytes_max=self._disk.limit_bytes,
             requests=cache[Counter.REQUESTS],
             fetched_bytes=cache[Counter.FETCHED_BYTES],
             failures=cache[Counter.FAILURES],
@@ -243,40 +233,15 @@ class Tier:
         )
 
     def _choose(self, shards: dict[ShardKey, Shard]) -> LocalSegment | None:
-        if not (self._limit_bytes and self._is_right_store):
+        if not (self._disk.limit_bytes and self._is_right_store):
             return None
         segments = [
             one for key, shard in shards.items() for one in shard.offloading.candidates(key)
         ]
-        return next_offload(segments, self._used_bytes, self._limit_bytes, self._settings)
+        return next_offload(segments, self._disk.used_bytes, self._disk.limit_bytes, self._settings)
 
     async def _tend_cache(self) -> None:
-        await self._run(partial(self._measure, list(self._shards.all().values())))
-
-    def _measure(self, shards: Sequence[Shard]) -> None:
-        sizes, cache = {}, self._storage.cache
-        for shard in shards:
-            version = shard.files_version, shard.view.number
-            known = self._sizes.get(shard)
-            if not known or known[0] != version or time.monotonic() - known[1] >= MEASURE_S:
-                known = version, time.monotonic(), shard.size_bytes()
-            sizes[shard] = known
-        self._sizes, used_bytes = sizes, sum(size for _, _, size in sizes.values())
-        if not self._settings.disk_bytes:
-            free_bytes = shutil.disk_usage(self._directory).free
-            self._limit_bytes = (used_bytes + cache[Counter.SIZE_BYTES] + free_bytes) // 2
-        # The output of a merge may exceed the limit, or each merge would empty the cache.
-        self._recent = [one for one in self._recent if one[0] > time.monotonic() - SETTLE_S]
-        self._recent.append((time.monotonic(), used_bytes))
-        settled_bytes = max(
-            min(size for _, size in self._recent), used_bytes - self._settings.segment_bytes_max
-        )
-        spare_bytes = self._limit_bytes - self._limit_bytes // _GROWTH_SHARE - settled_bytes
-        cache.limit_to(max(0, spare_bytes))
-
-    @property
-    def _used_bytes(self) -> int:
-        return sum(size for _, _, size in self._sizes.values())
+        await self._run(partial(self._disk.measure, list(self._shards.all().values())))
 
     async def _tend_pins(self) -> None:
         # An empty replica may be on the wrong disk, and the right one may come back.

@@ -229,7 +229,7 @@ def test_a_tolerant_query_reports_the_shard_whose_object_is_gone(tmp_path):
                 connection.execute(sql).fetchall()
             cursor = connection.execute(f"SET policy = 'COVERAGE >= 0.4'; {sql}")
             assert cursor.fetchall()
-            assert list(cursor.trailer.collections[0].shards_missing) == [1]
+            assert [one.shard for one in cursor.trailer.collections[0].shards_missing] == [1]
             connection.execute("RESET ALL")
 
 

@@ -9,10 +9,12 @@ from itertools import count
 import pytest
 from asked_shard import AskedShard, fragment_of
 from faulty_store import faulty_storage
-from shard_model import fragment_tools, merge_now, offload_now, shard_at
+from shard_model import add, fragment_tools, merge_now, offload_now, seal_now, shard_at
 
 from alder.errors import AlderError, Reason
 from alder_common.fragments.physical_plan import FragmentMode
+from alder_common.sql import integer_widths
+from alder_common.sql.inner_strings import inner_key, structure_key
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.query.executor import run_fragment
 from leaf.remote import requests
@@ -20,6 +22,7 @@ from leaf.remote.range_cache import Counter
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
+from leaf.snapshot.spellings import StoredSpellings
 
 SEGMENTS, ROWS = 6, 5_000
 STATEMENTS = [
@@ -289,3 +292,34 @@ def test_a_shard_without_its_store_refuses_only_old_rows(tmp_path):
             results(asked, "SELECT word FROM c")
         assert raised.value.reason is Reason.UNAVAILABLE
         assert not shard.damage()
+
+
+def test_planning_reads_no_object(tmp_path):
+    rows = [
+        {
+            "at": "2024-01-02",
+            "id": str(2**60 + n),
+            "tags": ["10:00"],
+            "wide": [2**60],
+            f"rare{n}": "1.5",
+            f"few{n}": 2**60,
+        }
+        | {"items": [{"day": "2024-01-02T03:04:05Z", "n": n}]}
+        for n in range(600)
+    ]
+    keys = ["at", "rare7", inner_key("tags", ""), structure_key("items"), r"items.\[].day"]
+    keys += [
+        integer_widths.strings_key("id"),
+        *map(integer_widths.numbers_key, ("wide", "few7", "items")),
+    ]
+    with (
+        faulty_storage(tmp_path) as (storage, objects),
+        closing(shard_at(tmp_path, storage=storage)) as shard,
+    ):
+        add(shard, dict(enumerate(rows)), 0)
+        seal_now(shard)
+        expected = [StoredSpellings().of([shard.view], key) for key in keys]
+        assert all(expected[:-1]), expected
+        offload_now(shard)
+        assert [StoredSpellings().of([shard.view], key) for key in keys] == expected
+        assert not objects.reads

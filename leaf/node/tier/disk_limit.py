@@ -1,0 +1,87 @@
+"""Measures a leaf's directory, and gives the disk cache what the limit leaves."""
+
+import os
+import shutil
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from leaf.remote.range_cache import CACHE, Counter, RangeCache
+from leaf.settings import LeafSettings
+from leaf.shard.shard import Shard
+
+MEASURE_S: Final = 10.0
+"""A replica that has not changed is measured again after this time."""
+SETTLE_S: Final = 30.0
+"""The cache gives way to other files once they have stayed larger for so long."""
+_GROWTH_SHARE: Final = 8
+"""The cache leaves 1/N of the limit free, for what replicas grow by between two measurements."""
+_TAIL_SHARE: Final = 8
+"""Live tails may have 1/N of the limit. A row can be in the WAL, a data file and a mapped file."""
+_TAIL_BYTES_MIN: Final = 32 << 20
+
+
+def within_limit(settings: LeafSettings) -> LeafSettings:
+    """The settings with live tails that fit into the disk limit."""
+    if not settings.disk_bytes:
+        return settings
+    tail_bytes = max(settings.disk_bytes // _TAIL_SHARE, _TAIL_BYTES_MIN)
+    return replace(settings, tail_bytes_max=min(settings.tail_bytes_max, tail_bytes))
+
+
+class _Size(NamedTuple):
+    size_bytes: int
+    measured_s: float
+    version: object = None
+
+
+class DiskLimit:
+    """``used_bytes`` is the last measured size of all files other than the cache."""
+
+    def __init__(self, directory: Path, cache: RangeCache, settings: LeafSettings) -> None:
+        self.limit_bytes = settings.disk_bytes
+        self.used_bytes = 0
+        self._directory, self._cache, self._settings = directory, cache, settings
+        self._replicas: dict[Shard, _Size] = {}
+        self._temporary_bytes = 0
+        self._recent: list[_Size] = []
+
+    def measure(self, shards: Sequence[Shard]) -> None:
+        """Measures what may have changed, and sets the cache's limit. Blocks; raises OSError."""
+        now_s, replicas = time.monotonic(), {}
+        for shard in shards:
+            version, known = (shard.files_version, shard.view.number), self._replicas.get(shard)
+            if not known or known.version != version or now_s - known.measured_s >= MEASURE_S:
+                known = _Size(shard.size_bytes(), now_s, version)
+            replicas[shard] = known
+        if replicas != self._replicas:
+            self._replicas, self._temporary_bytes = replicas, _temporary_bytes(self._directory)
+        self.used_bytes = self._temporary_bytes + sum(one.size_bytes for one in replicas.values())
+        if not self._settings.disk_bytes:
+            free_bytes = shutil.disk_usage(self._directory).free
+            self.limit_bytes = (self.used_bytes + self._cache[Counter.SIZE_BYTES] + free_bytes) // 2
+        # The output of a merge may exceed the limit, or each merge would empty the cache.
+        self._recent = [one for one in self._recent if one.measured_s > now_s - SETTLE_S]
+        self._recent.append(_Size(self.used_bytes, now_s))
+        settled_bytes = max(
+            min(one.size_bytes for one in self._recent),
+            self.used_bytes - self._settings.segment_bytes_max,
+        )
+        spare_bytes = self.limit_bytes - self.limit_bytes // _GROWTH_SHARE - settled_bytes
+        self._cache.limit_to(max(0, spare_bytes))
+
+
+def _temporary_bytes(leaf: Path) -> int:
+    """The size of the files outside replicas and the cache, such as the last links to old files."""
+    size_bytes = 0
+    for root, folders, names in os.walk(leaf):
+        if root == str(leaf):
+            folders[:] = [one for one in folders if one != CACHE and not one[0].isdecimal()]
+        for name in names:
+            with suppress(FileNotFoundError):
+                status = Path(root, name).stat()
+                size_bytes += status.st_size if status.st_nlink == 1 else 0
+    return size_bytes
