@@ -728,7 +728,7 @@ class ReplicasRequest(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ..., with_log_needs: _Optional[bool] = ...) -> None: ...
 
 class ReplicaReport(_message.Message):
-    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until")
+    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until", "storage_bytes")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -743,6 +743,7 @@ class ReplicaReport(_message.Message):
     LOG_NEEDS_FIELD_NUMBER: _ClassVar[int]
     ERASED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     PURGED_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    STORAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     shard: int
     open: bool
@@ -757,7 +758,8 @@ class ReplicaReport(_message.Message):
     log_needs: LogNeeds
     erased_until: int
     purged_until: int
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ...) -> None: ...
+    storage_bytes: int
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ..., storage_bytes: _Optional[int] = ...) -> None: ...
 
 class LogNeeds(_message.Message):
     __slots__ = ("synced", "unexpired", "checkpointed")

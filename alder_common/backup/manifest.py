@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 from urllib.parse import quote
 
@@ -79,6 +79,11 @@ def objects_of(parts: Iterable[CheckpointPart]) -> Iterator[FileChunk]:
 def size_bytes(parts: Iterable[CheckpointPart]) -> int:
     """The total size of all files in the given manifest entries."""
     return sum(chunk.size_bytes for chunk in chunks_of(parts))
+
+
+def total_bytes(parts: Sequence[CheckpointPart]) -> int:
+    """Like :func:`size_bytes`, with the segments in object storage."""
+    return size_bytes(parts) + sum(one.size_bytes for one in objects_of(parts))
 
 
 def _checksum(content: object) -> str:

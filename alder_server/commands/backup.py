@@ -28,7 +28,7 @@ from alder.v1 import catalog_pb2
 from alder.v1.backup_pb2 import BackupManifest
 from alder_common.backup.create import Backup
 from alder_common.backup.expiry import inventory, prune_backups
-from alder_common.backup.manifest import CATALOG, LOG, owner, size_bytes
+from alder_common.backup.manifest import CATALOG, LOG, owner, total_bytes
 from alder_common.backup.plan import Plan, log_ends
 from alder_common.backup.store import BackupStore
 from alder_common.rpc.channels import open_channel
@@ -65,7 +65,7 @@ def create(store: str, form: str, server: str | None) -> None:
         print_json(_described(made) | {"elapsed_s": progress.elapsed_s})
     else:
         click.echo(
-            f"backup {made.backup_id} is in {store}: {_mb(size_bytes(made.parts))} MB, "
+            f"backup {made.backup_id} is in {store}: {_mb(total_bytes(made.parts))} MB, "
             f"{_mb(made.added_bytes)} MB of them new, in {progress.elapsed_s:.1f} s"
         )
 
@@ -89,7 +89,7 @@ def list_backups(store: str, form: str) -> None:
                 (
                     one.backup_id,
                     _created(one),
-                    _mb(size_bytes(one.parts)),
+                    _mb(total_bytes(one.parts)),
                     _mb(one.added_bytes),
                     vectors_text(log_ends(one)),
                 )
@@ -163,7 +163,7 @@ def restore(
             {
                 "id": plan.backup.backup_id,
                 "created": _created(plan.backup),
-                "size_bytes": size_bytes(plan.parts),
+                "size_bytes": total_bytes(plan.parts),
                 "parts": plan.owners,
                 "positions": _plain_positions(plan.ends),
                 "shards_left_out": [part.directory for part in plan.left_out],
@@ -245,7 +245,7 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
 def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:
     click.echo(
         f"restored {', '.join(plan.owners)} of backup {plan.backup.backup_id} "
-        f"({_created(plan.backup)}) into {data}: {_mb(size_bytes(plan.parts))} MB in "
+        f"({_created(plan.backup)}) into {data}: {_mb(total_bytes(plan.parts))} MB in "
         f"{elapsed_s:.1f} s"
     )
     if LOG in plan.owners and plan.ends:
@@ -266,7 +266,7 @@ def _described(one: BackupManifest) -> dict[str, Any]:
     return {
         "id": one.backup_id,
         "created": _created(one),
-        "size_bytes": size_bytes(one.parts),
+        "size_bytes": total_bytes(one.parts),
         "added_bytes": one.added_bytes,
         "parts": sorted({owner(part) for part in one.parts}),
         "positions": _plain_positions(log_ends(one)),

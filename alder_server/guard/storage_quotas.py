@@ -56,7 +56,8 @@ class StorageQuotas:
             for one in (one for leaf in described.leaves.values() for one in leaf.replicas):
                 if one.open:
                     shards = sizes.setdefault(one.collection_id, {})
-                    shards[one.shard] = max(shards.get(one.shard, 0), one.disk_bytes)
+                    size_bytes = one.disk_bytes + one.storage_bytes
+                    shards[one.shard] = max(shards.get(one.shard, 0), size_bytes)
             # A shard whose leaves are down keeps its last known size.
             ids = (one.collection_id for one in described.catalog.collections)
             self._sizes = {key: self._sizes.get(key, {}) | sizes.get(key, {}) for key in ids}

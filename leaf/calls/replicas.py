@@ -85,6 +85,7 @@ class ReplicaCalls:
             report.open, report.incomplete = True, shard.missing
             report.positions.CopyFrom(shard.view.positions.to_proto())
             report.rows = shard.view.rows_stored
+            report.storage_bytes = shard.view.segments.remote_bytes
             report.erased_until = shard.view.erasures.applied_until
             report.purged_until = shard.view.erasures.purged_until
             if self.uploads and self.shards.placement.serves(key):

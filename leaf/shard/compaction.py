@@ -260,7 +260,9 @@ class Compaction:
             view.tombstones.archive,
             self._since_load_s() < self._settings.merge_rest_s,
         )
-        unavailable = self._reserved.union([*self._replica.segments.objects] * self._is_cut_off)
+        unavailable = self._reserved
+        if self._is_cut_off:
+            unavailable = unavailable.union(self._replica.segments.objects.copy())
         rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading, unavailable
         # The key holds no segment and no run, which would keep their blocks on disk.
         key = entries, view.segments.scope_set, archive.identity, rest

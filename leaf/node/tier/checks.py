@@ -5,7 +5,7 @@ repair, because a wrong bucket or a failing proxy looks like damage (invariant I
 """
 
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from alder.common_errors import unavailable
@@ -18,6 +18,7 @@ from leaf.segment.reader import Segment
 
 SAMPLES: Final = 16
 """How many objects one check reads from."""
+_PROBES: Final = 3
 SAMPLE_BYTES: Final = 1 << 20
 _ADVICE: Final = (
     "check that `storage` is the store that the leaf used before; otherwise copy the object back "
@@ -33,6 +34,18 @@ def as_chunks(objects: Iterable[Location]) -> list[FileChunk]:
 def lacking(store: BackupStore, objects: Iterable[Location]) -> list[str]:
     """The names of the objects that are missing or have the wrong size."""
     return [one.sha256 for one in store.lacking(as_chunks(objects))]
+
+
+def check_same_store(store: BackupStore, names: Collection[str]) -> None:
+    """Raises AlderError(UNAVAILABLE) unless the store has one of some of a leaf's objects.
+
+    An upload to a wrong bucket, or to a directory that is not mounted, would later be lost.
+    """
+    some = random.sample(sorted(names), min(len(names), _PROBES))
+    if some and not any(store.objects.size(f"{SEGMENTS}/{name}") for name in some):
+        raise unavailable(
+            f"{store.location} lacks the leaf's segments, such as {some[0]}; {_ADVICE}"
+        )
 
 
 def sampled(segments: Sequence[Segment], count: int) -> list[Layout]:

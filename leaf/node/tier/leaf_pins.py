@@ -6,7 +6,7 @@ as much as before.
 
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Container, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -108,10 +108,16 @@ class LeafPins:
             for owner in known - current - {pin.holder.owner for pin in left}:
                 (self._owners / str(owner)).unlink()
 
-    def others_of(self, owner: Owner) -> set[Owner]:
-        """The restored copies or originals of a collection that had pins at the last listing."""
-        owners = {pin.holder.owner for pin in self._listed or ()}
-        return {one for one in owners if one[:2] == owner[:2] and one != owner}
+    def others_of(self, owner: Owner, replicas: Container[tuple[int, str]]) -> set[str]:
+        """The folders of a collection's pins, at the last listing, other than those of replicas.
+
+        They belong to restored copies of the server, to its original, or to former replicas.
+        """
+        return {
+            key.rpartition("/")[0]
+            for key, (own, shard, leaf), _ in self._listed or ()
+            if own[:2] == owner[:2] and (own != owner or (shard, leaf) not in replicas)
+        }
 
     def _write(self, holder: Holder, revision: int, segments: Collection[str]) -> None:
         if not (note := self._owners / str(holder.owner)).exists():

@@ -30,7 +30,14 @@ from leaf.format.segment_object import Layout, Location
 from leaf.node.open_shards import ShardKey, Shards
 from leaf.node.replica_directory import objects_in_use
 from leaf.node.threads import interruptible, uninterrupted
-from leaf.node.tier.checks import SAMPLES, check_sample, lacking, missing_error, sampled
+from leaf.node.tier.checks import (
+    SAMPLES,
+    check_same_store,
+    check_sample,
+    lacking,
+    missing_error,
+    sampled,
+)
 from leaf.node.tier.disk_limit import DiskLimit
 from leaf.node.tier.leaf_pins import LeafPins
 from leaf.node.tier.release import owner_of
@@ -70,8 +77,8 @@ class Tier:
         self._failures: dict[str, tuple[AlderError, float]] = {}
         """The last failure of each kind of work, and when to try again."""
         self._released_s = self._checked_s = -math.inf
-        self._is_right_store = False
-        """True once the store is known to have any of the leaf's objects, if there are some."""
+        self._placed: object = None
+        """The leaf's replicas, and those that it has yet to delete, at the last release."""
         self._cached: set[str] | None = None
         """The objects that the cache may have ranges of."""
 
@@ -130,8 +137,9 @@ class Tier:
         found = [f"earlier versions of the objects in {url}"] * self.store.objects.keeps_versions
         for one in snapshot.collections.values():
             if collection_id in (0, one.collection_id):
-                others = sorted(self._pins.others_of(owner_of(snapshot, one)))
-                found += [f"the segments that {url}/pins/{other} keeps" for other in others]
+                replicas = {(replica.shard, replica.leaf) for replica in one.fed_replicas()}
+                others = sorted(self._pins.others_of(owner_of(snapshot, one), replicas))
+                found += [f"the segments that the pins in {url}/{other} keep" for other in others]
         return found
 
     def problems(self) -> list[common_pb2.Problem]:
@@ -196,6 +204,8 @@ class Tier:
         key = next((one for one in shards if chosen and one == chosen.shard), None)
         if chosen is None or key is None:
             return False
+        names = set[str]().union(*(one.objects() for one in self._shards.all().values()))
+        await self._run(partial(check_same_store, self.store, names))
         with self._shards.using([key]) as held:
             if held.get(key) is not shards[key] or key not in self._shards.owned():
                 return False
@@ -233,7 +243,7 @@ class Tier:
         )
 
     def _choose(self, shards: dict[ShardKey, Shard]) -> LocalSegment | None:
-        if not (self._disk.limit_bytes and self._is_right_store):
+        if not self._disk.limit_bytes:
             return None
         segments = [
             one for key, shard in shards.items() for one in shard.offloading.candidates(key)
@@ -254,10 +264,14 @@ class Tier:
         for key, shard in shards.items():
             is_settled &= await self._tend_pin(key, shard)
         is_erased &= is_settled
-        if is_erased or time.monotonic() - self._released_s >= self._settings.checkpoint_interval_s:
+        # The files of a replica are deleted before the revision that drops it counts as applied.
+        is_applied = self._shards.revision == self._revision
+        placed = is_applied, {*self._shards.owned()}, self._shards.undeleted()
+        is_due = time.monotonic() - self._released_s >= self._settings.checkpoint_interval_s
+        if is_erased or is_due or placed != self._placed:
             snapshot = self._shards.placement.snapshot
             await self._run(partial(self._pins.release, snapshot, self._has_files))
-            self._released_s = time.monotonic()
+            self._released_s, self._placed = time.monotonic(), placed
         await self._sweep_cache(is_erased)
         if is_erased:
             await self._run(partial(self._pruner.delete_all_unused, logger.debug))
@@ -305,7 +319,6 @@ class Tier:
                     layouts += await self._run(sample, uses_shard=True)
                     del sample
         absent = await self._run(partial(lacking, self.store, objects))
-        self._is_right_store = len(absent) < max(1, len(objects))
         if absent:
             raise missing_error(self.store, absent, len(objects))
         for layout in layouts:

@@ -120,6 +120,7 @@ async def test_a_wrong_store_is_reported_and_gets_no_segment(leaves, store):
         await leaves.sealed("a")
         with pytest.raises(AlderError, match="object storage"):
             await leaves.numbers("a")
+    await until(lambda: "lacks the leaf's segments" in problems(leaves, "a"))
     assert not BackupStore(location).segment_sizes()
     await leaves.stop("a")
     await leaves.start("a", storage=store.location)
