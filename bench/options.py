@@ -159,7 +159,9 @@ class Options:
     explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
     segments: int = _size(10_000, "the most segments in `many-segments`")
     replaced_keys: int = _size(200_000, "keys in `replaced-rows`")
-    storage_events: int = _size(20_000_000, "JSONBench events in `object-storage`")
+    storage_events: int = _size(
+        14_000_000, "JSONBench events in `object-storage`: 2 GB of segments"
+    )
     storage_disk_mb: int = _size(256, "the disk limit in the rows on object storage")
     storage_s: float = _size(900.0, "seconds of upserts in `object-storage-ingest`")
     storage_rate: int = _size(10_000, "upserts per second in that row")

@@ -227,7 +227,14 @@ class Leaf:
         self._uploads = (
             None
             if self._store is None
-            else Uploads(self._node_id, self._copies, self.checkpoints, self._store, settings)
+            else Uploads(
+                self._node_id,
+                self._copies,
+                self.checkpoints,
+                self._store,
+                settings,
+                tier.check_store if tier else None,
+            )
         )
         self._replicas = ReplicaCalls(
             shards,

@@ -622,7 +622,7 @@ class DescribeLeafResponse(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardDescription, _Mapping]]] = ..., caches: _Optional[_Iterable[_Union[CacheDescription, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ..., storage: _Optional[_Union[StorageDescription, _Mapping]] = ...) -> None: ...
 
 class StorageDescription(_message.Message):
-    __slots__ = ("url", "stored_bytes", "disk_bytes", "disk_bytes_max", "requests", "fetched_bytes", "failures", "hits", "misses")
+    __slots__ = ("url", "stored_bytes", "disk_bytes", "disk_bytes_max", "requests", "fetched_bytes", "failures", "hits", "misses", "other_pins")
     URL_FIELD_NUMBER: _ClassVar[int]
     STORED_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -632,6 +632,7 @@ class StorageDescription(_message.Message):
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     HITS_FIELD_NUMBER: _ClassVar[int]
     MISSES_FIELD_NUMBER: _ClassVar[int]
+    OTHER_PINS_FIELD_NUMBER: _ClassVar[int]
     url: str
     stored_bytes: int
     disk_bytes: int
@@ -641,7 +642,8 @@ class StorageDescription(_message.Message):
     failures: int
     hits: int
     misses: int
-    def __init__(self, url: _Optional[str] = ..., stored_bytes: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., disk_bytes_max: _Optional[int] = ..., requests: _Optional[int] = ..., fetched_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., hits: _Optional[int] = ..., misses: _Optional[int] = ...) -> None: ...
+    other_pins: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, url: _Optional[str] = ..., stored_bytes: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., disk_bytes_max: _Optional[int] = ..., requests: _Optional[int] = ..., fetched_bytes: _Optional[int] = ..., failures: _Optional[int] = ..., hits: _Optional[int] = ..., misses: _Optional[int] = ..., other_pins: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CheckIndexRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "shards", "seed")

@@ -12,13 +12,14 @@ import asyncio
 import logging
 import math
 import time
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from alder.catalog.positions import PositionVector
 from alder.catalog.shards import ReplicaState
+from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, common_pb2
 from alder_common.backup.pruning import Pruner
@@ -64,7 +65,10 @@ class Uploads:
         node: CheckpointClient,
         store: ShardCheckpoints,
         settings: LeafSettings,
+        check_store: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
+        """``check_store`` raises AlderError if the store has been replaced by another one."""
+        self._check_store = check_store
         self._node_id = node_id
         self._calls = calls
         self._shards = calls.shards
@@ -87,11 +91,11 @@ class Uploads:
                     # Redrives are not in the log, so only a checkpoint preserves them.
                     redriven = 0 < self._calls.since_redrive_s < time.monotonic() - turn.at_s
                     if (redriven or self._is_due(turn)) and self._is_worth_storing(key):
-                        await self._take(turn, self._upload(key, turn))
+                        await self._take(turn, partial(self._upload, key, turn))
                 if self._erased() and (not self._pruning.failure or self._is_due(self._pruning)):
-                    await self._take(self._pruning, self._replace_erased())
+                    await self._take(self._pruning, self._replace_erased)
                 if self._is_due(self._pruning):
-                    await self._take(self._pruning, self._prune())
+                    await self._take(self._pruning, self._prune)
         finally:
             self._pruner.stopping.set()
 
@@ -118,10 +122,12 @@ class Uploads:
         shard = self._shards.get(key) if self._shards.placement.serves(key) else None
         return shard is not None and not shard.missing and bool(shard.view.positions.offsets)
 
-    async def _take(self, turn: _Turn, work: Awaitable[object]) -> None:
+    async def _take(self, turn: _Turn, work: Callable[[], Awaitable[object]]) -> None:
         turn.at_s = time.monotonic()
         try:
-            await work
+            if self._check_store:
+                await self._check_store()
+            await work()
         except AlderError as error:
             if turn.failure is None:
                 logger.warning("checkpoints: %s", error.message)
@@ -130,6 +136,8 @@ class Uploads:
             turn.failure = None
 
     async def _upload(self, key: ShardKey, turn: _Turn) -> ShardName:
+        if not self._is_worth_storing(key):
+            raise unavailable(f"shard {key[1]} has stopped serving")
         placement, view = self._shards.placement, self._shards.all()[key].view
         entry = next(one for one in placement.fed[key].shards if one.shard == key[1])
         name = ShardName.of(placement.snapshot, placement.fed[key], entry)

@@ -12,7 +12,7 @@ import fcntl
 import mmap
 import os
 import threading
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from enum import IntEnum
 from itertools import groupby
@@ -26,6 +26,7 @@ CACHE: Final = "cache"
 REGION_BYTES: Final = 4 << 20
 _SKIPPED_BYTES_MAX: Final = 64 << 10
 """Two blocks are read in one call if at most this much lies between them."""
+_SUSPECT_DIGITS: Final = 15
 _SHARED_FILE: Final = "COUNTERS"
 
 
@@ -40,6 +41,9 @@ class Counter(IntEnum):
     REQUESTS = 5
     FETCHED_BYTES = 6
     FAILURES = 7
+    SUSPECT_NAME = 8
+    """The first digits of the object whose read has failed last, plus one; 0 for none."""
+    SUSPECT_OFFSET = 9
 
 
 class RangeCache:
@@ -92,6 +96,16 @@ class RangeCache:
             for _, file in self._list():
                 if file.partition(".")[0] not in names:
                     self._remove(file)
+
+    def note_suspect(self, name: str, offset: int) -> None:
+        """Tells the process that checks objects that a read has failed."""
+        self._counters[Counter.SUSPECT_OFFSET] = offset
+        self._counters[Counter.SUSPECT_NAME] = int(name[:_SUSPECT_DIGITS], 16) + 1
+
+    def suspect_among(self, names: Iterable[str]) -> dict[str, int]:
+        """The object of the last failed read, if it is one of these, and the offset."""
+        digits = f"{self[Counter.SUSPECT_NAME] - 1:0{_SUSPECT_DIGITS}x}"
+        return {name: self[Counter.SUSPECT_OFFSET] for name in names if name.startswith(digits)}
 
     @property
     def free_bytes(self) -> int:

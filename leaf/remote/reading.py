@@ -147,7 +147,8 @@ class Reading:
                 self._take(one, own, known)
         for one, known in zip(wanted, found, strict=True):
             if len(known) < len(one.places):
-                raise one.storage.requests.failure(one.layout.name, "its checksum is wrong")
+                offset = one.layout.offsets.item(min({*one.places} - known.keys()))
+                raise one.storage.requests.failure(one.layout.name, offset, "its checksum is wrong")
         return found
 
     def request(self, wanted: Wanted) -> int:

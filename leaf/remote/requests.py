@@ -94,16 +94,17 @@ class Requests:
             check()
             if failed := next((one for one in waiting if one.error), None):
                 self._failed_s = time.monotonic()
-                raise self.failure(failed.name, failed.error)
+                raise self.failure(failed.name, failed.begin, failed.error)
             waiting = [one for one in waiting if one.error or not one.ended.is_set()]
             for one in waiting if is_late else ():
                 self._hurry(one, begun_s)
 
-    def failure(self, name: str, cause: str) -> AlderError:
-        """The error for a segment that can't be read."""
+    def failure(self, name: str, offset: int, cause: str) -> AlderError:
+        """The error for a segment that can't be read. The leaf will check the object."""
+        self._cache.note_suspect(name, offset)
         return unavailable(
             f"older rows are in object storage, and {self.url}/{SEGMENTS}/{name} can't be read: "
-            f"{cause}; try again, or limit the query to recent rows"
+            f"{cause}; see `alder status`, or limit the query to recent rows"
         )
 
     def _hurry(self, request: Request, waiting_since_s: float) -> None:

@@ -161,6 +161,8 @@ class Offloading:
                 replace(manifest, segment_next=number_next, segments=entries),
                 replace(view, segments=segments, tombstones=tombstones),
             )
+            # Bitmaps that are being archived right now would go to the old number, and be lost.
+            replica.tombstones_replaced += 1
         return True
 
 

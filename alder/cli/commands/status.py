@@ -142,6 +142,9 @@ def _print_storage(state: ClusterStatus) -> None:
     if rows:
         click.echo()
         print_table(("leaf", "storage", *figures), rows, right=figures)
+    others = {name for leaf in state.leaves if leaf.storage for name in leaf.storage.other_pins}
+    for name in sorted(others):
+        click.echo(f"{name} belongs to another copy of this server, or to a former replica")
 
 
 def _state(state: ClusterStatus, node: Node) -> str:

@@ -90,6 +90,7 @@ class StorageState:
     failures: int
     hits: int
     misses: int
+    other_pins: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,7 +250,11 @@ class ClusterStatus:
                     leaf.node_id,
                     tuple(map(ShardState.from_proto, leaf.shards)),
                     tuple(map(CacheState.from_proto, leaf.caches)),
-                    from_message(StorageState, leaf.storage) if leaf.HasField("storage") else None,
+                    from_message(
+                        StorageState, leaf.storage, other_pins=tuple(leaf.storage.other_pins)
+                    )
+                    if leaf.HasField("storage")
+                    else None,
                 )
                 for leaf in message.leaves
             ),

@@ -5,7 +5,7 @@ repair, because a wrong bucket or a failing proxy looks like damage (invariant I
 """
 
 import random
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final
 
 from alder.common_errors import unavailable
@@ -18,11 +18,12 @@ from leaf.segment.reader import Segment
 
 SAMPLES: Final = 16
 """How many objects one check reads from."""
+MARKER: Final = "STORAGE"
 _PROBES: Final = 3
 SAMPLE_BYTES: Final = 1 << 20
 _ADVICE: Final = (
     "check that `storage` is the store that the leaf used before; otherwise copy the object back "
-    "from a backup, or run `alder rebuild`"
+    "from a backup"
 )
 
 
@@ -36,22 +37,39 @@ def lacking(store: BackupStore, objects: Iterable[Location]) -> list[str]:
     return [one.sha256 for one in store.lacking(as_chunks(objects))]
 
 
-def check_same_store(store: BackupStore, names: Collection[str]) -> None:
-    """Raises AlderError(UNAVAILABLE) unless the store has one of some of a leaf's objects.
+class SameStore:
+    """Makes sure that a store is still the one that has the leaf's objects.
 
-    An upload to a wrong bucket, or to a directory that is not mounted, would later be lost.
+    A directory that is no longer mounted looks like an empty store. An upload to it would be lost,
+    and an erasure would find nothing to delete.
     """
-    some = random.sample(sorted(names), min(len(names), _PROBES))
-    if some and not any(store.objects.size(f"{SEGMENTS}/{name}") for name in some):
-        raise unavailable(
-            f"{store.location} lacks the leaf's segments, such as {some[0]}; {_ADVICE}"
-        )
+
+    def __init__(self, store: BackupStore) -> None:
+        self._store = store
+        self._is_marked = False
+
+    def check(self, objects: Collection[str]) -> None:
+        """Raises AlderError(UNAVAILABLE) for another store, and the errors of the store."""
+        store = self._store
+        if self._is_marked:
+            if store.objects.size(MARKER) is None:
+                raise unavailable(f"{store.location}/{MARKER} is gone; is the store still mounted?")
+            return
+        some = random.sample(sorted(objects), min(len(objects), _PROBES))
+        if some and not any(store.objects.size(f"{SEGMENTS}/{name}") for name in some):
+            raise unavailable(f"{store.location} lacks the leaf's segments; {_ADVICE}")
+        if store.objects.size(MARKER) is None:
+            store.objects.put(MARKER, b"This store has the only copy of old rows of Alder.\n")
+        self._is_marked = True
 
 
-def sampled(segments: Sequence[Segment], count: int) -> list[Layout]:
-    """The layouts of some of the segments that are in object storage. Raises CORRUPT."""
-    remote = [one.blocks for one in segments if one.blocks.location]
-    return [one.layout() for one in random.sample(remote, min(count, len(remote)))]
+def sampled(
+    segments: Sequence[Segment], count: int, suspects: Mapping[str, int]
+) -> list[tuple[Layout, int | None]]:
+    """The suspect ones of the segments with their offsets, and some others. Raises CORRUPT."""
+    remote = {one.blocks.location.name: one.blocks for one in segments if one.blocks.location}
+    chosen = [*(suspects.keys() & remote), *random.sample([*remote], min(count, len(remote)))]
+    return [(remote[name].layout(), suspects.get(name)) for name in chosen]
 
 
 def missing_error(store: BackupStore, absent: Sequence[str], total: int) -> AlderError:
@@ -62,10 +80,11 @@ def missing_error(store: BackupStore, absent: Sequence[str], total: int) -> Alde
     )
 
 
-def check_sample(requests: Requests, layout: Layout) -> None:
-    """Reads a random part of an object. Raises AlderError(UNAVAILABLE) if it is wrong twice."""
-    first = random.randrange(len(layout.resident))
-    end = int(layout.offsets[:-1].searchsorted(layout.offsets[first] + SAMPLE_BYTES))
+def check_sample(requests: Requests, layout: Layout, offset: int | None = None) -> None:
+    """Reads a part of an object, by default at random. Raises UNAVAILABLE if it is wrong twice."""
+    offset = random.randrange(layout.offsets[-1]) if offset is None else offset
+    first, end = layout.offsets[:-1].searchsorted([offset, offset + SAMPLE_BYTES], "right").tolist()
+    first -= 1
     begin_at, end_at = layout.offsets[[first, end]].tolist()
     reads = (requests.read(layout.name, begin_at, end_at) for _ in range(2))
     if all(None in layout.blocks_in(data, begin_at, range(first, end)) for data in reads):

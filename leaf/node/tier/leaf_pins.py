@@ -6,14 +6,14 @@ as much as before.
 
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Container, Iterator
+from collections.abc import Callable, Collection, Container, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder_common.backup.objects import make_directory, sync
-from alder_common.backup.pins import Holder, Owner, Pin, listed_pins, write_pin
+from alder_common.backup.pins import PINS, Holder, Owner, Pin, listed_pins, write_pin
 from alder_common.backup.store import BackupStore
 from leaf.node.tier.release import is_released, owner_of
 
@@ -108,15 +108,16 @@ class LeafPins:
             for owner in known - current - {pin.holder.owner for pin in left}:
                 (self._owners / str(owner)).unlink()
 
-    def others_of(self, owner: Owner, replicas: Container[tuple[int, str]]) -> set[str]:
-        """The folders of a collection's pins, at the last listing, other than those of replicas.
+    def others_than(self, placed: Mapping[Owner, Container[tuple[int, str]]]) -> set[str]:
+        """The folders with further pins of some collections, as of the last listing.
 
         They belong to restored copies of the server, to its original, or to former replicas.
         """
+        collections = {one[:2] for one in placed}
         return {
-            key.rpartition("/")[0]
-            for key, (own, shard, leaf), _ in self._listed or ()
-            if own[:2] == owner[:2] and (own != owner or (shard, leaf) not in replicas)
+            key.rpartition("/")[0] if owner in placed else f"{PINS}/{owner}"
+            for key, (owner, shard, leaf), _ in self._listed or ()
+            if owner[:2] in collections and (shard, leaf) not in placed.get(owner, ())
         }
 
     def _write(self, holder: Holder, revision: int, segments: Collection[str]) -> None:

@@ -32,7 +32,7 @@ from leaf.node.replica_directory import objects_in_use
 from leaf.node.threads import interruptible, uninterrupted
 from leaf.node.tier.checks import (
     SAMPLES,
-    check_same_store,
+    SameStore,
     check_sample,
     lacking,
     missing_error,
@@ -70,6 +70,7 @@ class Tier:
         self._directory, self._changed, self._suspect = directory, changed, suspect
         self._pins = LeafPins(self.store, shards.node_id, directory)
         self._uploader = Uploader(self.store, self._pins, storage.cache, settings.fetch_timeout_s)
+        self._same_store = SameStore(self.store)
         self._pruner = Pruner(self.store)
         self._threads = ThreadPoolExecutor(4, "leaf-storage")
         self._disk = DiskLimit(directory, storage.cache, settings)
@@ -109,7 +110,7 @@ class Tier:
     async def _pin_forever(self) -> None:
         while True:
             await self._try("pins", self._tend_pins)
-            is_failing = "objects" in self._failures
+            is_failing = "objects" in self._failures or self._storage.cache[Counter.SUSPECT_NAME]
             if is_failing or time.monotonic() - self._checked_s >= self._check_every_s:
                 await self._try("objects", self._check_objects)
             await asyncio.sleep(self._settings.sync_interval_s)
@@ -118,6 +119,7 @@ class Tier:
     async def adopting(self, key: ShardKey, objects: Sequence[Location]) -> AsyncIterator[None]:
         """Pins the objects of a copy for the replica that is built from it. Raises UNAVAILABLE."""
         holder, names = self._holder(key), [one.name for one in objects]
+        await self.check_store()
         with self._pins.holding(holder, names):
             await self._run(partial(self._pins.add, holder, self._revision, names))
             if absent := await self._run(partial(lacking, self.store, objects)):
@@ -127,20 +129,34 @@ class Tier:
                 )
             yield
 
+    async def check_store(self) -> None:
+        """Raises AlderError(UNAVAILABLE) unless the store is the one with the leaf's objects."""
+        await self._run(partial(self._same_store.check, self._objects()))
+
+    def _objects(self) -> set[str]:
+        return set().union(*(one.objects() for one in self._shards.all().values()))
+
     def purged_until(self, key: ShardKey) -> int:
         """The offset after the last erasure record whose data no pin or cached range keeps."""
         return self._purged.get(key, 0)
 
     def copies_of(self, collection_id: int) -> list[str]:
         """Where the store may keep rows of a collection, beyond the reach of this server."""
-        url, snapshot = self.store.url, self._shards.placement.snapshot
+        url = self.store.url
         found = [f"earlier versions of the objects in {url}"] * self.store.objects.keeps_versions
-        for one in snapshot.collections.values():
-            if collection_id in (0, one.collection_id):
-                replicas = {(replica.shard, replica.leaf) for replica in one.fed_replicas()}
-                others = sorted(self._pins.others_of(owner_of(snapshot, one), replicas))
-                found += [f"the segments that the pins in {url}/{other} keep" for other in others]
-        return found
+        return found + [f"what {url}/{one} keeps" for one in self._other_pins(collection_id)]
+
+    def _other_pins(self, collection_id: int) -> list[str]:
+        """The folders with pins of a collection, or of any, that are not of its replicas."""
+        snapshot = self._shards.placement.snapshot
+        placed = {
+            owner_of(snapshot, one): {
+                (replica.shard, replica.leaf) for replica in one.fed_replicas()
+            }
+            for one in snapshot.collections.values()
+            if collection_id in (0, one.collection_id)
+        }
+        return sorted(self._pins.others_than(placed))
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current failures."""
@@ -163,6 +179,7 @@ class Tier:
             failures=cache[Counter.FAILURES],
             hits=cache[Counter.HITS],
             misses=cache[Counter.MISSES],
+            other_pins=self._other_pins(0),
         )
 
     async def _try(self, what: str, work: Callable[[], Awaitable[T]]) -> T | None:
@@ -204,8 +221,7 @@ class Tier:
         key = next((one for one in shards if chosen and one == chosen.shard), None)
         if chosen is None or key is None:
             return False
-        names = set[str]().union(*(one.objects() for one in self._shards.all().values()))
-        await self._run(partial(check_same_store, self.store, names))
+        await self.check_store()
         with self._shards.using([key]) as held:
             if held.get(key) is not shards[key] or key not in self._shards.owned():
                 return False
@@ -269,12 +285,14 @@ class Tier:
         placed = is_applied, {*self._shards.owned()}, self._shards.undeleted()
         is_due = time.monotonic() - self._released_s >= self._settings.checkpoint_interval_s
         if is_erased or is_due or placed != self._placed:
+            await self.check_store()
             snapshot = self._shards.placement.snapshot
             await self._run(partial(self._pins.release, snapshot, self._has_files))
             self._released_s, self._placed = time.monotonic(), placed
         await self._sweep_cache(is_erased)
         if is_erased:
             await self._run(partial(self._pruner.delete_all_unused, logger.debug))
+            await self.check_store()
         if is_settled:
             self._purged = purged
 
@@ -294,6 +312,7 @@ class Tier:
                 return True
             # A crash must not bring back a segment that has no pin.
             await self._run(shard.store.sync, uses_shard=True)
+        await self.check_store()
         if not await self._run(partial(self._pins.replace, holder, revision, names, added)):
             return False
         await self._run(partial(delete_restored_pin, self.store, shard.path))
@@ -301,28 +320,32 @@ class Tier:
 
     async def _sweep_cache(self, is_forced: bool) -> None:
         """Removes the cached ranges of segments that are gone."""
-        names = self._pins.held().union(*(one.objects() for one in self._shards.all().values()))
+        names = self._pins.held() | self._objects()
         if is_forced or self._cached is None or not self._cached <= names:
             self._storage.background = Reading(None)
             await self._run(partial(self._storage.cache.keep_only, names))
         self._cached = names
 
     async def _check_objects(self) -> None:
-        objects, layouts = set[Location](), list[Layout]()
+        objects, layouts = set[Location](), list[tuple[Layout, int | None]]()
+        cache = self._storage.cache
+        noted, suspects = cache[Counter.SUSPECT_NAME], cache.suspect_among(self._objects())
         keys = [key for key, one in self._shards.all().items() if one.view.segments.remote_bytes]
         for number, key in enumerate(random.sample(keys, len(keys))):
             with self._shards.using([key]) as held:
                 for shard in held.values():
                     objects.update(filter(None, (s.blocks.location for s in shard.view.segments)))
                     count = SAMPLES // len(keys) + (number < SAMPLES % len(keys))
-                    sample = partial(sampled, shard.view.segments, count)
+                    sample = partial(sampled, shard.view.segments, count, suspects)
                     layouts += await self._run(sample, uses_shard=True)
                     del sample
         absent = await self._run(partial(lacking, self.store, objects))
         if absent:
             raise missing_error(self.store, absent, len(objects))
-        for layout in layouts:
-            await self._run(partial(check_sample, self._storage.requests, layout))
+        for layout, offset in sorted(layouts, key=lambda one: one[1] is None):
+            await self._run(partial(check_sample, self._storage.requests, layout, offset))
+        if cache[Counter.SUSPECT_NAME] == noted:
+            cache.count(Counter.SUSPECT_NAME, -noted)
         self._checked_s = time.monotonic()
 
     @property

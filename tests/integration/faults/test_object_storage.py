@@ -193,7 +193,7 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
 
 
 def test_ingest_and_local_queries_go_on_while_the_store_hangs(tmp_path, proxy):
-    with serving(tmp_path, proxy.store.location) as (deployment, connection):
+    with serving(tmp_path, proxy.store.location) as (_, connection):
         fill(connection, key_path="n")
         connection.create_collection("u", shards=1)
         eventually(lambda: pinned(proxy.store), "the pin", FileNotFoundError)
@@ -204,7 +204,7 @@ def test_ingest_and_local_queries_go_on_while_the_store_hangs(tmp_path, proxy):
         recent = f"SELECT count(s) FROM t WHERE n >= {ROWS}"
         assert connection.execute(recent, min_positions=token).fetchall() == [(2 * ROWS,)]
         assert connection.execute("SELECT count(*) FROM t").fetchall() == [(3 * ROWS,)]
-        eventually(lambda: "uploads of leaf-0" in deployment.alder("status").stdout, "the report")
+        eventually(lambda: "uploads of leaf-0" in str(connection.status().problems), "the report")
         proxy.fault = lambda *_: Fault.NONE
         assert has_all(connection, 3 * ROWS)
         eventually(lambda: not connection.status().problems, "the recovery")
@@ -251,6 +251,29 @@ def test_erase_and_drop_reach_the_store_and_the_cache(tmp_path):
         assert has_all(connection)
         connection.drop_collection("t")
         eventually(lambda: not (store.segment_sizes() or listed_pins(store)), "pruning")
+
+
+def test_nothing_is_uploaded_or_counts_as_erased_while_the_directory_is_not_mounted(tmp_path):
+    store, real = tmp_path / "store", tmp_path / "real"
+    with serving(tmp_path, store) as (deployment, connection):
+        fill(connection)
+        connection.create_collection("u", shards=1)
+        connection.append("u", [{"s": SECRET}])
+        eventually(lambda: files_with(store / "chunks"), "the checkpoint")
+        deployment.processes["serve"].pause()
+        store.rename(real)
+        deployment.processes["serve"].resume()
+        connection.append("t", map(document, range(ROWS, 2 * ROWS)))
+        connection.execute(f"ERASE FROM u WHERE s = '{SECRET}'", timeout_s=5).fetchall()
+        eventually(lambda: "uploads of leaf-0" in str(connection.status().problems), "the report")
+        states = "SHOW ERASURES"
+        assert "running" in connection.execute(states).fetchone()
+        assert not list(store.glob("segments/*"))
+        shutil.rmtree(store, ignore_errors=True)
+        real.rename(store)
+        eventually(lambda: "finished" in connection.execute(states).fetchone(), "the erasure")
+        assert not files_with(store)
+        assert has_all(connection, 2 * ROWS)
 
 
 def test_retention_deletes_objects(tmp_path):
@@ -307,6 +330,8 @@ def test_a_backup_has_the_objects_and_a_restored_server_has_its_own_pins(tmp_pat
         with serving(copy, store) as (_, restored):
             eventually(lambda: not list(store.glob("pins/restored/*")), "the pins of the copy")
             assert has_all(restored)
+            if backups == "store":
+                eventually(lambda: restored.status().leaves[0].storage.other_pins, "the listing")
             restored.drop_collection("t")
             left = int(backups == "store")
             eventually(lambda: len(list(store.glob("pins/*/*"))) == left, "the drop")

@@ -131,9 +131,9 @@ async def test_a_wrong_store_is_reported_and_gets_no_segment(leaves, store):
 async def test_a_damaged_object_is_reported_and_the_replica_is_kept(leaves, store):
     (path,) = (leaves.directory / "store/segments").iterdir()
     intact = path.read_bytes()
-    await leaves.stop("a")
     path.write_bytes(bytes(len(intact)))
-    await leaves.start("a", storage=store.location)
+    with pytest.raises(AlderError, match="checksum is wrong"):
+        await leaves.numbers("a")
     await until(lambda: f"{path.name} is damaged" in problems(leaves, "a"))
     path.write_bytes(intact)
     await until(lambda: not problems(leaves, "a"))

@@ -9,7 +9,17 @@ from itertools import count
 import pytest
 from asked_shard import AskedShard, fragment_of
 from faulty_store import faulty_storage
-from shard_model import add, fragment_tools, merge_now, offload_now, seal_now, shard_at
+from shard_model import (
+    add,
+    archive_now,
+    documents,
+    fragment_tools,
+    merge_now,
+    offload_now,
+    opened,
+    seal_now,
+    shard_at,
+)
 
 from alder.errors import AlderError, Reason
 from alder_common.fragments.physical_plan import FragmentMode
@@ -17,11 +27,14 @@ from alder_common.sql import integer_widths
 from alder_common.sql.inner_strings import inner_key, structure_key
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.query.executor import run_fragment
+from leaf.query.shard_read import visibility_of
 from leaf.remote import requests
 from leaf.remote.range_cache import Counter
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
+from leaf.shard import compaction
 from leaf.shard.shard import Shard
+from leaf.shard.tombstone_changes import archived
 from leaf.snapshot.spellings import StoredSpellings
 
 SEGMENTS, ROWS = 6, 5_000
@@ -323,3 +336,19 @@ def test_planning_reads_no_object(tmp_path):
         offload_now(shard)
         assert [StoredSpellings().of([shard.view], key) for key in keys] == expected
         assert not objects.reads
+
+
+def test_rows_stay_dead_if_their_segment_moves_while_tombstones_are_archived(tmp_path, monkeypatch):
+    def archived_and_moved(*arguments):
+        change = archived(*arguments)
+        offload_now(shard)
+        return change
+
+    with opened(tmp_path, keyed=True) as shard:
+        add(shard, documents(0, 100), 0, keyed=True)
+        seal_now(shard)
+        monkeypatch.setattr(compaction, "archived", archived_and_moved)
+        for _ in range(2):
+            archive_now(shard)
+            assert visibility_of(shard.view, None).rows_count() == 17
+        assert shard.view.tombstones.archive.runs
