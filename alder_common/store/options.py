@@ -69,6 +69,7 @@ _BLOCK_BYTES: Final = 16 << 10
 _FILTER_BITS: Final = 10
 """Bits of a Bloom filter per key. Only one in a hundred missing keys still causes a read."""
 _MEMTABLE_FILTER_SHARE: Final = 0.01
+_INFO_LOG_BYTES_MAX: Final = 1 << 20
 _WAL_BYTES_MAX: Final = 64 << 20
 """If the write-ahead log is larger, RocksDB flushes the data that still needs its oldest files."""
 _MANIFEST_BYTES_MAX: Final = 32 << 20
@@ -123,6 +124,7 @@ def options_of(family: FamilyOptions, memory: StoreMemory | None) -> Options:
     options.create_missing_column_families(True)
     options.set_write_buffer_size(family.write_buffer_bytes)
     options.set_keep_log_file_num(2)
+    options.set_max_log_file_size(_INFO_LOG_BYTES_MAX)
     # Most reads from disk are of whole columns, whose blocks are stored one after the other.
     options.set_advise_random_on_open(False)
     options.set_max_total_wal_size(_WAL_BYTES_MAX)

@@ -4,6 +4,7 @@ Each of these takes effect with a single commit. Queries that are already runnin
 old segments. The blocks of an old segment are deleted when its last reader has finished.
 """
 
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -71,6 +72,8 @@ class Compaction:
         """The last state of the shard in which all was archived that could be."""
         self.with_erased: frozenset[int] = frozenset()
         """The segments that have erased rows."""
+        self.archiving: Final = threading.Lock()
+        """While it is held, no segment gets a new number, or its new dead rows would be lost."""
         self._reserved: frozenset[int] = frozenset()
         self._choice: tuple[tuple[object, ...], Sequence[SegmentEntry]] = (), ()
 
@@ -115,9 +118,11 @@ class Compaction:
 
     def archive(self, cut: PositionVector, count_min: int = 1) -> None:
         """Archives the tombstones that a cut includes, unless there are fewer than this."""
-        replaced, view = self._replica.tombstones_replaced, self._replica.view
-        if change := archived(view, cut_ends(view.streams, cut), self._replica.segments, count_min):
-            self._commit(set(), change, replaced)
+        with self.archiving:
+            replaced, view = self._replica.tombstones_replaced, self._replica.view
+            ends = cut_ends(view.streams, cut)
+            if change := archived(view, ends, self._replica.segments, count_min):
+                self._commit(set(), change, replaced)
 
     def _is_archiving_due(self) -> bool:
         """Notes the shard's positions once there are enough recent tombstones, and then waits.
@@ -187,6 +192,19 @@ class Compaction:
             yield found
         finally:
             self._reserved = frozenset()
+
+    @property
+    def is_merging(self) -> bool:
+        """True between :meth:`begin` and the commit or :meth:`end`."""
+        return self._merge is not None
+
+    @property
+    def merging_bytes(self) -> int:
+        """The size of the inputs of the running merge, and so about that of its output."""
+        inputs = merge.inputs if (merge := self._merge) else ()
+        return sum(
+            one.size_bytes for one in self._replica.manifest.segments if one.segment in inputs
+        )
 
     def idle_segments(self) -> Iterator[tuple[Segment, SegmentEntry]]:
         """The segments that no merge reads. The caller holds the replica's lock."""

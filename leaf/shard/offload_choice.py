@@ -12,8 +12,10 @@ from leaf.format.keyspace import SegmentEntry
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy
 
-_SEGMENTS_SHARE_MIN: Final = 3
-"""Segments may always take 1/N of the limit, so that a load or merge displaces no young one."""
+_YOUNG_SHARE: Final = 3
+"""Segments get 1/N of the limit before the cache gets any, so that recent rows stay."""
+_SHARE_MIN: Final = 16
+"""They keep 1/N even beyond the limit, or every seal would be uploaded."""
 
 
 class LocalSegment(NamedTuple):
@@ -28,16 +30,21 @@ class LocalSegment(NamedTuple):
     is_history: bool
 
 
+def segments_share(other_bytes: int, limit_bytes: int) -> int:
+    """How much of the disk segments may take, given the size of all other data but the cache."""
+    left_bytes = limit_bytes - other_bytes
+    young_bytes = min(left_bytes, limit_bytes // _YOUNG_SHARE)
+    return max(left_bytes // 2, young_bytes, limit_bytes // _SHARE_MIN)
+
+
 def next_offload(
-    segments: Sequence[LocalSegment], used_bytes: int, limit_bytes: int, settings: LeafSettings
+    segments: Sequence[LocalSegment], share_bytes: int, settings: LeafSettings
 ) -> LocalSegment | None:
-    """The segment to move next, if any. ``used_bytes`` is the size of all the leaf's replicas."""
+    """The segment to move next, if any. ``share_bytes`` is from :func:`segments_share`."""
     policy, on_disk = MergePolicy.of(settings), MergePolicy.on_disk(settings)
     if on_disk != policy and (large := [one for one in segments if not on_disk.fits(one.entry)]):
         return min(large, key=_age)
-    own_bytes = sum(one.entry.size_bytes for one in segments)
-    share_bytes = (limit_bytes - max(0, used_bytes - own_bytes)) // 2
-    if own_bytes > max(share_bytes, limit_bytes // _SEGMENTS_SHARE_MIN):
+    if sum(one.entry.size_bytes for one in segments) > share_bytes:
         # A small segment would be fetched again for a merge.
         return min(segments, key=lambda one: (on_disk.is_small(one.entry), *_age(one)))
     full: dict[Hashable, list[LocalSegment]] = {}

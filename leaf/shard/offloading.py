@@ -61,6 +61,12 @@ class Offloading:
     arriving: tuple[int, ...] = ()
     """The new number of the segment that was last moved."""
 
+    @property
+    def local_bytes(self) -> int:
+        """About the size of the segments that are on the disk."""
+        every = sum(one.size_bytes for one in self.replica.manifest.segments)
+        return max(0, every - self.replica.view.segments.remote_bytes)
+
     def candidates(self, shard: Hashable) -> list[LocalSegment]:
         """The segments on the disk that no merge reads. ``shard`` is the caller's name for it."""
         with self.replica.lock:
@@ -139,7 +145,7 @@ class Offloading:
 
     def _publish(self, old: Segment, new: Segment) -> bool:
         replica = self.replica
-        with replica.lock:
+        with self.compaction.archiving, replica.lock:
             view, manifest = replica.view, replica.manifest
             if old not in view.segments:  # Its rows have expired meanwhile.
                 return False
@@ -161,8 +167,6 @@ class Offloading:
                 replace(manifest, segment_next=number_next, segments=entries),
                 replace(view, segments=segments, tombstones=tombstones),
             )
-            # Bitmaps that are being archived right now would go to the old number, and be lost.
-            replica.tombstones_replaced += 1
         return True
 
 

@@ -48,7 +48,7 @@ class ReplicaState:
         self.failing = False
         """True after a failed write, until a write succeeds again."""
         self.tombstones_replaced = 0
-        """Counts the redrives, erasures and uploads that outdate a running purge or archiving."""
+        """Counts the redrives and erasures that replaced tombstones, for a running purge."""
         self.damage = ""
         """The damage that made a write fail. RocksDB may find it in data that no query reads."""
         self._failures = 0

@@ -341,14 +341,17 @@ def test_planning_reads_no_object(tmp_path):
 def test_rows_stay_dead_if_their_segment_moves_while_tombstones_are_archived(tmp_path, monkeypatch):
     def archived_and_moved(*arguments):
         change = archived(*arguments)
-        offload_now(shard)
+        moving.start()
+        moving.join(1)  # It must wait for the commit.
         return change
 
     with opened(tmp_path, keyed=True) as shard:
         add(shard, documents(0, 100), 0, keyed=True)
         seal_now(shard)
+        moving = threading.Thread(target=offload_now, args=[shard])
         monkeypatch.setattr(compaction, "archived", archived_and_moved)
-        for _ in range(2):
-            archive_now(shard)
-            assert visibility_of(shard.view, None).rows_count() == 17
+        archive_now(shard)
+        moving.join()
+        assert shard.objects()
         assert shard.view.tombstones.archive.runs
+        assert visibility_of(shard.view, None).rows_count() == 17

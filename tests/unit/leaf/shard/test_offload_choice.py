@@ -3,7 +3,7 @@
 from leaf.format.keyspace import SegmentEntry
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy
-from leaf.shard.offload_choice import LocalSegment, next_offload
+from leaf.shard.offload_choice import LocalSegment, next_offload, segments_share
 
 MB = 1 << 20
 
@@ -14,17 +14,11 @@ def moved(sizes, limit_mb, other_mb=0, history=()):
         LocalSegment(0, SegmentEntry(at, size * 10_000, size * MB), (0, at), at in history)
         for at, size in enumerate(sizes)
     ]
-    order = []
-    while True:
-        used_bytes = other_mb * MB + sum(one.entry.size_bytes for one in left)
-        if not (
-            chosen := next_offload(
-                left, used_bytes, limit_mb * MB, LeafSettings(disk_bytes=limit_mb * MB)
-            )
-        ):
-            return order
+    order, settings = [], LeafSettings(disk_bytes=limit_mb * MB)
+    while chosen := next_offload(left, segments_share(other_mb * MB, limit_mb * MB), settings):
         left.remove(chosen)
         order.append(chosen.entry.segment)
+    return order
 
 
 def test_with_enough_disk_only_finished_segments_move():
@@ -36,10 +30,10 @@ def test_with_enough_disk_only_finished_segments_move():
 def test_a_full_disk_moves_history_and_then_the_oldest_large_segments():
     assert moved([5, 60, 60, 60, 60, 5], 300, history={3}) == [3, 1]
     assert moved([5, 60, 60, 60, 60, 5], 300, other_mb=100) == [1, 2, 3]
-    assert moved([5, 5, 5], 30, other_mb=500) == [0]
+    assert moved([5, 5, 5], 96, other_mb=500) == [0, 1]
 
 
-def test_the_newest_segment_fits_beside_any_other_data():
+def test_the_newest_segment_fits_beside_much_other_data():
     size = MergePolicy.on_disk(LeafSettings(disk_bytes=256 * MB)).bytes_max // MB
-    assert moved([size] * 3, 256, other_mb=10**4) == [0, 1]
+    assert moved([size] * 3, 256, other_mb=180) == [0, 1]
     assert moved([5, size + 1, 5], 256) == [1]
