@@ -105,7 +105,7 @@ class Leaf:
         else:
             settings = replace(settings, disk_bytes=0)
         history = history or WholeHistory()
-        self._store = ShardCheckpoints(checkpoints) if checkpoints else None
+        self._store = ShardCheckpoints(checkpoints, node_id) if checkpoints else None
         self._node_id = node_id
         self._directory = directory
         self._follower = follower

@@ -37,11 +37,14 @@ class Notice:
     them). Methods block, and raise the same errors as ``Objects``.
     """
 
-    def __init__(self, objects: Objects, folder: str, chunks: Iterable[str]) -> None:
+    def __init__(
+        self, objects: Objects, folder: str, chunks: Iterable[str], name: str = ""
+    ) -> None:
+        """With a ``name``, the notice replaces any that an earlier attempt has left."""
         self.chunks = frozenset(chunks)
         self._objects = objects
         self._folder = folder
-        self._name = secrets.token_hex(8)
+        self._name = name or secrets.token_hex(8)
 
     def post(self) -> None:
         """Stores the notice, or renews it."""
@@ -88,12 +91,14 @@ async def claimed(
     complete: Callable[[], None],
     tell: Tell,
     threads: Executor | None = None,
+    name: str = "",
 ) -> AsyncIterator[None]:
     """Protects the chunks from deletion during the ``with`` block.
 
-    At the end of the block, ``complete`` is called to store the manifest.
+    At the end of the block, ``complete`` is called to store the manifest. ``name`` is as for
+    :class:`Notice`.
     """
-    claim, run = Notice(objects, CLAIMS, chunks), asyncio.get_running_loop().run_in_executor
+    claim, run = Notice(objects, CLAIMS, chunks, name), asyncio.get_running_loop().run_in_executor
     await run(threads, claim.post)
     try:
         while await run(threads, claim.contested, DELETIONS):

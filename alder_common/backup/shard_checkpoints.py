@@ -5,6 +5,7 @@ chunks with each other and with the backups in the same store.
 """
 
 import asyncio
+import hashlib
 import secrets
 import time
 from collections.abc import Callable
@@ -75,7 +76,8 @@ class ShardCheckpoints:
     The client has its own threads, so that an unresponsive backup store blocks no other work.
     """
 
-    def __init__(self, location: str) -> None:
+    def __init__(self, location: str, leaf: str = "") -> None:
+        self._leaf = leaf or secrets.token_hex(8)
         # The leaf has its own retry loop, and many retries here would delay its shutdown.
         self.store = BackupStore(location, retries=1)
         self._threads = ThreadPoolExecutor(AT_ONCE, "checkpoint-store")
@@ -181,8 +183,12 @@ class ShardCheckpoints:
             }
             complete = partial(self.store.put_manifest, manifest, name.folder)
             needed = [*moves, *(one.sha256 for one in manifest.parts[0].objects)]
+            # The claim of a killed upload would keep obsolete and erased rows for a week.
+            claim = hashlib.sha256(f"{name.folder}/{self._leaf}".encode()).hexdigest()[:32]
             try:
-                async with claimed(self.store.objects, needed, complete, _ignore, self._threads):
+                async with claimed(
+                    self.store.objects, needed, complete, _ignore, self._threads, claim
+                ):
                     # This must follow the claim. Before it, a pruner could still delete the
                     # previous manifest and its chunks.
                     stored = await self.run(partial(self._stored_chunks, name, set(moves)))

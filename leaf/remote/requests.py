@@ -28,6 +28,7 @@ _HEDGE_FACTOR: Final = 4
 """A request is sent a second time after it has taken this many times as long as usual."""
 _SLOW_BYTES_PER_S: Final = 4 << 20
 _POLL_S: Final = 0.05
+_DOWN_DIVISOR: Final = 5
 _DOWN_S: Final = 120.0
 """After a failed request, background work avoids the store for so long, unless one succeeds."""
 
@@ -112,8 +113,10 @@ class Requests:
         # A request may stay in the queue for as long as the store answers others.
         since_s = min(request.sent_s, max(waiting_since_s, self._answered_s))
         hedge_s = max(_HEDGE_S_MIN, _HEDGE_FACTOR * self._usual_s) + transfer_s
-        if now_s - since_s > self._timeout_s + transfer_s:
-            request.fail(f"there was no response within {self._timeout_s:g} s")
+        # Queries that wait for a store that is down would take all threads from other queries.
+        timeout_s = self._timeout_s / (_DOWN_DIVISOR if self.seems_down else 1)
+        if now_s - since_s > timeout_s + transfer_s:
+            request.fail(f"there was no response within {timeout_s:g} s")
         elif not request.is_hedged and now_s - request.sent_s > hedge_s:
             request.is_hedged = True
             self._threads.submit(self._attempt, request)

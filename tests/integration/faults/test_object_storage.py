@@ -56,7 +56,9 @@ def serving(root, storage, leaves=1, **settings):
     finally:
         codes = deployment.stop()
     assert codes == {"serve": 0}
-    assert "Traceback" not in (root / "serve.log").read_text()
+    # A worker process whose parent is killed while it starts prints an EOFError.
+    log = (root / "serve.log").read_text()
+    assert log.count("Traceback") == log.count("EOFError: Ran out of input")
 
 
 def fill(connection, name="t", **options):
@@ -79,6 +81,12 @@ def has_all(connection, rows=ROWS):
 
 def pinned(store):
     return set().union(*(read_pin(store, pin.key) for pin in listed_pins(store)))
+
+
+def expire_notices(store):
+    """The notice of a pruner that was killed would hold up uploads for ten minutes."""
+    for name in store.objects.listing("deletions"):
+        store.objects.delete(f"deletions/{name}")
 
 
 def run(*arguments):
@@ -109,7 +117,7 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
     faults = [*Fault, Fault.THROTTLED, Fault.TRUNCATED, *[Fault.NONE] * 60]
 
     def fault(method, path):
-        # A killed pruner or upload leaves a notice that only expires after minutes or days.
+        # Other requests have longer time limits, and a listing has no checksum.
         chosen = chance.choice(faults)
         if chosen is Fault.SILENT and not (method == "GET" and "/segments/" in path):
             return Fault.THROTTLED
@@ -161,9 +169,7 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
                     "a write",
                 )
                 deployment.processes["serve"].kill()
-                for key in ("claims", "deletions"):  # As if they had expired.
-                    for name in proxy.store.objects.listing(key):
-                        proxy.store.objects.delete(f"{key}/{name}")
+                expire_notices(proxy.store)
                 deployment.start()
         finally:
             stop.set()
@@ -174,9 +180,7 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
 
         def has_no_orphan():
             store, needed = proxy.store, pinned(proxy.store)
-            for key in ("claims", "deletions"):
-                for name in store.objects.listing(key):
-                    store.objects.delete(f"{key}/{name}")
+            expire_notices(store)
             sizes = store.segment_sizes()
             assert sum(sizes.get(name, 0) for name in needed)
             for key in store.objects.listing("shards"):
@@ -187,9 +191,7 @@ def test_kills_and_faults_leave_no_wrong_result_no_lost_object_and_no_orphan(tmp
 
         eventually(has_no_orphan, "pruning", FileNotFoundError)
         assert deployment.alder("verify", "t").returncode == 0
-        assert "damaged" not in (tmp_path / "serve.log").read_text().replace(
-            "is damaged, so its segments", ""
-        )
+        assert "leaf.node.repair" not in (tmp_path / "serve.log").read_text()
 
 
 def test_ingest_and_local_queries_go_on_while_the_store_hangs(tmp_path, proxy):
