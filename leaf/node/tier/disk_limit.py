@@ -18,8 +18,8 @@ MEASURE_S: Final = 10.0
 """A replica that has not changed is measured again after this time."""
 SETTLE_S: Final = 30.0
 """Files that come and go, such as the WAL, count with their peak of so many seconds."""
-_GROWTH_SHARE: Final = 16
-"""The cache leaves 1/N of the limit free, for what replicas grow by between two measurements."""
+_GROWTH_SHARE: Final = 6
+"""1/N of the limit is kept free for sudden growth, as by the links of a checkpoint."""
 _TAIL_SHARE: Final = 12
 """Live tails may have 1/N of the limit. A row can be in the WAL, a data file and a mapped file."""
 _TAIL_BYTES_MIN: Final = 16 << 20
@@ -50,7 +50,8 @@ class _Sample(NamedTuple):
 class DiskLimit:
     """``used_bytes`` is the last measured size of all files other than the cache.
 
-    ``other_bytes`` is the recent peak of those that are neither segments nor the output of a merge.
+    ``other_bytes`` is the recent peak of those that are neither segments nor the output of a merge,
+    plus a reserve.
     """
 
     def __init__(self, directory: Path, cache: RangeCache, settings: LeafSettings) -> None:
@@ -84,13 +85,13 @@ class DiskLimit:
         merged_bytes = max([merging_bytes, *(one.merging_bytes for one in self._recent)])
         other_bytes = max(0, self.used_bytes - segments_bytes - merged_bytes)
         self._recent.append(_Sample(now_s, other_bytes, merging_bytes))
-        self.other_bytes = max(one.other_bytes for one in self._recent)
+        peak_bytes = max(one.other_bytes for one in self._recent)
+        self.other_bytes = peak_bytes + self.limit_bytes // _GROWTH_SHARE
         share_bytes = segments_share(self.other_bytes, self.limit_bytes)
         kept_bytes = self.other_bytes + max(
             min(segments_bytes, share_bytes), segments_bytes - merged_bytes
         )
-        spare_bytes = self.limit_bytes - self.limit_bytes // _GROWTH_SHARE - kept_bytes
-        self._cache.limit_to(max(0, spare_bytes))
+        self._cache.limit_to(max(0, self.limit_bytes - kept_bytes))
 
 
 def _temporary_bytes(leaf: Path) -> int:

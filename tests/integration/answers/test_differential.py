@@ -205,7 +205,7 @@ def _add_tiny_cache(deployment: Deployment, root: Path, connection: Connection) 
     deployment.processes["serve"].stop()
     deployment.start()
     [leaf] = eventually(lambda: connection.status().leaves, "the restart", Error)
-    limit = (leaf.storage.disk_bytes + CACHE_BYTES) * 8 // 7
+    limit = (leaf.storage.disk_bytes + CACHE_BYTES) * 6 // 5
     config = root / "serve.toml"
     config.write_text(config.read_text().replace("disk_bytes = 1\n", f"disk_bytes = {limit}\n"))
     deployment.processes["serve"].stop()
