@@ -131,3 +131,11 @@ def _plain(value: object) -> object:
 def read_answers(folder: Path) -> dict[str, object]:
     found: dict[str, object] = json.loads((folder / ANSWERS).read_text())
     return found
+
+
+def check_indexes(connection: Connection) -> None:
+    """Asserts that every index finds the same rows as a scan."""
+    for collection in connection.collections():
+        rows = connection.execute(f"CHECK INDEX {collection.name}").fetchall()
+        assert rows, collection.name
+        assert [row for row in rows if row[4] != "equal"] == [], collection.name

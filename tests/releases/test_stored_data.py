@@ -20,6 +20,7 @@ from release_folder import (
     append,
     await_sealed,
     catalog_of,
+    check_indexes,
     formats_of_today,
     quarantines,
     read_answers,
@@ -30,7 +31,6 @@ from waiting import eventually
 from webhook_receiver import receiving, shown
 
 from alder.auth.model import Grant, Publisher, Right
-from alder.client import Connection
 from controller.election.encoding import decode_state
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
@@ -105,14 +105,6 @@ def test_a_stored_alert_delivers_what_is_pending_and_keeps_its_keys(path, tmp_pa
             eventually(lambda: (shown(connection, name)["evaluated"] or since) > since, "a result")
             assert len(connection.execute("SHOW ALERT HISTORY").fetchall()) == 1
     assert hooks.requests[0][2] == path.read_bytes()
-
-
-def check_indexes(connection: Connection) -> None:
-    """Asserts that every index finds the same rows as a scan."""
-    for collection in connection.collections():
-        rows = connection.execute(f"CHECK INDEX {collection.name}").fetchall()
-        assert rows, collection.name
-        assert [row for row in rows if row[4] != "equal"] == [], collection.name
 
 
 @pytest.mark.smoke

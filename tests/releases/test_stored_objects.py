@@ -12,8 +12,17 @@ from pathlib import Path
 
 import pytest
 import volume
-from release_folder import CONFIG, DATA, FOLDERS, answers, read_answers, serving, unpack
-from test_stored_data import RELEASES, check_indexes
+from release_folder import (
+    ANSWERS,
+    CONFIG,
+    DATA,
+    FOLDERS,
+    answers,
+    check_indexes,
+    read_answers,
+    serving,
+    unpack,
+)
 from waiting import eventually
 
 from alder_common.backup.pins import listed_pins, read_pin
@@ -22,7 +31,9 @@ from alder_common.backup.store import BackupStore
 SAMPLE = FOLDERS / "backup2-object1-pin1"
 ORIGINAL = FOLDERS / "catalog5-connector2-frame8-leaf6-log3-meta1-shared4-state1-tail3"
 """The sample has the data of this folder, with all segments in object storage."""
-LEGACY = [one for one in RELEASES if "frame8" not in one.name]
+LEGACY = sorted(
+    one.parent for one in FOLDERS.glob(f"*/{ANSWERS}") if "frame8" not in one.parent.name
+)
 """The folders whose segments have no directory, which they get when they move."""
 
 
