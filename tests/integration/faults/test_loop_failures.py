@@ -35,7 +35,7 @@ def test_every_supervised_loop_runs_again_after_an_error(tmp_path, monkeypatch):
     server, port, config = deployment.processes["serve"], free_port(), tmp_path / "serve.toml"
     (tmp_path / "token").write_text(TOKEN)
     config.write_text(
-        f'checkpoints = "{tmp_path}/checkpoints"\n{config.read_text()}\n'
+        f'storage = "{tmp_path}/storage"\n{config.read_text()}\n'
         f'[auth]\nmode = "required"\nmetrics_token_file = "{tmp_path}/token"\n'
         f'audit_file = "{tmp_path}/audit"\n'
         '[aggregator]\nwebhook_hosts = "http://127.0.0.1:9"\n'
