@@ -12,7 +12,7 @@ import shutil
 import tempfile
 import weakref
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -46,7 +46,7 @@ class _LinkSet:
     """The segments and runs that read from one store, by number.
 
     The store also has the files of all others in ``numbers``. ``rows_left`` counts down as any of
-    them is deleted.
+    them is deleted by the writer process. Until then, a new set would link its files again.
     """
 
     members: Mapping[int, Stored]
@@ -56,11 +56,15 @@ class _LinkSet:
 
 @dataclass(frozen=True, slots=True)
 class ShardLinks:
-    """The link sets of a replica. ``newest`` is the last store, which has the stored partials."""
+    """The link sets of a replica. ``newest`` is the last store, which has the stored partials.
+
+    ``retired`` has the weight of each former member that the writer process has yet to delete.
+    """
 
     files: StoreFiles
     sets: tuple[_LinkSet, ...] = ()
     newest: Store | None = None
+    retired: Mapping[int, int] = field(default_factory=dict)
 
 
 class LinkedSegments:
@@ -96,7 +100,9 @@ class LinkedSegments:
         """
         self._keep_pinned(facts, gone)
         sets, moved = [], list[Stored]()
-        for one in (_without(one, gone) for one in links.sets):
+        retired = {**links.retired, **{one.number: _weight(one) for one in gone}}
+        deleted = {number: retired.pop(number) for number in retired.keys() - facts.retired}
+        for one in (_without(one, gone, deleted) for one in links.sets):
             if renews_all or one.rows_left < 0:
                 moved += one.members.values()
             else:
@@ -112,7 +118,7 @@ class LinkedSegments:
         members = {one.number: one for one in (*moved, *opened.values())}
         rows = sum(map(_weight, members.values()))
         sets.append(_LinkSet(members, range(begin, end), rows // _GONE_SHARE))
-        return ShardLinks(links.files, tuple(sets), store), opened
+        return ShardLinks(links.files, tuple(sets), store, retired), opened
 
     def _keep_pinned(self, facts: StoreFacts, gone: Sequence[Stored]) -> None:
         """Links keep files for running queries, and these notes do the same for objects."""
@@ -164,11 +170,9 @@ def _weight(stored: Stored) -> int:
     return stored.rows // RESIDENT_SHARE if stored.blocks.location else stored.rows
 
 
-def _without(links: _LinkSet, gone: Sequence[Stored]) -> _LinkSet:
-    inside = {one.number: _weight(one) for one in gone if one.number in links.numbers}
-    if not inside:
-        return links
+def _without(links: _LinkSet, gone: Sequence[Stored], deleted: Mapping[int, int]) -> _LinkSet:
     members = links.members
-    if not inside.keys().isdisjoint(members):
-        members = {number: one for number, one in members.items() if number not in inside}
-    return replace(links, members=members, rows_left=links.rows_left - sum(inside.values()))
+    if left := {one.number for one in gone if one.number in members}:
+        members = {number: one for number, one in members.items() if number not in left}
+    rows = sum(weight for number, weight in deleted.items() if number in links.numbers)
+    return replace(links, members=members, rows_left=links.rows_left - rows)

@@ -21,7 +21,7 @@ class StoreFacts(NamedTuple):
 
     ``files`` counts changes to the files. When it changes, the query process must link the newest
     files again. When ``purges`` changes, it must renew all its links, because old files have erased
-    values.
+    values. ``retired`` are the replaced segments whose files the writer process has yet to delete.
     """
 
     path: Path
@@ -29,6 +29,7 @@ class StoreFacts(NamedTuple):
     opening: int
     files: int
     purges: int
+    retired: frozenset[int]
 
 
 class Published(NamedTuple):
@@ -43,10 +44,9 @@ class Published(NamedTuple):
     @classmethod
     def of(cls, shard: Shard) -> "Published":
         """Captures the current state of a shard."""
-        facts = StoreFacts(
-            shard.path, shard.keyed, shard.opening, shard.files_version, shard.purging.rounds
-        )
-        return cls(shard.view, facts)
+        view = shard.view  # Read first, so that `retired` is not older.
+        changes = shard.files_version, shard.purging.rounds, shard.retired
+        return cls(view, StoreFacts(shard.path, shard.keyed, shard.opening, *changes))
 
     def same_as(self, other: "Published | None") -> bool:
         """True if ``other`` has the same shard snapshot and the same files."""

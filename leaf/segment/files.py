@@ -97,6 +97,8 @@ class SegmentFiles:
         """The object of each of them that is in object storage."""
         self.removed = 0
         """How many segments have been deleted so far."""
+        self.retired: frozenset[int] = frozenset()
+        """The segments and runs that the manifest no longer lists, until they are deleted."""
 
     def new_number(self) -> int:
         """Allocates a segment number that has not been used since the replica was opened."""
@@ -145,6 +147,11 @@ class SegmentFiles:
         self.watch(run, number)
         return run
 
+    def retire(self, numbers: set[int]) -> None:
+        """Notes that the manifest no longer lists these. Their last reader must still exist."""
+        with self._numbering:
+            self.retired |= numbers
+
     def discard(self, number: int) -> None:
         """Schedules the deletion of a segment that was written but never added to the manifest."""
         self.stored.add(number)
@@ -170,6 +177,8 @@ class SegmentFiles:
         self.stored.difference_update(numbers)
         for number in numbers:
             self.objects.pop(number, None)
+        with self._numbering:
+            self.retired -= numbers
         self.removed += len(numbers)
 
 

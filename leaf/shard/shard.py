@@ -172,6 +172,11 @@ class Shard:
         return removals + self.partial_store.version
 
     @property
+    def retired(self) -> frozenset[int]:
+        """The segments and runs that have left :attr:`view`, but still have files."""
+        return self._replica.segments.retired
+
+    @property
     def since_large_push_s(self) -> float:
         """The time since the last push of a bulk load."""
         return self._tail.since_large_push_s

@@ -74,6 +74,7 @@ class ReplicaState:
             manifest = self._put_archive(batch, manifest, view.tombstones.archive)
         batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(manifest))
         self.commit(batch)
+        self.segments.retire(self.manifest.numbers - manifest.numbers)
         self.manifest, self.view = manifest, view
 
     def _put_archive(self, batch: Batch, manifest: Manifest, archive: Archive) -> Manifest:

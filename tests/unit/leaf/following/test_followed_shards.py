@@ -258,8 +258,28 @@ def test_a_large_set_of_links_goes_after_an_erasure_or_many_merges(tmp_path, is_
             shard.purging.rounds += 1
         else:
             assert all(merge_now(shard) for _ in range(4))
+            copy.follow(shard)
+        shard.collect()
         assert numbers(copy.follow(shard)) == list(range(160))
         assert first.isdisjoint(linked_files(tmp_path))
+
+
+def test_links_do_not_keep_the_inputs_of_a_merge_after_the_writer_has_deleted_them(tmp_path):
+    copy = Copy()
+    with opened(tmp_path, merge_factor=8) as shard:
+        for at in range(40):
+            seal(shard, at, at + 1)
+            copy.follow(shard)
+        # The inputs are in the middle of what a query process links again.
+        first = shard.view.segments[0].number
+        with shard.compaction.reserved(first):
+            assert merge_now(shard)
+        copy.follow(shard)
+        shard.collect()
+        assert numbers(copy.follow(shard)) == list(range(40))
+        files = linked_files(tmp_path)
+        assert files
+        assert [one.name for one in files if not (shard.path / one.name).exists()] == []
 
 
 def test_a_copy_gets_the_changed_bitmaps_and_reads_the_archive_through_its_links(tmp_path):
