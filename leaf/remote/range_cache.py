@@ -44,6 +44,8 @@ class Counter(IntEnum):
     SUSPECT_NAME = 8
     """The first digits of the object whose read has failed last, plus one; 0 for none."""
     SUSPECT_OFFSET = 9
+    HEADROOM_BYTES = 10
+    """The part of the limit that only queries may fill."""
 
 
 class RangeCache:
@@ -84,10 +86,11 @@ class RangeCache:
                 self._counters[counter] = 0
             self._list()
 
-    def limit_to(self, size_bytes: int) -> None:
+    def limit_to(self, size_bytes: int, headroom_bytes: int = 0) -> None:
         """Sets the limit, and evicts what exceeds it."""
         with self._locked():
             self._counters[Counter.SIZE_BYTES_MAX] = size_bytes
+            self._counters[Counter.HEADROOM_BYTES] = headroom_bytes
             self._free(0)
 
     def keep_only(self, names: Container[str]) -> None:
@@ -111,6 +114,11 @@ class RangeCache:
     def free_bytes(self) -> int:
         """How much the cache can take without evicting anything."""
         return self[Counter.SIZE_BYTES_MAX] - self[Counter.SIZE_BYTES]
+
+    @property
+    def spare_bytes(self) -> int:
+        """How much it may take of what no query has asked for."""
+        return self.free_bytes - self[Counter.HEADROOM_BYTES]
 
     def get(self, layout: Layout, places: Sequence[int], is_used: bool) -> list[bytes | None]:
         """Reads ascending blocks; None for each miss. ``is_used`` protects them from eviction."""

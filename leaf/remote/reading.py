@@ -237,7 +237,7 @@ class Reading:
                     continue
                 is_new, one.is_cached = not one.is_cached, True
             known.update(zip(places, cast("list[bytes]", blocks), strict=True))
-            if is_new:
+            if is_new and (self._waiter or len(request.data) <= wanted.storage.cache.spare_bytes):
                 evicts = self._evicts(wanted)
                 wanted.storage.cache.put(wanted.layout, one.places, request.data, evicts)
 

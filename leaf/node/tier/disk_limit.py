@@ -91,7 +91,8 @@ class DiskLimit:
         kept_bytes = self.other_bytes + max(
             min(segments_bytes, share_bytes), segments_bytes - merged_bytes
         )
-        self._cache.limit_to(max(0, self.limit_bytes - kept_bytes))
+        # Only what queries have read is worth exceeding the limit during a merge.
+        self._cache.limit_to(max(0, self.limit_bytes - kept_bytes), merged_bytes)
 
 
 def _temporary_bytes(leaf: Path) -> int:

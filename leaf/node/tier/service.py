@@ -45,7 +45,7 @@ from leaf.node.tier.uploader import Uploader
 from leaf.remote.range_cache import Counter
 from leaf.remote.reading import ObjectStorage, Reading
 from leaf.settings import LeafSettings
-from leaf.shard.offload_choice import LocalSegment, next_offload, segments_share
+from leaf.shard.offload_choice import LocalSegment, next_offload
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
@@ -264,8 +264,8 @@ class Tier:
         segments = [
             one for key, shard in shards.items() for one in shard.offloading.candidates(key)
         ]
-        share_bytes = segments_share(self._disk.other_bytes, self._disk.limit_bytes)
-        return next_offload(segments, share_bytes, self._settings)
+        disk = self._disk
+        return next_offload(segments, disk.other_bytes, disk.limit_bytes, self._settings)
 
     async def _tend_cache(self) -> None:
         await self._run(partial(self._disk.measure, list(self._shards.all().values())))

@@ -74,7 +74,7 @@ class Uploader:
 
     def _warm_up(self, layout: Layout, content: memoryview) -> None:
         """While the disk has space to spare, queries need not notice that a segment has moved."""
-        if 2 * len(content) <= self.cache.free_bytes:
+        if 2 * len(content) <= self.cache.spare_bytes:
             for first, end in layout.runs(np.arange(len(layout.resident)), 0, REQUEST_BYTES_MAX):
                 data = content[layout.offsets.item(first) : layout.offsets.item(end)]
                 self.cache.put(layout, range(first, end), data, evicts=False)

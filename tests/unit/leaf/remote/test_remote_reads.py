@@ -248,6 +248,20 @@ def test_a_large_scan_does_not_displace_the_working_set(tmp_path):
         assert asked.scan.storage_hits
 
 
+def test_only_queries_fill_the_room_that_is_kept_for_a_merge(tmp_path):
+    with (
+        faulty_storage(tmp_path) as (storage, objects),
+        filled(tmp_path, storage, merge_factor=3) as asked,
+    ):
+        offload_now(asked.shard)
+        storage.cache.limit_to(1 << 30, 1 << 30)
+        assert merge_now(asked.shard)
+        assert objects.reads
+        assert storage.cache[Counter.SIZE_BYTES] == 0
+        results(asked, "SELECT _doc FROM c")
+        assert storage.cache[Counter.SIZE_BYTES] > 0
+
+
 def test_the_cache_evicts_the_least_recently_used_object(tmp_path):
     with (
         faulty_storage(tmp_path, 1 << 30) as (storage, _),

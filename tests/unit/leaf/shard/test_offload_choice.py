@@ -3,7 +3,7 @@
 from leaf.format.keyspace import SegmentEntry
 from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy
-from leaf.shard.offload_choice import LocalSegment, next_offload, segments_share
+from leaf.shard.offload_choice import LocalSegment, next_offload
 
 MB = 1 << 20
 
@@ -15,7 +15,7 @@ def moved(sizes, limit_mb, other_mb=0, history=()):
         for at, size in enumerate(sizes)
     ]
     order, settings = [], LeafSettings(disk_bytes=limit_mb * MB)
-    while chosen := next_offload(left, segments_share(other_mb * MB, limit_mb * MB), settings):
+    while chosen := next_offload(left, other_mb * MB, limit_mb * MB, settings):
         left.remove(chosen)
         order.append(chosen.entry.segment)
     return order
@@ -30,7 +30,13 @@ def test_with_enough_disk_only_finished_segments_move():
 def test_a_full_disk_moves_history_and_then_the_oldest_large_segments():
     assert moved([5, 60, 60, 60, 60, 5], 300, history={3}) == [3, 1]
     assert moved([5, 60, 60, 60, 60, 5], 300, other_mb=100) == [1, 2, 3]
-    assert moved([5, 5, 5], 96, other_mb=500) == [0, 1]
+    assert moved([6, 6, 6], 96, other_mb=500) == [0, 1]
+
+
+def test_the_newest_rows_stay_however_much_other_data_there_is():
+    assert moved([60, 60, 60, 5], 256, other_mb=500) == [0, 1]
+    assert moved([5, 5, 60], 256, other_mb=500) == [0, 1]
+    assert moved([5, 5, 5], 256, other_mb=500, history={2}) == [2]
 
 
 def test_the_newest_segment_fits_beside_much_other_data():
