@@ -11,6 +11,7 @@ from collections import Counter
 
 import pytest
 from lifecycle_model import SETTINGS, Model, Replica, content, rows_of
+from shard_model import shared_storage
 
 from leaf.following.followed_shards import FollowedShards
 from leaf.following.linked_segments import LINKS, LinkedSegments
@@ -25,7 +26,9 @@ class Way:
     """A follower, its publisher's state for it, and the updates in flight between them."""
 
     def __init__(self, name):
-        self.shards = FollowedShards(LinkedSegments(name, PageCache(1 << 16)))
+        self.shards = FollowedShards(
+            LinkedSegments(name, PageCache(1 << 16), storage=lambda _: shared_storage())
+        )
         self.sent = SnapshotVersion()
         self.under_way = []
 

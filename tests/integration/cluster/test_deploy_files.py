@@ -163,7 +163,7 @@ def test_the_chart_gives_valid_objects_and_nodes(values: str, tmp_path: Path) ->
         node = node_in_pod(pod, objects, tmp_path)
         assert [node.node_id, node.advertise, node.zone] == list(POD.values())[:3]
         assert node.controller == ("" if role == "controller" else "a-controller:7700")
-        assert bool(node.catalog and node.log and node.checkpoints) == shared
+        assert bool(node.catalog and node.log and node.storage) == shared
         assert bool(node.tls.cert and node.tls.peer_name) != shared
         budget = objects["PodDisruptionBudget", f"a-{role}"]["spec"]
         assert budget["selector"] == spec["selector"] == {"matchLabels": labels}

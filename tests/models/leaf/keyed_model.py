@@ -26,6 +26,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.query.shard_read import visibility_of
+from leaf.remote.reading import ObjectStorage
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -197,6 +198,8 @@ class Fed:
         self._settings = settings
         self._log = log
         self._builders = {stream: self._builder(stream) for stream in log}
+        # Beside the replica, so that another process can take over both.
+        self._storage = ObjectStorage.at(str(path.parent / "store"), path.parent, 60.0)
         self.shard = self._opened()
 
     def positions(self) -> dict[PartitionKey, int]:
@@ -265,7 +268,7 @@ class Fed:
         documents = make if collection.builds_on_earlier else None
         return Replica(
             self._path, 1, collection.keyed, LeafSettings(merge_factor=2), PageCache(1 << 20),
-            collection=collection.settings, documents=documents,
+            collection=collection.settings, documents=documents, storage=self._storage,
         )  # fmt: skip
 
 
