@@ -203,13 +203,17 @@ def run(
     Each field of the result has its SQL type as metadata. Columns whose types Arrow lacks are
     converted, such as VARIANT to JSON. Raises AlderError.
     """
+    to_copy = [(part, one.rows) for entry in inputs for one in entry.pending for part in one.fixed]
     while True:
         try:
+            session.copies.prepare(session.cursor, to_copy)
             return _result(engine, session, sql, inputs, only_columns)
         except duckdb.Error as error:
             lacks_memory = isinstance(error, duckdb.OutOfMemoryException)
             if not (lacks_memory and session.copies.clear(session.cursor)):
                 raise translated(error, user_names, engine.settings) from error
+            # The second attempt gets the memory of the copies. It makes none, so it is the last.
+            to_copy = []
         finally:
             session.close_sources()
 
@@ -218,9 +222,8 @@ def _result(
     engine: Engine, session: Session, sql: str, inputs: Sequence[Input], only_columns: bool
 ) -> pa.Table:
     """Runs a statement. Raises duckdb.Error, and AlderError(LIMIT) if the result is too large."""
-    cursor, settings = session.cursor, engine.settings
+    settings = engine.settings
     pending = [one for entry in inputs for one in entry.pending]
-    session.copies.prepare(cursor, [(part, one.rows) for one in pending for part in one.fixed])
     sizes = [one.stream.rows_max if one.stream else len(one.rows) for one in pending]
     sizes += [len(one.rows) for one in inputs if one.rows is not None]
     is_large_join = len(inputs) > 1 and max(sizes, default=0) >= integer_ranges.ROWS_MIN

@@ -14,6 +14,7 @@ import pyarrow.compute as pc
 import xxhash
 from numpy.typing import NDArray
 
+from alder.arrow_take import decode_dictionary
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 
 _CHANGE: Final = pa.field("_change", pa.string(), metadata={SQL_TYPE_KEY: b"VARCHAR"})
@@ -89,7 +90,7 @@ def _encoded(values: pa.Array) -> pa.Array:
     if isinstance(values, pa.ExtensionArray):
         return _encoded(values.storage)
     if pa.types.is_dictionary(kind):
-        return _encoded(values.dictionary_decode())
+        return _encoded(decode_dictionary(values))
     if not pa.types.is_nested(kind):
         return values.cast(_BYTES)
     return pc.if_else(values.is_valid(), _nested(values), None)

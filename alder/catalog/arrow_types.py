@@ -6,6 +6,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import decode_dictionary
+
 _UUID_BYTES: Final = 16
 _UUID_CHARACTERS: Final = 36
 _DASHES: Final = (8, 13, 18, 23)
@@ -22,7 +24,7 @@ def plain(column: pa.Array) -> pa.Array:
     if isinstance(column, pa.ExtensionArray):
         return plain(column.storage)
     if pa.types.is_dictionary(column.type):
-        return plain(column.dictionary_decode())
+        return plain(decode_dictionary(column))
     if pa.types.is_run_end_encoded(column.type):
         return plain(pc.run_end_decode(column))
     return column

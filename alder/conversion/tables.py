@@ -10,6 +10,7 @@ from typing import Any, Final, Protocol
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import decode_dictionary
 from alder.conversion import json_rows, json_values
 from alder.conversion.json_type import JSON
 from alder.conversion.loaded import loaded
@@ -195,7 +196,7 @@ def _writable(name: str, column: pa.Array) -> pa.Array:
     """Casts a column to a type that DuckDB formats exactly. Raises DataError for infinities."""
     kind = column.type
     if pa.types.is_dictionary(kind) and not pa.types.is_string(kind.value_type):
-        column = column.dictionary_decode()
+        column = decode_dictionary(column)
     elif pa.types.is_fixed_size_list(kind) and pa.types.is_dictionary(kind.value_type):
         # DuckDB would read the dictionary's codes instead of its values.
         column = column.cast(pa.list_(kind.value_type))

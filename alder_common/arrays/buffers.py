@@ -8,6 +8,8 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
+
 _WORD_BITS: Final = frozenset({8, 16, 32, 64})
 _DECIMAL64_DIGITS: Final = 18
 _INT64: Final = pa.int64()
@@ -92,7 +94,7 @@ def numbers_of(values: pa.Array) -> NDArray[Any]:
 def taken(values: pa.Array, places: NDArray[np.int64]) -> pa.Array:
     """The values at the given indexes. For numbers, numpy is twice as fast at this as Arrow."""
     if values.null_count or not _is_word(values.type):
-        return values.take(places)
+        return take_rows(values, places)
     return _of_numbers(numbers_of(values).take(places), values.type)
 
 

@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import arrow_type, column_name, split_column_name
 from alder_common.arrays.buffers import list_offsets, single_array, validity
 from alder_common.records.row_layout import LAYOUTS
@@ -193,7 +194,9 @@ def spread(rows: Rows, values: pa.Array, row_count: int, chosen: Rows | None = N
     places = np.full(row_count, -1, np.int32)
     places[rows] = np.arange(len(rows)) if chosen is None else chosen
     valid = pa.py_buffer(np.packbits(places >= 0, bitorder="little"))
-    return values.take(pa.Array.from_buffers(pa.int32(), row_count, [valid, pa.py_buffer(places)]))
+    return take_rows(
+        values, pa.Array.from_buffers(pa.int32(), row_count, [valid, pa.py_buffer(places)])
+    )
 
 
 def pack(table: pa.Table) -> pa.Table:

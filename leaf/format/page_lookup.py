@@ -11,6 +11,7 @@ from typing import Final, Protocol
 import numpy as np
 import pyarrow as pa
 
+from alder.arrow_take import take_rows
 from leaf.format.floats import FloatLookup
 from leaf.format.integers import ARRAY_VALUES_MIN, IntegerLookup
 from leaf.format.pages import (
@@ -145,7 +146,7 @@ class _Decoded:
         self._values = values
 
     def at(self, numbers: Sequence[int]) -> Sequence[Value]:
-        found: list[Value] = self._values.take(pa.array(numbers)).to_pylist()
+        found: list[Value] = take_rows(self._values, pa.array(numbers)).to_pylist()
         return found
 
     def one(self, number: int) -> Value:

@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.common_errors import corrupt
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError
@@ -248,7 +249,7 @@ def _spread(values: pa.Array, present: NDArray[np.bool_] | None) -> pa.Array:
     if present is None:
         return values
     places = np.cumsum(present) - 1
-    return values.take(pa.array(places, mask=~present))
+    return take_rows(values, pa.array(places, mask=~present))
 
 
 def is_text(kind: pa.DataType) -> bool:

@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST
 from alder_common.arrays.buffers import numbers_of, single_array, string_parts, taken
@@ -69,7 +70,7 @@ class Sparse(NamedTuple):
             return self.values
         places, own = np.full(count, -1, np.int32), np.arange(len(self.values))
         places[own if self.rows is None else self.rows] = own
-        return self.values.take(pa.array(places, mask=places < 0))
+        return take_rows(self.values, pa.array(places, mask=places < 0))
 
 
 class Found(NamedTuple):

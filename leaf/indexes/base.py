@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from leaf.format.dictionary import Encoded, StoredDictionary
 from leaf.format.postings import HashedRows
 from leaf.format.segment_meta import Block, ColumnMeta, Index, IndexMeta
@@ -53,7 +54,7 @@ class Column:
     def values(self) -> pa.Array:
         """The column's values, decoded if the column is dictionary-encoded."""
         kept = self.kept
-        return kept.terms.take(kept.codes) if isinstance(kept, Encoded) else kept
+        return take_rows(kept.terms, kept.codes) if isinstance(kept, Encoded) else kept
 
     @property
     def entries(self) -> Entries:

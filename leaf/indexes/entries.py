@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import decode_dictionary
 from alder_common.arrays.buffers import valid_rows, validity
 from leaf.format.sorting import run_starts
 
@@ -50,7 +51,7 @@ def entries_of(values: pa.Array, first_row: int = 0) -> Entries:
     """Returns the (value, row) pairs of a column slice. The slice starts at ``first_row``."""
     if pa.types.is_list(values.type):
         encoded, rows = list_entries(values)
-        found = encoded.dictionary_decode()
+        found = decode_dictionary(encoded)
     else:
         found, rows = _as_indexed(values.drop_null()), valid_rows(values)
     return Entries(found, rows + np.uint32(first_row))

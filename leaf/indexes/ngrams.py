@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import string_parts
 from leaf.format import keyspace
@@ -68,7 +69,9 @@ class Ngrams:
         coded = column.encoded
         if coded is None:
             return self.joined(column.number, [self.part(column.values, 0)])
-        parts = [self.part(coded.terms.take(codes), 0) for codes in _runs(coded.codes, _ROWS_MAX)]
+        parts = [
+            self.part(take_rows(coded.terms, codes), 0) for codes in _runs(coded.codes, _ROWS_MAX)
+        ]
         return self.joined(column.number, parts)
 
     def part(self, values: pa.Array, first_row: int) -> Part:

@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import valid_rows
 from alder_common.sql import text_search
@@ -157,7 +158,7 @@ class _TermIndex:
         total = offsets[-1:].astype(np.int64)
         rows = rows_in_ranges(np.zeros_like(total), total, ROWS_PER_PAGE, self._page)
         numbers = np.repeat(np.arange(len(counts)), counts)
-        checked = compared(Entries(terms.take(pa.array(numbers)), rows), entries_of(column))
+        checked = compared(Entries(take_rows(terms, pa.array(numbers)), rows), entries_of(column))
         for term in self._dense():
             own = rows[offsets[term] : offsets[term + 1]]
             if not checked.fault and not np.array_equal(of_bits(self._bits(term)).rows(), own):

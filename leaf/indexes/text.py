@@ -24,6 +24,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.common_errors import corrupt
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
 from alder.sql import duckdb_engine
@@ -216,9 +217,9 @@ class _TextIndex:
         numbers = np.repeat(np.arange(len(top.ends)), np.diff(top.ends, prepend=np.uint32(0)))
         expected = [_split(run, begin) for begin, run in _runs(column)]
         return compared(
-            Entries(top.words.take(pa.array(numbers)), np.concatenate(rows)),
+            Entries(take_rows(top.words, pa.array(numbers)), np.concatenate(rows)),
             Entries(
-                pa.concat_arrays([one.words.take(pa.array(one.codes)) for one in expected]),
+                pa.concat_arrays([take_rows(one.words, pa.array(one.codes)) for one in expected]),
                 np.concatenate([one.rows for one in expected]),
             ),
         )

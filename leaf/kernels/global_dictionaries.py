@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder_common.lru import CacheUsage, LruCache
 from leaf.format.growing_array import GrowingArray
 from leaf.format.hashing import hash_strings_wide
@@ -111,7 +112,7 @@ class GlobalDictionary:
         """The values of codes."""
         missing = codes == 0
         places = pa.array(codes.astype(np.int64) - 1, mask=missing if missing.any() else None)
-        return self.values().take(places)
+        return take_rows(self.values(), places)
 
     def values(self) -> pa.Array:
         """The value of code ``n`` at ``n - 1``."""

@@ -28,6 +28,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_table_rows
 from alder.common_errors import corrupt
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.key_count import key_count
@@ -172,7 +173,7 @@ def with_documents(
     places = np.full(len(documents), -1)
     places[alive] = np.arange(len(alive))
     if len(alive) < len(documents):
-        columns = columns.take(pa.array(places, mask=places < 0))
+        columns = take_table_rows(columns, pa.array(places, mask=places < 0))
     times = pc.coalesce(columns.column("_time").combine_chunks(), table.column("_log_time"))
     found = {"_time": times, "_log_time": table.column("_log_time"), "_doc": documents}
     found["_key"] = table.column("_key")

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import split_column_name
 from alder_common.arrays.buffers import (
     converted,
@@ -194,7 +195,7 @@ class Batch:
                 )
             if kind == pa.string_view() and len(values) * _TAKEN_SHARE >= len(terms):
                 return self._views(name, values, terms)
-            values = terms.take(values)
+            values = take_rows(terms, values)
         if kind == CODED:
             # DuckDB needs no distinct terms, so the strings are not hashed.
             nulls = ~validity(values) if values.null_count else None

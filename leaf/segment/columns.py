@@ -18,6 +18,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder_common.arrays.buffers import converted, numbers_of, short_decimal, strings_at, taken
 from leaf.format.dictionary import TERMS_PER_PAGE, StoredDictionary
 from leaf.format.frame import unframed
@@ -109,7 +110,7 @@ class ColumnPages:
         meta = self._columns[name]
         if meta.coded:
             terms, codes = self._blocks.dictionary(name, meta).around(compact)
-            return terms.take(codes)
+            return take_rows(terms, codes)
         return converted(compact, value_type(name))
 
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:

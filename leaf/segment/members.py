@@ -12,6 +12,7 @@ from typing import Final, Protocol, TypeVar
 import numpy as np
 import pyarrow as pa
 
+from alder.arrow_take import take_rows
 from alder_common.arrays.buffers import converted, single_array, taken
 from alder_common.arrays.json_tokens import Numbers, offsets_of, ranges
 from alder_common.catalog.members import LIST, Structure, list_path
@@ -114,7 +115,7 @@ class Members:
     def column(self, name: str, rows: Numbers | range) -> pa.Array:
         """Reads ascending rows of a column, in its own type."""
         values, terms = self.compact(name, rows), self.dictionary(name)
-        return converted(values, member_type(name)) if terms is None else terms.take(values)
+        return converted(values, member_type(name)) if terms is None else take_rows(terms, values)
 
     def dictionary(self, name: str) -> pa.Array | None:
         """The sorted distinct values of a column; None if it is not stored as codes."""

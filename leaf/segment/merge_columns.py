@@ -16,6 +16,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.sql.spellings import NONE, Spellings, spellings_of
 from leaf.format import dictionary
@@ -189,7 +190,7 @@ def merge_column(
     rows = len(encoded.codes)
     if dictionary.pays(rows - encoded.codes.null_count, len(encoded.terms), rows):
         return coded_column(number, encoded, wanted)
-    return plain_column(number, tag_of(name), encoded.terms.take(encoded.codes), wanted)
+    return plain_column(number, tag_of(name), take_rows(encoded.terms, encoded.codes), wanted)
 
 
 def merge_pages(
@@ -221,7 +222,7 @@ def _values(name: str, parts: Sequence[ColumnPart], order: Order | Runs, what: s
     for part in parts:
         values = decoded_pages(name, part, what)
         if part.meta is not None and part.meta.coded:
-            values = _terms(part, what).take(values)
+            values = take_rows(_terms(part, what), values)
         arrays.append(values)
     return _ordered(kind, arrays, parts, order)
 
@@ -273,7 +274,7 @@ def _ordered(
             places[chosen] = begin + ranks * part.meta.page_rows + rows % part.meta.page_rows
             columns.append(values)
         begin += len(columns[-1])
-    return pa.concat_arrays(columns).take(pa.array(places))
+    return take_rows(pa.concat_arrays(columns), pa.array(places))
 
 
 def _run_of(kind: pa.DataType, values: pa.Array, part: ColumnPart, rows: range) -> pa.Array:

@@ -9,6 +9,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import column_name, split_column_name
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import converted, numbers_of, single_array
@@ -155,7 +156,7 @@ class SparsePages(ListPages):
             begin, end = own.searchsorted([rows.start, rows.stop])
             return spread(own[begin:end] - rows.start, values[begin:end], len(rows))
         places = own.searchsorted(rows).clip(max=len(own) - 1)
-        return values.take(pa.array(places, mask=own[places] != rows))
+        return take_rows(values, pa.array(places, mask=own[places] != rows))
 
 
 def _python(values: pa.Array) -> list[Value]:

@@ -17,6 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import split_column_name
 from alder_common.arrays.buffers import single_array, validity
 from leaf.format.dictionary import Encoded
@@ -89,7 +90,7 @@ def templated(
     codes = pa.array(ranks[numbers], mask=~found)
     encoded = Encoded(pa.array([texts[number] for number in order], pa.string()), codes)
     kept = single_array(_taken(documents, np.flatnonzero(~found)))
-    rest = kept.take(pa.array(np.cumsum(~found) - 1, mask=found))
+    rest = take_rows(kept, pa.array(np.cumsum(~found) - 1, mask=found))
     return Documents(encoded, rest if rest.null_count < len(rest) else None)
 
 

@@ -21,6 +21,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.paths import child, json_pointer
 from alder_common.records.change_events import INTEGER_PLACEHOLDER
 from tailer.decode.engine import Engine, sql_text
@@ -153,7 +154,7 @@ def decimal_types(schemas: pa.Array, parse: Callable[[str], Schema]) -> pa.Array
     if not any(found):
         return None
     texts = [orjson.dumps(types).decode() if types else None for types in found]
-    return pa.array(texts, pa.string()).take(distinct.indices)
+    return take_rows(pa.array(texts, pa.string()), distinct.indices)
 
 
 def _decimal_fields(schema: Schema, parent: str) -> Iterator[tuple[str, str]]:
@@ -301,7 +302,7 @@ def _decimals(
             return text
 
     texts = pa.array(map(written, encoded.dictionary.to_pylist()), pa.string())
-    return texts.take(encoded.indices)
+    return take_rows(texts, encoded.indices)
 
 
 def _of_one_scale(value: Any, schema: Schema) -> tuple[str, int]:

@@ -14,6 +14,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.paths import json_pointer
 from tailer.decode.engine import Engine, sql_text
 
@@ -77,7 +78,7 @@ def equal_text(text: str) -> str:
 def _each(texts: pa.Array) -> pa.Array:
     encoded = texts.dictionary_encode()
     written = [equal_text(text) for text in encoded.dictionary.to_pylist()]
-    return pa.array(written, pa.string()).take(encoded.indices)
+    return take_rows(pa.array(written, pa.string()), encoded.indices)
 
 
 def _number(literal: str) -> orjson.Fragment:

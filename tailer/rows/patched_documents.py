@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.arrow_take import take_table_rows
 from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
 from alder_common.records import patch_modes
@@ -91,7 +92,7 @@ class MergedDocuments:
         if len(decoded.kept) < len(documents):
             places = np.full(len(documents), -1)
             places[decoded.kept] = np.arange(len(decoded.kept))
-            fields = fields.take(pa.array(places, mask=places < 0))
+            fields = take_table_rows(fields, pa.array(places, mask=places < 0))
         times = event_times(
             fields, self._time_path, log_times_us, self._rules, self._engine, documents
         )

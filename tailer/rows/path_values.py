@@ -12,6 +12,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import column_name
 from alder.catalog.paths import RECORD_FIELDS, split
 from tailer.decode.engine import Engine
@@ -76,7 +77,7 @@ def _column(columns: pa.Table, tag: str, path: str) -> pa.Array:
 def _quoted(texts: pa.Array) -> pa.Array:
     encoded = texts.dictionary_encode()
     quoted = [json.dumps(text, ensure_ascii=False) for text in encoded.dictionary.to_pylist()]
-    return pa.array(quoted, pa.string()).take(encoded.indices)
+    return take_rows(pa.array(quoted, pa.string()), encoded.indices)
 
 
 def _completed(texts: pa.Array, path: str, docs: pa.Array, read: Read, engine: Engine) -> pa.Array:
@@ -84,6 +85,6 @@ def _completed(texts: pa.Array, path: str, docs: pa.Array, read: Read, engine: E
         return texts
     missing = pc.is_null(texts)
     found = read(split(path), docs.filter(missing), engine)
-    places = np.cumsum(missing.to_numpy(zero_copy_only=False)) - 1
-    spread = found.take(pa.array(np.maximum(places, 0)))
+    is_missing = missing.to_numpy(zero_copy_only=False)
+    spread = take_rows(found, pa.array(np.cumsum(is_missing) - 1, mask=~is_missing))
     return pc.if_else(missing, spread, texts)

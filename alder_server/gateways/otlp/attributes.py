@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue
 
+from alder.arrow_take import take_rows
 from alder_server.gateways.intake.checks import Object
 from alder_server.gateways.otlp.encoding import MALFORMED, Encoding
 
@@ -100,10 +101,10 @@ def _objects(encoding: Encoding, serialized: list[bytes], bounds: NDArray[np.int
         _layout([names[key] for key in memoryview(one).cast("i")])
         for one in encoded.dictionary.to_pylist()
     ]
-    members = pa.array(layouts, _LAYOUT).take(encoded.indices)
+    members = take_rows(pa.array(layouts, _LAYOUT), encoded.indices)
     before, places, after = members.values.flatten()
     sent = places.to_numpy() + bounds[members.value_parent_indices().to_numpy()]
-    texts = pa.array(values, pa.binary()).take(pairs.indices.take(sent))
+    texts = take_rows(pa.array(values, pa.binary()), pairs.indices.take(sent))
     texts = pc.binary_join_element_wise(before, texts, after, b"")
     return pc.binary_join(pa.ListArray.from_arrays(members.offsets, texts), b"")
 

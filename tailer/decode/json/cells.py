@@ -13,6 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import column_name
 from alder_common.arrays.buffers import validity
 from alder_common.arrays.json_tokens import stable_order
@@ -58,7 +59,9 @@ class LongCells(NamedTuple):
                 for node, count in zip(self.nodes, counts, strict=False):
                     node.strings += count
             if paths is not None and len(rare := at[is_packed[self.slots[at]]]):
-                entries = Entries(paths.take(self.slots[rare]), self.rows[rare], values.take(rare))
+                entries = Entries(
+                    take_rows(paths, self.slots[rare]), self.rows[rare], values.take(rare)
+                )
                 columns[packed_name(tag)] = packed_column(tag, entries, row_count)
                 at = at[~is_packed[self.slots[at]]]
             at = at[stable_order(self.slots[at])]

@@ -16,6 +16,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.field_types import EMPTY_LIST, arrow_type
 from tailer.decode.engine import Engine
 from tailer.decode.json.quote_scan import NULL_MARK
@@ -123,7 +124,7 @@ def scatter(values: pa.Array, rows: npt.NDArray[np.intp], row_count: int) -> pa.
     """A column with ``values[i]`` at ``rows[i]`` and null elsewhere."""
     places = np.full(row_count, -1, dtype=np.int64)
     places[rows] = np.arange(len(values))
-    return values.take(pa.array(places, mask=places < 0))
+    return take_rows(values, pa.array(places, mask=places < 0))
 
 
 class _View:

@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.arrow_types import is_json, is_list, plain
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from tailer.decode.engine import Engine, one_array
@@ -134,7 +135,7 @@ def _texts(column: pa.Array, engine: Engine) -> pa.Array:
     elif not _has_json(kind):
         texts = json_texts(plain_throughout(column), engine)
     elif pa.types.is_dictionary(kind):
-        texts = _texts(column.dictionary, engine).take(column.indices)
+        texts = take_rows(_texts(column.dictionary, engine), column.indices)
     elif pa.types.is_struct(kind):
         texts = pc.if_else(column.is_valid(), _objects(kind.names, column.flatten(), engine), None)
     elif pa.types.is_map(kind):

@@ -14,6 +14,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog import field_types, paths
 from alder.conversion import documents, tables
 from alder.sql import duckdb_engine
@@ -161,7 +162,7 @@ class Reader:
                     f"row {row}, column {name!r}: {data[:80].decode(errors='replace')!r} is not a "
                     f"valid {kind}",
                 ) from error
-        return pa.array(values, kind).take(encoded.indices)
+        return take_rows(pa.array(values, kind), encoded.indices)
 
 
 def _intervals(name: str, texts: pa.Array) -> pa.Array:

@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import take_rows
 from alder.catalog.read_options import DAY_FIRST, MONTH_FIRST
 from tailer.decode.zone_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
 from tailer.sources.files.logs.lines import split_header
@@ -109,7 +110,7 @@ def iso_timestamps(texts: pa.Array, spelling: str, calendar: Calendar) -> pa.Arr
     distinct = texts.dictionary_encode()
     is_time, parts, _ = split_header(distinct.dictionary, f"^{spelling}$")
     iso = pc.coalesce(iso_times(parts, calendar), distinct.dictionary.filter(is_time))
-    return pc.replace_with_mask(distinct.dictionary, is_time, iso).take(distinct.indices)
+    return take_rows(pc.replace_with_mask(distinct.dictionary, is_time, iso), distinct.indices)
 
 
 def iso_times(parts: Mapping[str, pa.Array], calendar: Calendar) -> pa.Array:
