@@ -12,7 +12,7 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from alder.moved_modules import MovedModules
+from alder.moved_modules import MovedModules, load_attribute
 
 if TYPE_CHECKING:
     from alder.catalog.index_settings import IndexSetting
@@ -83,8 +83,6 @@ _HOMES = dict.fromkeys(__all__, "alder.client") | {
     "CollectionSettings": "alder.catalog.model",
     "IndexSetting": "alder.catalog.index_settings",
 }
-_MODULES = ("catalog", "client", "config", "contract", "errors", "rpc", "sql", "v1")
-"""Programs reach these after ``import alder`` alone, as in ``alder.errors.Reason``."""
 
 sys.meta_path.append(MovedModules())
 
@@ -92,11 +90,8 @@ sys.meta_path.append(MovedModules())
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
-        if name in _MODULES:
-            import_module("alder.client")
-            return import_module(f"alder.{name}")
         if name not in _HOMES:
-            raise AttributeError(f"module 'alder' has no attribute {name!r}")
+            return load_attribute(__name__, name)
         return globals().setdefault(name, getattr(import_module(_HOMES[name]), name))
 
 

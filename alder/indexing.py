@@ -1,5 +1,3 @@
-"""Re-exports :class:`IndexSetting` for programs written against the first release."""
+"""Re-exports :mod:`alder.catalog.index_settings` for programs written against the first release."""
 
-from alder.catalog.index_settings import IndexSetting
-
-__all__ = ["IndexSetting"]
+from alder.catalog.index_settings import *  # noqa: F403

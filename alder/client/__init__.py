@@ -50,6 +50,7 @@ from alder.dbapi_errors import (
     ProgrammingError,
     Warning,
 )
+from alder.moved_modules import keep_released_names
 from alder.states.jobs import Job, JobState
 
 apilevel: Final = "2.0"
@@ -103,3 +104,5 @@ __all__ = [
     "paramstyle",
     "threadsafety",
 ]
+
+keep_released_names(__name__)

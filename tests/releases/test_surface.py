@@ -2,12 +2,15 @@
 
 import importlib
 import inspect
+import subprocess
 import sys
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
 from surface import SNAPSHOTS, surface
+
+import alder
 
 Surface = Mapping[str, str]
 
@@ -43,6 +46,34 @@ def test_every_released_module_can_be_imported_and_is_loaded_only_once() -> None
     for unknown in ("alder.runtime.nothing", "alder.nothing", "alder.sql.store"):
         with pytest.raises(ModuleNotFoundError):
             importlib.import_module(unknown)
+
+
+REACH_ATTRIBUTES = """
+import operator, sys
+import alder
+
+for line in sys.stdin:
+    module, *names = line.split()
+    for name in names:
+        operator.attrgetter(f"{module}.{name}".removeprefix("alder."))(alder)
+    # Importing one module must not be what makes another one reachable.
+    if "__path__" in vars(eval(module)):
+        assert "__getattr__" in vars(eval(module)), module
+    assert not hasattr(eval(module), "misspelled")
+"""
+
+
+@pytest.mark.quick
+def test_a_plain_import_offers_every_name_that_it_did_in_a_release() -> None:
+    with (SNAPSHOTS.parent / "attributes.txt").open() as released:
+        subprocess.run([sys.executable, "-c", REACH_ATTRIBUTES], stdin=released, check=True)
+
+
+@pytest.mark.quick
+def test_modules_of_the_first_release_still_build_an_append() -> None:
+    [request] = alder.client.documents.messages("events", [{"n": 1}], None)
+    assert (request.topic, request.partition) == ("events", -1)
+    assert alder.records.decode(request.records)[alder.records.VALUE].to_pylist() == [b'{"n":1}']
 
 
 def broken(released: Surface, today: Surface) -> Iterator[str]:
