@@ -46,7 +46,7 @@ class Erasure(_message.Message):
     def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class EraseRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones")
+    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -56,6 +56,8 @@ class EraseRequest(_message.Message):
     KEPT_MATCHES_FIELD_NUMBER: _ClassVar[int]
     CONDITIONAL_PATCHES_FIELD_NUMBER: _ClassVar[int]
     HAS_UNTESTED_TOMBSTONES_FIELD_NUMBER: _ClassVar[int]
+    REPEATED_MEMBER_MATCHES_FIELD_NUMBER: _ClassVar[int]
+    HAS_UNTESTED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     records: RecordSet
@@ -65,7 +67,9 @@ class EraseRequest(_message.Message):
     kept_matches: int
     conditional_patches: int
     has_untested_tombstones: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ...) -> None: ...
+    repeated_member_matches: RecordSet
+    has_untested_members: bool
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ..., repeated_member_matches: _Optional[_Union[RecordSet, _Mapping]] = ..., has_untested_members: _Optional[bool] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
     __slots__ = ("number", "revision")

@@ -142,6 +142,14 @@ def _without_rows(collection: Collection, request: erasure_pb2.EraseRequest) -> 
     settings = collection.settings
     if request.kept_matches:
         yield f"{request.kept_matches:,} records of the log that match, although their rows don't"
+    if matches := RecordSet.from_proto(request.repeated_member_matches):
+        positions = (f"log/{number}/{at}" for number, own in matches.of_log.items() for at in own)
+        yield (
+            f"{len(matches):,} records of the log that may match in the earlier value of a "
+            f"repeated member: {', '.join(islice(positions, _NAMED_MAX))}"
+        )
+    if request.has_untested_members:
+        yield "not checked: earlier values of repeated members in other records"
     if settings.transform_sql:
         yield "not checked: fields that the transformation drops or changes"
     if request.names_only_keys:

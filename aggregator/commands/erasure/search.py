@@ -12,6 +12,7 @@ from typing import Final
 
 from aggregator.commands.erasure.conditions import named_keys, text_condition
 from aggregator.commands.erasure.originals import Originals
+from aggregator.commands.erasure.repeated_members import report_repeated_members
 from aggregator.commands.model import Server
 from aggregator.commands.writes.appending import read_end
 from aggregator.commands.writes.delete import by_partition, matching_rows, query_of
@@ -76,6 +77,9 @@ class Search:
         erasing.quarantined = sum(one.quarantined for one in answers)
         erasing.has_removed_rows = any(one.has_removed_rows for one in answers)
         originals.report(erasing)
+        await report_repeated_members(
+            self.run, self.server, collection, at, request.quarantined, erasing
+        )
         return erasing
 
     async def newer_versions(self, erased_at: PositionVector) -> EraseRequest | None:

@@ -209,6 +209,20 @@ def test_values_that_no_row_has(server):
     assert "drops" in erase(transform, [{"id": 1, "who": "x"}], "id = '2'")[1]
 
 
+def test_the_earlier_value_of_a_repeated_member_is_listed(server):
+    server.ask("CREATE TABLE t")
+    hidden = f'"who":"{SECRET}","who":"x"'
+    plain = ['{"who":"\\u0022"}'] * 2 + ["{}"] * 300
+    server.append([f"{{{hidden}}}", *plain, f'{{"n":NaN,"in":{{{hidden}}}}}'], 0)
+    for condition in f"who = '{SECRET}'", f"_doc LIKE '%{SECRET}%'":
+        [line] = server.erase(f"ERASE FROM t WHERE {condition}")["remaining"]
+        assert line.endswith("repeated member: log/0/0, log/0/303")
+    [line] = server.erase(f"ERASE FROM t WHERE trim(who) = '{SECRET}'")["remaining"]
+    assert line.startswith("not checked: earlier values")
+    receipt = server.erase("ERASE FROM t WHERE _partition = 0 AND _offset IN (0, 303)")
+    assert (receipt["rows"], receipt["remaining"], files_with(server.root)) == (2, [], [])
+
+
 def test_a_tombstone_without_a_row_is_listed(server):
     def delete(key):
         records = pa.table({log_records.VALUE: [b""], log_records.KEY: [key.encode()]})
