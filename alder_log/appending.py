@@ -52,16 +52,17 @@ class AppendCall:
     def __init__(self, call_bytes_max: int) -> None:
         self.budget = ByteBudget(call_bytes_max)
         self.error: AlderError | None = None
-        self._records = 0
+        self._records = self._repeated = 0
         self._next_offsets: dict[int, int] = {}
 
-    def committed(self, ends: Mapping[int, int], records: int) -> None:
+    def committed(self, ends: Mapping[int, int], records: int, repeated: int = 0) -> None:
         """Notes that a batch of records is durable.
 
         ``ends`` maps each partition to its next offset. The position token in the response is built
         from these offsets.
         """
         self._records += records
+        self._repeated += repeated
         self._next_offsets.update(ends)
 
     def failed(self, error: AlderError) -> None:
@@ -75,7 +76,9 @@ class AppendCall:
 
     def response(self) -> log_pb2.AppendResponse:
         """Builds the response to the append call. Call it once all records are durable."""
-        return log_pb2.AppendResponse(token=token_of(self._next_offsets), records=self._records)
+        return log_pb2.AppendResponse(
+            token=token_of(self._next_offsets), records=self._records, repeated=self._repeated
+        )
 
 
 def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
@@ -87,7 +90,7 @@ def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
     return common_pb2.PositionVector(positions=positions)
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class Submission:
     """A batch of records that waits to be written, with its partition and its append call."""
 
@@ -98,6 +101,8 @@ class Submission:
     sequence: int = 0
     """The sequence number that the producer gave to the first record of the payload."""
     connector_state: bytes | None = field(default=None, repr=False)
+    repeated: int = 0
+    """How many records at the start of the payload were found to be in the log already."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
+from alder_common.tasks.signal import Signal
 from alder_log.appending import Submission
 from alder_log.group import Group
 from alder_log.place import Refusal
@@ -58,6 +59,10 @@ class GroupCommitter:
     release: Callable[[int], None]
     fail_store: Callable[[AlderError], AlderError]
     check_name: Callable[[str], None] = lambda name: None
+    settled: Signal = field(default_factory=Signal)
+    """Notified when a producer has no more records in the queue."""
+    _newest: dict[bytes, Submission] = field(default_factory=dict)
+    """The last submission of each producer, until it has an outcome."""
     _unsettled: dict[int, Submission] = field(default_factory=dict)
     """The submissions of the current group that have no outcome yet, by their ``id``."""
     _queue: deque[Submission] = field(default_factory=deque)
@@ -70,7 +75,14 @@ class GroupCommitter:
             self._fail(submission, unavailable("the log is closing; try again later"))
             return
         self._queue.append(submission)
+        if submission.producer:
+            self._newest[submission.producer] = submission
         self._arrived.set()
+
+    def overlaps(self, submission: Submission) -> bool:
+        """True if queued records of the same producer may have the same sequence numbers."""
+        last = self._newest.get(submission.producer)
+        return last is not None and submission.sequence < last.sequence + last.payload.records
 
     async def run(self) -> None:
         """Commits queued records in a loop. After :meth:`close`, drains the queue and returns."""
@@ -132,7 +144,7 @@ class GroupCommitter:
             return
         group.publish()
         for entry, ends in placed:
-            entry.call.committed(ends, entry.payload.records)
+            entry.call.committed(ends, entry.payload.records, entry.repeated)
             self._settle(entry)
 
     def _fail(self, entry: Submission, error: AlderError) -> None:
@@ -141,6 +153,9 @@ class GroupCommitter:
 
     def _settle(self, entry: Submission) -> None:
         self._unsettled.pop(id(entry), None)
+        if self._newest.get(entry.producer) is entry:
+            del self._newest[entry.producer]
+            self.settled.notify()
         size_bytes = entry.payload.size_bytes
         entry.call.budget.give_back(size_bytes)
         self.release(size_bytes)

@@ -4,11 +4,12 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from typing import Final
 
-from alder.common_errors import conflict
+from alder.common_errors import conflict, unavailable
 from alder_log.appending import Payload, Submission
 from alder_log.history import Bounds, History
 from alder_log.place import PlacedBlock
 from alder_log.producers import Producer, Producers
+from alder_log.runs import close_run
 from alder_log.topics import Partition
 
 _JOINED_BYTES_MAX: Final = 1 << 20
@@ -41,15 +42,20 @@ class Group:
         partition, payload, key = entry.partition, entry.payload, entry.producer
         if not key:
             return {partition.number: self._place(partition, payload)}
-        changed = self.producers.get(key)
-        producer = self._known.get(key) if changed is None else Producer.decode(changed)
+        producer = self._producer(key)
         if entry.connector_state is not None:
             return self._add_with_state(entry, producer)
         stored = producer.stored(entry.sequence, payload.records)
+        if stored != entry.repeated:
+            # The store was reopened, or the producer was reset, since the records were compared.
+            raise unavailable("the producer's progress changed during the append; try again")
         if stored < payload.records:
             new = Payload(payload.table.slice(stored), payload.size_bytes) if stored else payload
             end = self._place(partition, new)
-            producer = producer.advanced(new.records, partition.number, end, self._now_us)
+            before = producer
+            producer = before.advanced(new.records, partition.number, end, self._now_us)
+            if producer.last_sequence != before.last_sequence:
+                self.producers |= close_run(key, before, self._producer)
             self.producers[key] = producer.encode()
         return producer.ends_since(entry.sequence)
 
@@ -75,6 +81,10 @@ class Group:
         for partition, end in self.ends.items():
             partition.history = self.histories.get(partition, partition.history)
             partition.move(Bounds(partition.bounds.begin, end))
+
+    def _producer(self, key: bytes) -> Producer:
+        changed = self.producers.get(key)
+        return self._known.get(key) if changed is None else Producer.decode(changed)
 
     def _add_with_state(self, entry: Submission, before: Producer) -> Mapping[int, int]:
         # Two tailers may briefly run one connector. Only one of them can continue from a state.

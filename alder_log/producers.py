@@ -6,6 +6,7 @@ atomic batch as its records, so progress and records agree after any crash.
 A connector is a producer that numbers its messages, and stores the state from which it resumes.
 """
 
+import re
 import struct
 from collections import OrderedDict
 from collections.abc import Mapping
@@ -17,6 +18,10 @@ from alder.errors import AlderError, Reason
 from alder_log.history import META_FORMAT, check_format
 
 PRODUCERS_MAX: Final = 100_000
+PAGES_MAX: Final = 32_768
+"""The limit on the full pages of all producers (:mod:`alder_log.runs`), which take 1 KB each."""
+RANDOM_NAME: Final = r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}"
+_RANDOM_KEY: Final = re.compile(RANDOM_NAME.encode() + rb"(\xfe|\Z)")
 IDLE_US_MAX: Final = 7 * 24 * 3_600 * 1_000_000
 NAME_CHARACTERS_MAX: Final = 128
 _HEADER: Final = struct.Struct(">BQqqI")
@@ -30,6 +35,8 @@ _BEFORE_USER: Final = b"\xfe"
 """Separates a producer's name from its user in a key. UTF-8 never contains this byte."""
 _CONNECTOR: Final = b"\xfd"
 """Precedes the name of a connector in a key. UTF-8 never contains this byte either."""
+_PAGE: Final = b"\xfc"
+"""Follows a producer's key in the keys of its pages. It is not UTF-8 either."""
 _TOPIC_ID_BYTES: Final = 16
 CONNECTOR_FORMAT: Final = 2
 """The format version of a connector's entry: the header, one partition's end, then the state."""
@@ -40,9 +47,9 @@ class Producer:
     """The progress of one producer in one topic.
 
     ``ends`` maps each partition to the offset after the producer's last record there. The other
-    fields describe the producer's newest batch of records. That batch has the sequence numbers
+    fields describe the producer's newest run of consecutive offsets. It has the sequence numbers
     ``[last_sequence, next_sequence)``. It was written to ``last_partition`` at the time
-    ``used_us``. Only a connector has a ``state``.
+    ``used_us``. Only a connector and a page (:mod:`alder_log.runs`) have a ``state``.
     """
 
     used_us: int = 0
@@ -86,7 +93,9 @@ class Producer:
         ``partition``.
         """
         ends = {**self.ends, partition: end}
-        return Producer(now_us, self.next_sequence + records, self.next_sequence, partition, ends)
+        is_adjacent = partition == self.last_partition and self.ends.get(partition) == end - records
+        first = self.last_sequence if is_adjacent else self.next_sequence
+        return Producer(now_us, self.next_sequence + records, first, partition, ends)
 
     def encode(self) -> bytes:
         """Serializes the producer's entry for the store."""
@@ -130,22 +139,35 @@ def connector_key(topic_id: bytes, source: str) -> bytes:
     return producer_key(topic_id + _CONNECTOR, source)
 
 
+def page_key(key: bytes, number: int | None = None) -> bytes:
+    """The store key of a producer's full page, or of its open page if there is no number."""
+    return key + _PAGE + (b"" if number is None else b"%d" % number)
+
+
+def has_random_name(key: bytes) -> bool:
+    """True for a producer that the client has named."""
+    return bool(_RANDOM_KEY.match(key, _TOPIC_ID_BYTES))
+
+
 class Producers:
     """An in-memory copy of the producer entries of all topics, least recently used first."""
 
     def __init__(self) -> None:
         self._entries: OrderedDict[bytes, bytes] = OrderedDict()
+        self._pages: OrderedDict[bytes, bytes] = OrderedDict()
 
     def load(self, entries: Mapping[bytes, bytes]) -> None:
         """Replaces the producer entries in memory with the entries from the store."""
-        self._entries = OrderedDict(sorted(entries.items(), key=lambda entry: entry[1]))
+        self._entries.clear()
+        self._pages.clear()
+        self.update(dict(sorted(entries.items(), key=lambda entry: entry[1])))
 
     def __contains__(self, key: bytes) -> bool:
         return key in self._entries
 
     def get(self, key: bytes) -> Producer:
         """Looks up a producer's progress. An unknown producer counts as having sent no records."""
-        entry = self._entries.get(key)
+        entry = self._entries.get(key) or self._pages.get(key)
         return Producer() if entry is None else Producer.decode(entry)
 
     def update(self, entries: Mapping[bytes, bytes | None]) -> None:
@@ -154,12 +176,13 @@ class Producers:
         A value of None removes the entry.
         """
         for key, entry in entries.items():
-            self._entries.pop(key, None)
+            known = self._pages if _PAGE in key[_TOPIC_ID_BYTES:] else self._entries
+            known.pop(key, None)
             if entry is not None:
-                self._entries[key] = entry
+                known[key] = entry
 
     def expired(self, now_us: int) -> list[bytes]:
-        """Returns the keys of the producers to forget.
+        """Returns the keys of the producers and pages to forget.
 
         A producer is forgotten if it was idle for too long. If there are more than
         ``PRODUCERS_MAX`` producers, the least recently used producers are also forgotten.
@@ -173,4 +196,14 @@ class Producers:
             if not is_surplus and self.get(key).used_us >= now_us - IDLE_US_MAX:
                 break
             found.append(key)
-        return found
+        return found + self._expired_pages(set(found))
+
+    def _expired_pages(self, expired_producers: set[bytes]) -> list[bytes]:
+        orphans, full = [], []
+        for key in self._pages:
+            owner, _, number = key.rpartition(_PAGE)
+            if owner in expired_producers or owner not in self._entries:
+                orphans.append(key)
+            elif number:
+                full.append(key)
+        return orphans + full[:-PAGES_MAX]

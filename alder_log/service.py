@@ -29,11 +29,12 @@ from alder_log.disk import LogDisk
 from alder_log.erasing import Eraser
 from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
-from alder_log.ownerless import check_resumes
 from alder_log.place import Place
 from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
+from alder_log.records import joined
 from alder_log.registry import Topics
+from alder_log.repeats import Repeats
 from alder_log.reservations import Reservations
 from alder_log.settings import LogSettings
 from alder_log.statements import StatementCall
@@ -365,8 +366,28 @@ class EmbeddedLog:
             await call.budget.take(payload.size_bytes)
             call.check()
             await self._pending.take(payload.size_bytes)
-            self._committer.submit(Submission(call, partition, payload, producer, sequence, state))
+            entry = Submission(call, partition, payload, producer, sequence, state)
+            try:
+                if producer and state is None:
+                    await self._check_repeats(entry, request.producer)
+            except BaseException:
+                self._pending.give_back(payload.size_bytes)
+                raise
+            self._committer.submit(entry)
             sequence += payload.records
+
+    async def _check_repeats(self, entry: Submission, name: str) -> None:
+        """Compares the records that the commit will skip, including those stored meanwhile."""
+        producers, key = self._writes.producers, entry.producer
+        while True:
+            while self._committer.overlaps(entry):
+                await self._committer.settled.wait()
+            stored = min(producers.get(key).next_sequence - entry.sequence, entry.payload.records)
+            if stored <= entry.repeated:
+                return
+            repeats = Repeats(self.reads, producers, entry.partition.topic.spec, name, key)
+            await repeats.check(entry.sequence, entry.payload.table.slice(0, stored))
+            entry.repeated = stored
 
     async def _producer_of(
         self, spec: TopicSpec, request: log_pb2.AppendRequest, batches: list[Payload]
@@ -380,7 +401,8 @@ class EmbeddedLog:
         ownerless, producers = producer_key(spec.key, request.producer), self._writes.producers
         if key not in producers and ownerless in producers:
             earlier = producers.get(ownerless)
-            await check_resumes(earlier, spec.name, request, batches, self.reads)
+            repeats = Repeats(self.reads, producers, spec, request.producer, ownerless)
+            await repeats.check_ownerless(request.sequence, joined([one.table for one in batches]))
             await self._change(self._writes.adopt, key, earlier)
         return key
 

@@ -67,12 +67,14 @@ class Producer:
     """Appends documents with sequence numbers to one collection, so the log can skip duplicates.
 
     The log identifies a producer by its name. A producer allows only one call at a time.
+    ``repeated`` is the number of documents of the last append that the log already had.
     """
 
     def __init__(self, channel: Channel, collection: str, name: str | None = None) -> None:
         self._channel = channel
         self._collection = collection
         self._name = name or uuid.uuid4().hex
+        self.repeated = 0
 
     def progress(self, timeout_s: float | None = None) -> Progress:
         """Returns how many documents the log has stored from this producer.
@@ -98,9 +100,9 @@ class Producer:
     ) -> Token:
         """Appends documents. The argument ``first`` is the sequence number of the first document.
 
-        The log skips a document if its sequence number was already stored. Raises
-        OperationalError(CONFLICT) if the sequence numbers would have a gap, that is, if ``first``
-        is greater than the number of documents stored from this producer.
+        The log skips a document that it has already stored with the same sequence number. Raises
+        OperationalError(CONFLICT) if it has stored another document with that number, or if
+        ``first`` is greater than the number of documents stored from this producer.
         """
         return self.send(documents.batches(docs), first, None, Limit(deadline_of(timeout_s)))
 
@@ -110,11 +112,13 @@ class Producer:
         """Like :meth:`append`, but takes documents that are already packed into batches."""
         messages = self._numbered(batches, first, Target(self._collection, partition))
         ends: PositionVector | None = None
+        self.repeated = 0
         for message in messages:
             window = _Window(message, messages)
             response = self._deliver(window, limit)
             if window.failure is not None:
                 raise window.failure
+            self.repeated += response.repeated
             reached = PositionVector.from_proto(response.token)
             ends = reached if ends is None else ends.merged(reached)
         return Token() if ends is None else Token({self._collection: ends})

@@ -74,14 +74,16 @@ class StatementPart(_message.Message):
     def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records", "statement_number")
+    __slots__ = ("token", "records", "statement_number", "repeated")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    REPEATED_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
     statement_number: int
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ...) -> None: ...
+    repeated: int
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types", "generation")

@@ -46,8 +46,7 @@ _LIMITS: Final = ReadLimits(
     prefix_bytes_max=PREFIX_BYTES,
 )
 _DAMAGES_NAMED: Final = 3
-_SAMPLES: Final = 64
-_SAMPLE_BYTES: Final = 1 << 20
+_HASHED_BYTES: Final = 1 << 20
 
 
 class DamagedInputError(CommandError):
@@ -113,8 +112,7 @@ class DocumentInput:
         """Returns a hash of the file and its parsing options, to recognize the file in a later run.
 
         Returns None for input that can't be read twice, such as stdin. A replaced file can keep its
-        size and modification time, so the hash also covers the content. A file of up to 64 MiB is
-        hashed completely. For a larger file, evenly spaced samples are hashed.
+        size and modification time, so the hash also covers all of the content.
         """
         path = Path(self._path).resolve()
         if self._path == STDIN or not path.is_file():
@@ -126,9 +124,8 @@ class DocumentInput:
                 # Hash the name as given too, because its suffix may decide the format.
                 known = (str(path), Path(self._path).name, identity_of(status), astuple(options))
                 digest = xxhash.xxh3_128(ascii(known).encode())
-                step = max(_SAMPLE_BYTES, status.st_size // _SAMPLES)
-                for position in range(0, status.st_size, step):
-                    digest.update(os.pread(file.fileno(), _SAMPLE_BYTES, position))
+                while piece := file.read(_HASHED_BYTES):
+                    digest.update(piece)
         except OSError:
             return None  # The reader reports the error later.
         return digest.hexdigest()

@@ -100,6 +100,18 @@ def test_a_deposed_writer_changes_nothing(logs: Logs) -> None:
     logs.run(scenario)
 
 
+def test_the_next_writer_compares_repeated_records(logs: Logs) -> None:
+    async def scenario() -> None:
+        log = await logs.writer()
+        await create(log, 2)
+        await append(log, numbered(0, "a", "b"), numbered(2, "c", partition=1))
+        log = await logs.writer()
+        await refused(append(log, numbered(0, "a", "x", "c", "d")), Reason.CONFLICT)
+        assert await append(log, numbered(1, "b", "c", "d")) == {0: 3, 1: 1}
+
+    logs.run(scenario)
+
+
 @pytest.mark.parametrize("committed", [False, True])
 def test_a_write_in_doubt_is_stored_once(
     logs: Logs, monkeypatch: pytest.MonkeyPatch, committed: bool

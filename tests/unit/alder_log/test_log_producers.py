@@ -4,6 +4,7 @@ import asyncio
 import uuid
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pytest
 from hypothesis import given, settings
@@ -11,9 +12,11 @@ from hypothesis import strategies as st
 from log_scenario import Clock, append, create, message, read_all, refused, use
 
 from alder.auth.model import Grant, Identity, Right
+from alder.conversion.arrow_ipc import to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.rpc.caller import IDENTITY
+from alder_common.rpc.uploads import as_stream
 from alder_log import EmbeddedLog
 from alder_log.offline.rewriting import cut
 from alder_log.producers import IDLE_US_MAX, Producer
@@ -61,6 +64,89 @@ def test_a_message_of_several_blocks_is_stored_once(tmp_path: Path) -> None:
         assert await numbers(log) == list(range(300))
 
     use(tmp_path, scenario, block_bytes_max=500)
+
+
+def changed(begin: int, end: int, at: int) -> log_pb2.AppendRequest:
+    request = sent(begin, end)
+    request.records = message(*(str(-1 if n == at else n) for n in range(begin, end))).records
+    return request
+
+
+def test_other_content_under_any_stored_number_is_refused(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("alder_log.runs.PAGE_RUNS", 2)
+
+    async def first(log: EmbeddedLog) -> None:
+        await create(log, 2)
+        await append(log, *(sent(n, n + 1, partition=n % 2) for n in range(30)))
+        await next_of(log, forget=True)
+        await append(log, *(sent(n, n + 2, partition=n % 3 % 2) for n in range(0, 24, 2)))
+
+    async def again(log: EmbeddedLog) -> None:
+        await log.truncate_expired()
+        for at in range(24):
+            for begin, end in (0, 26), (at, at + 1):
+                error = await refused(append(log, changed(begin, end, at)), Reason.CONFLICT)
+                assert f"number {at}, with other content" in error.message
+            assert (await log.append(as_stream(sent(at, at + 1)))).repeated == 1
+        for column in {"key": [b"k"]}, {"original_size_bytes": [9]}, {"types": ['{"a":"date"}']}:
+            request = sent(0, 1)
+            request.records = to_bytes(pa.table({"value": [b"0"], **column}))
+            await refused(append(log, request), Reason.CONFLICT)
+        response = await log.append(as_stream(sent(1, 26)))
+        assert (response.records, response.repeated) == (25, 23)
+        await asyncio.wait_for(log._pending.emptied(), 5)
+
+    use(tmp_path, first)
+    use(tmp_path, again)
+
+
+def test_other_content_is_refused_while_the_original_is_still_queued(tmp_path: Path) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log)
+        rival = refused(append(log, changed(0, 3, 1)), Reason.CONFLICT)
+        await asyncio.gather(append(log, sent(0, 2)), rival)
+        await refused(append(log, sent(2, 3), changed(2, 4, 2)), Reason.CONFLICT)
+        assert await numbers(log) == [0, 1, 2]
+
+    use(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("how", ["trimmed", "erased", "forgotten"])
+def test_only_generated_names_may_repeat_what_cannot_be_compared(tmp_path, monkeypatch, how):
+    monkeypatch.setattr("alder_log.runs.PAGE_RUNS", 1)
+    monkeypatch.setattr("alder_log.producers.PAGES_MAX", 1)
+    names = "p", uuid.uuid4().hex, "file-" + "0" * 64
+
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log)
+        for n in range(5):
+            await append(log, *(sent(n, n + 1, name) for name in names))
+        topic = log.topics.get("t")
+        if how == "trimmed":
+            await log._writes.truncate(topic.partition(0), 3)
+        elif how == "erased":
+            await log.eraser.erase(str(topic.spec.topic_id), {0: np.arange(3)})
+        else:
+            await log.truncate_expired()
+        assert "too old" in (await refused(append(log, sent(0, 5)), Reason.CONFLICT)).message
+        assert await append(log, sent(3, 5), *(sent(0, 5, name) for name in names[1:])) == {0: 15}
+        await log._writes.forget(log._writes.producers.expired(1 << 62))
+        assert not log._writes.producers._pages
+
+    use(tmp_path, scenario)
+
+
+def test_progress_of_a_release_without_pages_can_be_repeated(tmp_path: Path, monkeypatch) -> None:
+    async def scenario(log: EmbeddedLog) -> None:
+        await create(log, 2)
+        with monkeypatch.context() as earlier:
+            earlier.setattr("alder_log.group.close_run", lambda *_: {})
+            await append(log, sent(0, 2), sent(2, 4, partition=1))
+        await append(log, sent(0, 1), sent(1, 5), sent(0, 5))
+        await refused(append(log, changed(0, 6, 3)), Reason.CONFLICT)
+        assert await numbers(log) == [0, 1, 4]
+
+    use(tmp_path, scenario)
 
 
 def test_gaps_and_bad_names_are_refused(tmp_path: Path) -> None:

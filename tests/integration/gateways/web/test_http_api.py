@@ -220,7 +220,8 @@ def test_an_upload_is_streamed_and_is_stored_once_when_repeated(http) -> None:
         assert (answer["documents"], answer["repeated"]) == (30_000, repeated)
         sql = "SELECT count(*), count(DISTINCT n) FROM once"
         assert http.rows(sql, min_positions=answer["positions"]) == [(30_000, 30_000)]
-    assert http("POST", path, '{"n": -1}', idempotency_key="k").status == 409
+    for other in '{"n": -1}', '{"n": 0}', body.replace("20000", "-1"), "{}\n" + body:
+        assert http("POST", path, other, idempotency_key="k").status == 409
     assert http("POST", path, '{"n": -1}', idempotency_key="other")["repeated"] == 0
 
 

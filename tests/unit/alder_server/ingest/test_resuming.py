@@ -14,6 +14,7 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.cli.main import cli
 from alder.errors import AlderError, Reason
+from alder_server.ingest.document_input import DocumentInput
 
 A, B, C = (
     [b'{"%s":%d}' % (key, n) for n in range(count)]
@@ -73,6 +74,17 @@ def test_a_changed_file_is_sent_whole_even_with_its_old_size_and_time(
     os.utime("a", ns=(before.st_atime_ns, before.st_mtime_ns))
     run("a", "c")
     assert model.documents("gh") == A + C + [line.replace(b"a", b"z") for line in A]
+
+
+def test_the_last_byte_of_a_large_file_changes_its_fingerprint(tmp_path: Path) -> None:
+    fingerprints = set()
+    for last in b"1", b"2":
+        with (tmp_path / "sparse").open("wb") as file:
+            file.seek((66 << 20) - 1)
+            file.write(last)
+        os.utime(file.name, ns=(0, 0))
+        fingerprints.add(DocumentInput(file.name).fingerprint())
+    assert len(fingerprints) == 2
 
 
 @pytest.mark.parametrize("option", ["--start-over", "--encoding=latin-1"])
