@@ -28,6 +28,7 @@ from alder_common.interfaces.tiers import PushDirectory
 from alder_common.tasks.supervisor import Supervisor
 from alder_log import EmbeddedLog
 from alder_log.history import UNKNOWN
+from alder_log.replacements import Replacements, committed_topic
 from alder_log.topics import Topic, TopicSpec
 
 ASK_TIMEOUT_S: Final = 10.0
@@ -54,6 +55,7 @@ class LogGuard:
     def __init__(
         self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: PushDirectory
     ) -> None:
+        self.replacements = Replacements(log, snapshot)
         self._log = log
         self._topics = log.topics
         self._snapshot = snapshot
@@ -110,6 +112,7 @@ class LogGuard:
 
     async def _compare_all(self) -> None:
         while True:
+            await self.replacements.settle_all()
             silent: dict[str, AlderError] = {}
             for name in sorted({*self._waiting, *self._topics.rolled_back}):
                 await self._try(name, silent)
@@ -120,6 +123,8 @@ class LogGuard:
             await asyncio.sleep(RETRY_S)
 
     async def _try(self, name: str, silent: dict[str, AlderError]) -> None:
+        if name in self._topics.replaced:
+            return
         if collection := self._snapshot().collections.get(name):
             try:
                 self._compare(collection, [])
@@ -191,8 +196,12 @@ class LogGuard:
 def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
     """Blocks all appends if the log's files are a copy, such as a restored backup.
 
-    :class:`LogGuard` unblocks each topic once it has compared the topic with its shards.
+    :class:`LogGuard` unblocks each topic once it has compared the topic with its shards. A topic
+    whose replacement was interrupted is blocked too.
     """
+    for name in snapshot.collections:
+        if committed_topic(log, snapshot, name):
+            log.topics.mark_replaced(name)
     for collection in snapshot.collections.values() if log.is_copy else ():
         log.topics.hold(collection.log_topic)
 

@@ -45,7 +45,7 @@ class Reads:
         """
         if request.offset < 0 or request.size_bytes_max < 0 or request.wait_ms < 0:
             raise invalid("offset, size_bytes_max and wait_ms must not be negative")
-        partition = self._topics.get(request.topic).partition(request.partition)
+        partition = self._topics.get(request.topic, request.topic_id).partition(request.partition)
         self._check(partition, request)
         wait_s = min(request.wait_ms / 1000, WAIT_S_MAX)
         if timeout_s is not None:
@@ -108,7 +108,7 @@ class Reads:
             raise
 
     def _check(self, partition: Partition, request: log_pb2.ReadRequest) -> None:
-        topic = self._topics.get(request.topic)
+        topic = self._topics.get(request.topic, request.topic_id)
         topic_id = str(topic.spec.topic_id)
         if topic is not partition.topic or request.topic_id not in ("", topic_id):
             self._topics.check_not_rolled_back(request.topic)

@@ -16,7 +16,7 @@ from alder.errors import AlderError, Reason
 from alder.states.health import State
 from alder_log.disk import closed
 from alder_log.place import StoredTopic
-from alder_log.topics import Partition, Topic, new_statement_number
+from alder_log.topics import STAGED, Partition, Topic, new_statement_number
 
 logger = logging.getLogger(__name__)
 
@@ -30,6 +30,8 @@ class Topics:
         self.rolled_back: dict[str, AlderError] = {}
         self.held: dict[str, AlderError] = {}
         """Topics that reject appends until it is known whether they were rolled back."""
+        self.replaced: dict[str, AlderError] = {}
+        """Topics that reject appends because a staged topic is taking their name."""
 
     def load(self, stored: Iterable[StoredTopic]) -> None:
         """Loads the topics of a store that was just opened or reopened.
@@ -62,15 +64,22 @@ class Topics:
         if not self.is_open:
             raise closed()
 
-    def get(self, name: str) -> Topic:
-        """Looks up a topic.
+    def staged(self, name: str, topic_id: str) -> Topic | None:
+        """The topic with this id that is to replace the topic ``name``, if there is one."""
+        topic = self.by_name.get(name + STAGED)
+        return topic if topic and str(topic.spec.topic_id) == topic_id else None
+
+    def get(self, name: str, topic_id: str = "") -> Topic:
+        """Looks up a topic, or the staged topic for that name if it has the id ``topic_id``.
 
         Raises AlderError: UNKNOWN_COLLECTION if there is no such topic, IDENTITY_CHANGED if the
         topic was lost in a rollback of the log, UNAVAILABLE if the log is closed.
         """
         self.check_open()
-        topic = self.by_name.get(name)
+        topic = self.staged(name, topic_id) or self.by_name.get(name)
         if topic is None:
+            if name in self.replaced:
+                raise self.replaced[name].with_traceback(None)
             self.check_not_rolled_back(name)
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION, f"the log has no topic {name!r}; create the collection"
@@ -79,7 +88,7 @@ class Topics:
 
     def refusal(self, name: str) -> AlderError | None:
         """Returns the error for appends to this topic, or None if the topic accepts appends."""
-        return self.rolled_back.get(name) or self.held.get(name)
+        return self.rolled_back.get(name) or self.held.get(name) or self.replaced.get(name)
 
     def hold(self, name: str, why: str = "waiting for its leaves to respond") -> None:
         """Refuses appends to a topic until :meth:`release`."""
@@ -89,6 +98,10 @@ class Topics:
             f"because the log may be an older copy; {why}",
             state=State.UNCONFIRMED,
         )
+
+    def mark_replaced(self, name: str) -> None:
+        """Refuses appends to a topic until its staged topic has taken its name."""
+        self.replaced[name] = unavailable(f"{name} is being replaced; try again")
 
     def release(self, name: str) -> None:
         """Lets a topic accept appends again."""

@@ -1,4 +1,4 @@
-"""Keeps other writes away from a name while CREATE TABLE ... AS drops, creates and fills its topic.
+"""Keeps other writes away from a name while CREATE TABLE ... AS creates and fills its topic.
 
 Otherwise a write could be acknowledged and then dropped, or could find the new topic still empty.
 Nothing is stored, and a reservation expires, so that a crashed aggregator blocks nobody for long.
@@ -19,6 +19,10 @@ class Reservations:
 
     def __init__(self) -> None:
         self._held: dict[str, tuple[int, float]] = {}
+
+    def is_held(self, name: str) -> bool:
+        """True if a statement has reserved the name."""
+        return name in self._held and time.monotonic() < self._held[name][1]
 
     def check(self, name: str, statement: StatementPart | None = None) -> None:
         """Refuses an append with UNAVAILABLE, and another owner's statement with CONFLICT."""

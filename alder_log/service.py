@@ -92,7 +92,7 @@ class EmbeddedLog:
         )
         """None if the backend can't change records."""
         self._exclusive = asyncio.Lock()
-        self._reservations = Reservations()
+        self.reservations = Reservations()
         self._pending = ByteBudget(self.settings.pending_bytes_max)
         self._changes: set[asyncio.Task[object]] = set()
 
@@ -109,7 +109,7 @@ class EmbeddedLog:
             self.settings.group_bytes_max,
             self._pending.give_back,
             self._disk.fail,
-            self._reservations.check,
+            self.reservations.check,
         )
         self.topics.is_open = True
         self._committing = asyncio.create_task(keep_running("log commits", self._committer.run))
@@ -184,6 +184,11 @@ class EmbeddedLog:
         if topic and self.starts:
             self.starts.note_deleted(topic)
         return log_pb2.DeleteTopicResponse()
+
+    async def replace_topic(self, name: str, staged: Topic) -> None:
+        """Deletes a topic, if it exists, and gives its name to a staged topic."""
+        await self.delete_topic(log_pb2.DeleteTopicRequest(topic=name))
+        await self._change(self._writes.rename, staged, name)
 
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
@@ -321,7 +326,8 @@ class EmbeddedLog:
                 if request.statement.HasField("reserve_s"):
                     await self._change(self._reserve, request)
                     break
-                topic = self.topics.get(request.topic)
+                staged_id = request.topic_id if request.statement.reservation else ""
+                topic = self.topics.get(request.topic, staged_id)
                 if request.HasField("statement"):
                     log = self.settings, self.reads, self._writes, self._change, self._check_open
                     return await StatementCall(topic, request, *log).run(aiter(requests))
@@ -337,7 +343,7 @@ class EmbeddedLog:
 
     async def _reserve(self, request: log_pb2.AppendRequest) -> None:
         name = request.topic
-        self._reservations.change(name, self.topics.by_name.get(name), request.statement)
+        self.reservations.change(name, self.topics.by_name.get(name), request.statement)
 
     def _check_open(self, topic: Topic, request: log_pb2.AppendRequest) -> None:
         """Raises the error with which the topic refuses an append, if there is one."""
@@ -349,7 +355,7 @@ class EmbeddedLog:
         ):
             raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was dropped and created again")
         if request.HasField("statement"):
-            self._reservations.check(name, request.statement)
+            self.reservations.check(topic.spec.final_name, request.statement)
 
     async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
         self._check_open(topic, request)

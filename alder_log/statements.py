@@ -128,7 +128,7 @@ class StatementCall:
 
     async def _receive(self, request: log_pb2.AppendRequest, usual: Partition) -> None:
         self.check_open(self.topic, request)
-        if request.producer or request.topic not in ("", self.topic.spec.name):
+        if request.producer or request.topic not in ("", self.topic.spec.final_name):
             raise invalid("the messages of a statement must have one topic, and no producer")
         if request.statement.keys:
             await asyncio.to_thread(self._keys.add, request.statement.keys)

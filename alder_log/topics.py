@@ -17,6 +17,8 @@ from alder_common.tasks.signal import Signal
 from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
 
+STAGED: Final = "#staged"
+"""Ends the name of a topic that is to replace another; see :mod:`alder_log.replacements`."""
 TURN_BYTES: Final = 256 << 10
 """How many appended bytes go to one partition before round robin moves to the next partition."""
 
@@ -34,6 +36,11 @@ class TopicSpec:
     def key(self) -> bytes:
         """The topic id as the 16 bytes that are used in the keys of the store."""
         return self.topic_id.bytes
+
+    @property
+    def final_name(self) -> str:
+        """The name of the topic once it is no longer staged."""
+        return self.name.removesuffix(STAGED)
 
     def to_json(self) -> bytes:
         """Serializes the topic's definition as JSON, for the store."""

@@ -135,6 +135,13 @@ class Writes:
                 raise
         self._topics.release(name)
 
+    async def rename(self, topic: Topic, name: str) -> None:
+        """Gives a topic a name that is free."""
+        spec = replace(topic.spec, name=name)
+        await self._disk.write(lambda store: store.put_topic(spec))
+        self._topics.by_name[name] = self._topics.by_name.pop(topic.spec.name)
+        topic.spec = spec
+
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
         """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost.
 
@@ -223,12 +230,10 @@ class Writes:
         This is needed when a collection needs the name, but the existing topic belongs to a
         different collection that had the same name.
         """
-        spec = replace(topic.spec, name=f"aside_{topic.spec.topic_id.hex}")
-        await self._disk.write(lambda store: store.put_topic(spec))
+        name = topic.spec.name
+        await self.rename(topic, f"aside_{topic.spec.topic_id.hex}")
         logger.warning(
             "the log has records of another collection named %s; to see them, create one named %s",
+            name,
             topic.spec.name,
-            spec.name,
         )
-        self._topics.by_name[spec.name] = self._topics.by_name.pop(topic.spec.name)
-        topic.spec = spec

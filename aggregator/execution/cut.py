@@ -30,10 +30,11 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.common_errors import forbidden
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, query_pb2
 from alder_common.interfaces.tiers import LogClient
 from alder_common.lru import LruCache
+from alder_common.records.erasures import log_positions
 
 CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica to catch up with the cut of an earlier result."""
@@ -184,6 +185,8 @@ class CutSelector:
     async def _log_end(self, run: Run, collection: Collection) -> LogEnd:
         request = log_pb2.OffsetsRequest(topic=collection.log_topic)
         log = await self.log.offsets(request, timeout_s=left_s(run, self.settings.margin_s))
+        if log.topic_id != collection.source(LOG_SOURCE).topic_id:
+            raise AlderError(Reason.IDENTITY_CHANGED, f"{collection.name} is being replaced")
         ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
         return LogEnd(PositionVector(ends), log.statement_number)
 
@@ -238,6 +241,13 @@ class CutSelector:
         # results that other queries return while it runs.
         served = self.scatter.served[route.collection.collection_id]
         route, state = await self.scatter.state(route, wanted, left, wait_s)
+        if route.collection.initial_ends:
+            initial = log_positions(route.collection.initial_ends)
+            if not all(at.reaches(initial) for at in state.positions.values()):
+                wanted = wanted.merged(await self._initial_rows(run, route.collection))
+                left = left_s(run, self.settings.margin_s)
+                wait_s = left - self.settings.margin_s
+                route, state = await self.scatter.state(route, wanted, left, wait_s)
         if behind := served.behind(route.collection, state):
             later = reduce(PositionVector.merged, behind.values(), wanted)
             with suppress(AlderError):
@@ -246,6 +256,15 @@ class CutSelector:
         if behind or state.incomplete:
             served.check(route.collection, state)
         return route, state
+
+    async def _initial_rows(self, run: Run, collection: Collection) -> PositionVector:
+        """The position after the rows of CREATE OR REPLACE, which a query sees all or not at all."""
+        ends = list(collection.initial_ends)
+        # A log that was restored or repaired may end earlier, and queries would wait for ever.
+        with suppress(AlderError):
+            stored = (await self._log_end(run, collection)).positions
+            ends = [min(end, stored[LOG_SOURCE, number]) for number, end in enumerate(ends)]
+        return log_positions(ends)
 
 
 def _min_positions(

@@ -196,6 +196,7 @@ class Collection:
     backup_stores: tuple[str, ...] = ()
     backed_up_us: int = 0
     table: TableCopy | None = None
+    initial_ends: tuple[int, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -212,6 +213,7 @@ class Collection:
             removed_sources=tuple(message.removed_sources),
             verdicts=tuple(map(Verdict.from_proto, message.verdicts)),
             erasures=tuple(map(Erasure.from_proto, message.erasures)),
+            initial_ends=tuple(message.initial_ends),
             backup_stores=tuple(message.backup_stores),
             table=TableCopy.from_proto(message.table) if message.HasField("table") else None,
         )

@@ -210,7 +210,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -234,6 +234,7 @@ class Collection(_message.Message):
     BACKUP_STORES_FIELD_NUMBER: _ClassVar[int]
     BACKED_UP_US_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
+    INITIAL_ENDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -257,7 +258,8 @@ class Collection(_message.Message):
     backup_stores: _containers.RepeatedScalarFieldContainer[str]
     backed_up_us: int
     table: TableCopy
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ...) -> None: ...
+    initial_ends: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class TableCopy(_message.Message):
     __slots__ = ("begin", "end", "columns", "exact_from", "version", "is_outdated")
@@ -480,7 +482,7 @@ class CatalogSnapshot(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., assignment: _Optional[int] = ..., origins: _Optional[_Iterable[_Union[Origin, _Mapping]]] = ..., access: _Optional[_Union[_access_pb2.AccessList, _Mapping]] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -491,6 +493,8 @@ class CreateCollectionRequest(_message.Message):
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     OR_REPLACE_FIELD_NUMBER: _ClassVar[int]
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     name: str
     key_path: str
     time_path: str
@@ -501,15 +505,19 @@ class CreateCollectionRequest(_message.Message):
     settings: CollectionSettings
     replicas: int
     or_replace: bool
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ...) -> None: ...
+    stage: bool
+    staged_topic_id: str
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ...) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
-    __slots__ = ("collection", "revision")
+    __slots__ = ("collection", "revision", "staged_topic_id")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     collection: Collection
     revision: int
-    def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
+    staged_topic_id: str
+    def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ..., staged_topic_id: _Optional[str] = ...) -> None: ...
 
 class AddColumnsRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "columns")

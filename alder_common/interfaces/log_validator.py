@@ -1,12 +1,27 @@
 """The interface through which the controller checks the log against the shards."""
 
+from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from alder.catalog.model import Collection
 
 
+class TopicReplacements(Protocol):
+    """Replaces the topic of a collection together with a commit of the catalog."""
+
+    async def stage(self, name: str, partitions: int, keep_s: float) -> str:
+        """Creates the new topic, and returns its id. It stays for at least ``keep_s`` seconds."""
+
+    def committing(self, name: str, topic_id: str) -> AbstractAsyncContextManager[tuple[int, ...]]:
+        """Surrounds the commit. Yields the end offsets of the new topic."""
+
+
 class LogValidator(Protocol):
     """Detects a log that was replaced by an older copy, and blocks the affected topics."""
+
+    @property
+    def replacements(self) -> TopicReplacements:
+        """Makes the log follow the catalog when a collection is replaced."""
 
     async def start(self) -> None:
         """Starts to compare the log's offsets with the positions of the shards."""

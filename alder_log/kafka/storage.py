@@ -152,13 +152,16 @@ class KafkaStorage:
         self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
 
     def put_topic(self, topic: TopicSpec) -> None:
-        """Creates a topic.
+        """Creates a topic, or gives a staged topic its final name.
 
         The topic is registered in the state topic before it is created in Kafka, so a crash can't
         leave a Kafka topic that the log does not know about.
         """
         for known in self._state.topics():
             if known.key == topic.key and known.name != topic.name:
+                if known.final_name == topic.name:
+                    self._commit({state.TOPIC + topic.key: topic.to_json()})
+                    return
                 raise conflict(
                     f"the topic {self._url.topic(known).topic} has records of another collection "
                     f"named {known.name}, and Kafka topics can't be renamed; delete the topic, "

@@ -12,7 +12,7 @@ from alder.common_errors import over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
-from controller.changes import CatalogState, Change, PutCollection
+from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import connectors, requests
 from controller.nodes import check_upgraded
 from controller.placement.new_shards import open_leaves, place_shards
@@ -30,7 +30,7 @@ def created(
     request: catalog_pb2.CreateCollectionRequest,
     topic: log_pb2.CreateTopicResponse,
     settings: ControllerSettings,
-) -> Sequence[Change]:
+) -> Sequence[PutCollection]:
     """Returns the catalog change that adds a collection.
 
     Raises AlderError(ALREADY_EXISTS, LIMIT, UNAVAILABLE).
@@ -78,16 +78,27 @@ def all_created(
     return changes
 
 
-def check_replacement(
-    state: CatalogState, request: catalog_pb2.CreateCollectionRequest, settings: ControllerSettings
-) -> None:
-    """Raises the errors that the creation would raise once the old collection is dropped."""
+def replacement(
+    state: CatalogState,
+    request: catalog_pb2.CreateCollectionRequest,
+    settings: ControllerSettings,
+    topic_id: str,
+    ends: tuple[int, ...],
+) -> Sequence[Change]:
+    """Like :func:`created`, in place of any collection of that name and of its rebuild.
+
+    ``ends`` has the end offset of each partition of the new topic.
+    """
     collections = state.snapshot.collections
     others = {name: one for name, one in collections.items() if one.log_topic != request.name}
     IDENTITY.get().check_count("collections", {one.log_topic for one in others.values()})
-    topic = log_pb2.CreateTopicResponse(partitions=requests.log_partitions(request, settings))
+    topic = log_pb2.CreateTopicResponse(topic_id=topic_id, partitions=len(ends))
     dropped = replace(state, snapshot=replace(state.snapshot, collections=others))
-    created(dropped, request, topic, settings)
+    (put,) = created(dropped, request, topic, settings)
+    return (
+        *map(RemoveCollection, sorted(collections.keys() - others.keys() - {request.name})),
+        PutCollection(replace(put.collection, initial_ends=ends if any(ends) else ())),
+    )
 
 
 def _spread(snapshot: Snapshot) -> int:

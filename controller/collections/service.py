@@ -7,7 +7,7 @@ a crash between them leaves a consistent state.
 import asyncio
 import time
 from collections.abc import AsyncIterator, Container, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from typing import Final
 
@@ -21,7 +21,7 @@ from alder.catalog.postgres_url import TableUrl
 from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid, unsupported
 from alder.v1 import catalog_pb2, common_pb2, erasure_pb2, log_pb2
-from alder_common.interfaces.log_validator import LogValidator
+from alder_common.interfaces.log_validator import LogValidator, TopicReplacements
 from alder_common.interfaces.tiers import LogClient, SourceReach
 from alder_common.rpc.caller import IDENTITY
 from controller.catalog import Catalog, Decision
@@ -40,7 +40,7 @@ from controller.collections import (
     table_copies,
     verdicts,
 )
-from controller.collections.creation import all_created, check_replacement
+from controller.collections.creation import all_created, replacement
 from controller.collections.partitions import registered
 from controller.collections.rebuild_start import checked_copy
 from controller.collections.transformations import checked_ordinal_bits
@@ -48,6 +48,8 @@ from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
 _ANSWER_MARGIN_S: Final = 0.1
+_STAGED_S: Final = 60.0
+"""How long the log keeps the empty topic of a replacement that nobody has reserved."""
 _LEAF_WAIT_S: Final = 10.0
 """How long creating a collection waits for a live leaf, if the request has no deadline."""
 
@@ -97,7 +99,7 @@ class CollectionRequests:
     ) -> catalog_pb2.CreateCollectionResponse:
         """Creates a collection and its log topic, and assigns the shards to leaves.
 
-        Waits if no leaf is live. With ``or_replace``, it drops the old collection after all checks.
+        Waits if no leaf is live. With ``or_replace``, one commit replaces the old collection.
 
         If the topic exists but the collection does not, an earlier attempt failed halfway. The
         existing topic is then reused, because records may have been appended to it.
@@ -108,19 +110,25 @@ class CollectionRequests:
         self._catalog.check_open()
         connectors.complete_request(request)
         requests.check_create(request, self._settings)
-        if request.name in self.snapshot.collections and not request.or_replace:
+        if request.name in self.snapshot.collections and not (request.or_replace or request.stage):
             raise requests.already_exists(request.name)
         definitions.check_unused(self.snapshot, request.name)
         bits = await checked_ordinal_bits(request.settings.transform_sql)
         request.settings.ordinal_bits = bits
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)
-        if request.or_replace and (old := self.snapshot.collections.get(request.name)):
-            check_replacement(self._catalog.state, request, self._settings)
-            # The topic exists, so the log only checks the number of partitions.
-            await self._create_topic(request, timeout_s)
-            async with self._released(old, [one.name for one in old.sources]):
-                made = await self._catalog.uninterrupted(self._replace(request, timeout_s))
+        if request.stage:
+            topic_id = await self._catalog.uninterrupted(self._stage(request, 0.0))
+            return catalog_pb2.CreateCollectionResponse(staged_topic_id=topic_id)
+        old = self.snapshot.collections.get(request.name)
+        if request.or_replace and (old or request.staged_topic_id):
+            topic_id = request.staged_topic_id or await self._catalog.uninterrupted(
+                self._stage(request, _STAGED_S)
+            )
+            async with (
+                self._released(old, [one.name for one in old.sources]) if old else nullcontext()
+            ):
+                made = await self._catalog.uninterrupted(self._replace(request, topic_id))
         else:
             made = await self._catalog.uninterrupted(self._create([request], timeout_s))
         return catalog_pb2.CreateCollectionResponse(
@@ -425,12 +433,26 @@ class CollectionRequests:
         topic = log_pb2.CreateTopicRequest(topic=request.name, partitions=partitions)
         return await self._log.create_topic(topic, timeout_s)
 
+    @property
+    def _replacements(self) -> TopicReplacements:
+        if self._guard is None:
+            raise unsupported("this controller does not keep the log, so it can't replace a table")
+        return self._guard.replacements
+
+    async def _stage(self, request: catalog_pb2.CreateCollectionRequest, keep_s: float) -> str:
+        partitions = requests.log_partitions(request, self._settings)
+        replacement(self._catalog.state, request, self._settings, "", (0,))  # Only for its errors.
+        return await self._replacements.stage(request.name, partitions, keep_s)
+
     async def _replace(
-        self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
+        self, request: catalog_pb2.CreateCollectionRequest, topic_id: str
     ) -> Snapshot:
-        drop = catalog_pb2.DropCollectionRequest(name=request.name, keep_readers=True)
-        await self._drop(drop, timeout_s)
-        return await self._create([request], timeout_s)
+        async with self._defining, self._replacements.committing(request.name, topic_id) as ends:
+            definitions.check_unused(self.snapshot, request.name)
+            state = await self._catalog.change(
+                lambda now: replacement(now, request, self._settings, topic_id, ends)
+            )
+        return state.snapshot
 
     async def _drop(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None

@@ -4,7 +4,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -29,6 +29,8 @@ ROWS_STORED: Final = "rows_stored"
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time a statement waits for its rows to become visible."""
 _RELEASE_S_MAX: Final = 5.0
+RENEW_S: Final = 15.0
+"""How often a reservation is renewed, which the log keeps for at most a minute."""
 _KEPT_BYTES_MAX: Final = 64 << 20
 """The parts of a larger statement are made twice, instead of staying in memory."""
 
@@ -157,29 +159,46 @@ class Stored(NamedTuple):
     warnings: Sequence[str] = ()
 
 
-@asynccontextmanager
-async def reserved(run: Run, server: Server, name: str) -> AsyncIterator[int]:
-    """Keeps other writes away from a name, and yields the number that :func:`commit` then needs.
+@dataclass(eq=False, repr=False)
+class Reservation:
+    """Keeps other writes away from a name. :func:`commit` needs its ``number``."""
 
-    Raises AlderError(CONFLICT) if the statement has read the collection, and it has changed since.
-    """
-    request = log_pb2.AppendRequest(topic=name, partition=-1, statement=_as_read(read_end(run)))
-    request.statement.reservation = 1 + secrets.randbits(62)
+    run: Run
+    server: Server
+    name: str
+    number: int = field(default_factory=lambda: 1 + secrets.randbits(62))
 
-    async def reserve(seconds: float) -> None:
-        request.statement.reserve_s = seconds
+    async def renew(self) -> None:
+        """Raises AlderError(CONFLICT) if the collection has changed since the statement read it."""
+        await self._reserve(self.server.queries.left_s(self.run))
+
+    @asynccontextmanager
+    async def held(self) -> AsyncIterator["Reservation"]:
+        """Reserves the name, and releases it afterwards."""
+        renewing = asyncio.create_task(self._keep_renewing())
         try:
-            await server.guarded_log.append(as_stream(request), seconds or _RELEASE_S_MAX)
+            await self.renew()
+            yield self
+        finally:
+            renewing.cancel()
+            await self._reserve(0)
+
+    async def _keep_renewing(self) -> None:
+        while True:
+            await asyncio.sleep(RENEW_S)
+            with suppress(AlderError):
+                await self.renew()
+
+    async def _reserve(self, seconds: float) -> None:
+        statement = _as_read(read_end(self.run))
+        statement.reservation, statement.reserve_s = self.number, seconds
+        request = log_pb2.AppendRequest(topic=self.name, partition=-1, statement=statement)
+        try:
+            await self.server.guarded_log.append(as_stream(request), seconds or _RELEASE_S_MAX)
         except AlderError as error:
             # The log of an earlier release takes this for an empty append.
             if seconds and error.reason is not Reason.UNKNOWN_COLLECTION:
                 raise
-
-    try:
-        await reserve(server.queries.left_s(run))
-        yield request.statement.reservation
-    finally:
-        await reserve(0)
 
 
 def _as_read(read: LogEnd | None) -> log_pb2.StatementPart:

@@ -12,14 +12,22 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, Records, Stored, commit, reserved, written
+from aggregator.commands.writes.appending import (
+    WRITTEN,
+    Records,
+    Reservation,
+    Stored,
+    commit,
+    written,
+)
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
-from alder.catalog.model import COLUMNS_MAX, RULES_NEWEST, Collection
+from alder.catalog.model import COLUMNS_MAX, LOG_SOURCE, RULES_NEWEST, Collection
 from alder.catalog.periods import parse_period
+from alder.catalog.sources import Source
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
@@ -80,6 +88,9 @@ class CreateCollection:
         types = await declared_types(run, server, self.sql)
         for column, sql_type in zip(self.request.settings.columns, types, strict=True):
             column.sql_type = sql_type
+        if self.request.or_replace:
+            await _replace(run, server, self.request)
+            return Answer.of_rows(WRITTEN, [(0, None)])
         async with new_collection(run, server, self.request):
             return Answer.of_rows(WRITTEN, [(0, None)])
 
@@ -96,16 +107,61 @@ class CreateCollection:
             sql_type = columns.plain_type(columns.sql_type(field))
             request.settings.columns.add(name=key, sql_type=sql_type)
         rows, warnings = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
-        # Whatever can refuse the rows belongs here, while a table that they replace still exists.
         planned = _planned(request)
         records = Records.of_rows(planned, rows, [*source.warnings, *warnings])
         filling = replace(run, prepared=None)  # What the query has read is not the new table.
         await records.check(filling, server, planned)
-        async with (
-            reserved(run, server, request.name) as reservation,
-            new_collection(run, server, request) as collection,
-        ):
-            return await commit(filling, server, collection, records, reservation)
+        async with Reservation(run, server, request.name).held() as reservation:
+            if not (request.or_replace and (topic_id := await _stage(run, server, request))):
+                async with new_collection(run, server, request) as collection:
+                    return await commit(filling, server, collection, records, reservation.number)
+            staged = replace(planned, sources=(Source(LOG_SOURCE, "", topic_id=topic_id),))
+            try:
+                stored = await commit(filling, server, staged, records, reservation.number)
+            except AlderError as error:
+                # The count of stored rows in the error is that of the staged topic.
+                cause = error.__cause__ if isinstance(error.__cause__, AlderError) else error
+                message = f"{request.name} was not replaced: {cause.message}"
+                raise AlderError(cause.reason, message, cause.retry_s) from error
+            await reservation.renew()
+            request.staged_topic_id = topic_id
+            await _replace(run, server, request)
+            return stored
+
+
+async def _stage(run: Run, server: Server, request: CreateCollectionRequest) -> str:
+    """Creates the topic for a replacement's rows, and returns its id; "" during an upgrade."""
+    _check_columns(request)
+    staging = deepcopy(request)
+    # A controller that does not know `stage` must not drop the table.
+    staging.stage, staging.or_replace = True, False
+    try:
+        response = await server.catalog.create_collection(staging, server.queries.left_s(run))
+    except AlderError as error:
+        if error.reason is not Reason.ALREADY_EXISTS:
+            raise
+        return ""
+    return response.staged_topic_id
+
+
+async def _replace(run: Run, server: Server, request: CreateCollectionRequest) -> None:
+    """Unlike :func:`new_collection`, it never drops the new table, which is complete."""
+    _check_columns(request)
+    created = await server.catalog.create_collection(request, server.queries.left_s(run))
+    if request.staged_topic_id not in (
+        "",
+        Collection.from_proto(created.collection).source(LOG_SOURCE).topic_id,
+    ):
+        raise unsupported(
+            f"a controller of an earlier release took over, and left {request.name} empty; finish the upgrade"
+        )
+    await wait_for_revision(server, run, created.revision)
+
+
+def _check_columns(request: CreateCollectionRequest) -> None:
+    if len(request.settings.columns) > COLUMNS_MAX:
+        raise over_limit(f"a table may declare at most {COLUMNS_MAX} columns")
+    columns.check_distinct([one.name for one in request.settings.columns])
 
 
 def _planned(request: CreateCollectionRequest) -> Collection:
@@ -138,9 +194,7 @@ async def new_collection(
     run: Run, server: Server, request: CreateCollectionRequest
 ) -> AsyncIterator[Collection]:
     """Creates a collection, and drops it again if filling it fails."""
-    if len(request.settings.columns) > COLUMNS_MAX:
-        raise over_limit(f"a table may declare at most {COLUMNS_MAX} columns")
-    columns.check_distinct([one.name for one in request.settings.columns])
+    _check_columns(request)
     created = await server.catalog.create_collection(request, timeout_s=server.queries.left_s(run))
     try:
         if created.collection.settings.columns != request.settings.columns:

@@ -1,10 +1,15 @@
 """CREATE OR REPLACE TABLE, ALTER TABLE ... ADD and materialized views."""
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 from listening_server import listening
 from postgres_client import connected
 
 import alder
+from aggregator.commands.writes import create
+from alder.common_errors import unavailable
 
 
 @pytest.fixture(scope="module")
@@ -56,6 +61,43 @@ def test_a_refused_replacement_keeps_the_table(ask):
         with pytest.raises(alder.Error, match=message):
             ask(f"CREATE OR REPLACE TABLE {rest}")
         assert ask("FROM v") == [("x",)], rest
+
+
+def test_readers_see_all_old_or_all_new_rows(server, ask):
+    sql = "CREATE OR REPLACE TABLE t AS SELECT range AS n, {} AS v FROM range(25000)".format
+    ask(sql(0))
+    seen = []
+    with ThreadPoolExecutor(1) as threads, server.connect() as reader:
+        writing = threads.submit(lambda: [ask(sql(version)) for version in range(1, 5)])
+        while not writing.done():
+            [row] = reader.execute("SELECT count(*), min(v), max(v) FROM t").fetchall()
+            seen.append(row)
+        writing.result()
+    assert set(seen) <= {(25_000, version, version) for version in range(5)}
+    assert seen == sorted(seen)
+
+
+def test_a_replacement_that_fails_while_it_stores_rows_keeps_the_table(server, ask, monkeypatch):
+    seen = []
+
+    def read():
+        with server.connect() as reader:
+            seen.extend(reader.execute("FROM t").fetchall())
+
+    async def commit(*arguments, real=create.commit):
+        await real(*arguments)
+        await asyncio.to_thread(read)
+        raise unavailable("the disk is full")
+
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    monkeypatch.setattr(create, "commit", commit)
+    with pytest.raises(alder.Error, match="t was not replaced"):
+        ask("CREATE OR REPLACE TABLE t AS SELECT 2 AS n")
+    monkeypatch.undo()
+    ask("INSERT INTO t VALUES (3)")
+    assert (seen, ask("FROM t ORDER BY n")) == ([(1,)], [(1,), (3,)])
+    ask("CREATE OR REPLACE TABLE t AS SELECT 4 AS n")
+    assert ask("FROM t") == [(4,)]
 
 
 def test_added_columns_reach_cached_plans_and_convert_values(ask):
