@@ -8,8 +8,10 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.arrow_take import decode_dictionary
 from alder.conversion.arrow_ipc import to_bytes
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import single_array
 
 TERMS_MAX: Final = 1000
 """The maximum number of semi-join filter values that are looked up individually in indexes."""
@@ -34,7 +36,9 @@ def is_among(column: pa.Array | pa.ChunkedArray, values: pa.Array) -> pa.Array |
 
 
 def _plain(column: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
-    return column.cast(column.type.value_type) if pa.types.is_dictionary(column.type) else column
+    return (
+        decode_dictionary(single_array(column)) if pa.types.is_dictionary(column.type) else column
+    )
 
 
 def common(keys: Sequence[pa.Array]) -> pa.Array:

@@ -106,6 +106,8 @@ def from_bytes(data: bytes | memoryview) -> pa.Table:
         with pa.ipc.open_stream(pa.py_buffer(data), options=options) as reader:
             table = reader.read_all()
         table.validate(full=True)
+    except MemoryError:
+        raise  # It may be an ArrowException too, but is no sign of damage.
     except (pa.ArrowException, OSError) as error:
         raise corrupt(f"the rows are not a valid Arrow stream: {error}") from error
     return table

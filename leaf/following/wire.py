@@ -11,6 +11,7 @@ import pickle
 import socket
 import struct
 from collections.abc import Sequence
+from functools import cache, cached_property
 from typing import Any, Final
 
 import pyarrow as pa
@@ -35,6 +36,22 @@ class _Pickler(pickle.Pickler):
             return None
         self._tables.append(value)
         return len(self._tables)
+
+    def reducer_override(self, value: Any) -> Any:
+        """Leaves out cached properties, which other threads may add while this one pickles."""
+        kind: type = type(value)
+        if not (cached := _cached_names(kind)):
+            return NotImplemented
+        create, arguments, _, *items = value.__reduce_ex__(pickle.HIGHEST_PROTOCOL)
+        # Unlike a loop over the dictionary, copying it lets no other thread run.
+        state = {name: one for name, one in vars(value).copy().items() if name not in cached}
+        return create, arguments, state, *items
+
+
+@cache
+def _cached_names(kind: type) -> frozenset[str]:
+    members = (member for base in kind.__mro__ for member in vars(base).items())
+    return frozenset(name for name, one in members if isinstance(one, cached_property))
 
 
 class _Unpickler(pickle.Unpickler):

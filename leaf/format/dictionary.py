@@ -258,6 +258,8 @@ def _tagged(terms: pa.Array) -> bytes:
 def _untagged(payload: memoryview, what: str) -> pa.Array:
     try:
         return decode_values(payload[1:], _KINDS[bytes(payload[:1])], TERMS_MAX)
+    except MemoryError:
+        raise  # It may be an ArrowException too, but is no sign of damage.
     except (LookupError, ValueError, struct.error, pa.ArrowException) as error:
         raise corrupt(f"{what} can't be decoded: {error}") from error
 

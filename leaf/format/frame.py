@@ -93,6 +93,8 @@ def all_unframed(blocks: Sequence[bytes], what: str) -> list[memoryview]:
         frames = b"".join([bodies[at] for at in compressed])
         total = sum(sizes[at] for at in compressed)
         payloads = memoryview(_ZSTD.decompress(frames, total)).cast("B")
+    except MemoryError:
+        raise  # It may be an ArrowException too, but is no sign of damage.
     except (zstandard.ZstdError, pa.ArrowException, OSError) as error:
         raise corrupt(f"{what} can't be decompressed: {error}") from error
     begin = 0

@@ -1,8 +1,9 @@
 """The maintenance loop of a leaf: syncs the WALs of shards, seals live tails, merges segments.
 
 At most one seal runs per shard and one merge per leaf, while pushes and queries continue. A failed
-seal or merge changes nothing and is retried. While the disk has too little free space, pushes are
-rejected and nothing is sealed or merged, but queries are still served.
+seal or merge changes nothing and is retried, in smaller pieces if it keeps failing. While the disk
+has too little free space, pushes are rejected and nothing is sealed or merged, but queries are
+still served.
 """
 
 import asyncio
@@ -20,7 +21,7 @@ from alder_common.processes.memory_allocator import give_back_memory
 from alder_common.tasks.supervisor import report_failure
 from alder_common.telemetry.latency import LATENCIES, Timed
 from leaf.node.open_shards import ShardKey, Shards
-from leaf.node.worker_processes import WorkerProcesses
+from leaf.node.worker_processes import WorkerProcesses, on_build_failure
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
@@ -275,6 +276,9 @@ class Maintenance:
                     self._merge_from_s[key] = self._clock() + MERGE_RETRY_S
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
+                except Exception:
+                    self._merge_from_s[key] = self._clock() + self._settings.retry_s
+                    raise
 
     def _merge_on_thread(self, key: ShardKey, shard: Shard) -> None:
         shard.compaction.purge()
@@ -291,6 +295,7 @@ class Maintenance:
         try:
             with (
                 LATENCIES.timing(Timed.SEGMENT_MERGE),
+                on_build_failure(partial(shard.compaction.note_failure, plan)),
                 self._workers.merging(lambda: self._shards.get(key) is shard, workers) as compute,
             ):
                 shard.compaction.merge(plan, compute, workers)
@@ -336,10 +341,15 @@ class Maintenance:
                 plan = await loop.run_in_executor(self._threads, shard.sealing.begin)
                 if plan is None:
                     break
+                if plan.plain:
+                    logger.warning("sealing rows of shard %s without indexes, after failures", key)
                 try:
-                    with LATENCIES.timing(Timed.SEGMENT_SEAL):
+                    with (
+                        LATENCIES.timing(Timed.SEGMENT_SEAL),
+                        on_build_failure(partial(shard.sealing.note_failure, plan)),
+                    ):
                         sealed = await self._workers.seal(
-                            plan.tail, plan.cluster_by, plan.indexes, self._threads
+                            plan.tail, plan.cluster_by, plan.indexes, self._threads, plan.plain
                         )
                     await loop.run_in_executor(self._threads, shard.sealing.publish, plan, sealed)
                 except AlderError as error:

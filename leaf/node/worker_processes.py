@@ -24,6 +24,7 @@ from typing import ParamSpec, TypeVar
 
 from alder.catalog.index_settings import IndexSetting
 from alder.common_errors import unavailable
+from alder.errors import AlderError
 from alder_common.tasks.lanes import stopped
 from leaf.node.worker_pools import low_priority_pool, merge_pool, seal_pool
 from leaf.segment.builder import SealedSegment, seal
@@ -59,6 +60,7 @@ class WorkerProcesses:
         cluster_by: Sequence[str],
         indexes: Sequence[IndexSetting],
         threads: Executor,
+        plain: bool = False,
     ) -> SealedSegment:
         """Builds a segment from live tail chunks, in a worker process.
 
@@ -73,7 +75,9 @@ class WorkerProcesses:
                 rest = await loop.run_in_executor(threads, MappedRows, self._directory, tables)
                 paths.append(rest.path)
             executor = self._given_executor or self._seal_pool()
-            return await loop.run_in_executor(executor, _seal_files, paths, cluster_by, indexes)
+            return await loop.run_in_executor(
+                executor, _seal_files, paths, cluster_by, indexes, plain
+            )
         except BrokenExecutor as error:
             self._own_pool = None
             raise unavailable("the seal worker process died; it will be restarted") from error
@@ -173,12 +177,28 @@ class _ProcessCompute:
             raise unavailable("the merge worker process died; it will be restarted") from error
 
 
+@contextmanager
+def on_build_failure(note: Callable[[], None]) -> Iterator[None]:
+    """Calls ``note`` if the block fails in a way that its rows may have caused.
+
+    That is an unexpected error or a dead worker. A full disk or a damaged block is no reason to
+    build another kind of segment.
+    """
+    try:
+        yield
+    except Exception as error:
+        if not isinstance(error, AlderError) or isinstance(error.__cause__, BrokenExecutor):
+            note()
+        raise
+
+
 def _do_nothing() -> None:
     """Does nothing. Submitting it to a pool makes the pool start a worker process early."""
 
 
 def _seal_files(
-    paths: Sequence[Path], cluster_by: Sequence[str], indexes: Sequence[IndexSetting]
+    paths: Sequence[Path], cluster_by: Sequence[str], indexes: Sequence[IndexSetting], plain: bool
 ) -> SealedSegment:
     """Seals the tables in these files into a segment. It runs in a worker process."""
-    return seal([table for path in paths for table in mapped_tables(path)], cluster_by, indexes)
+    tables = [table for path in paths for table in mapped_tables(path)]
+    return seal(tables, cluster_by, indexes, plain)

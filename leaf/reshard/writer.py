@@ -3,6 +3,7 @@
 Writes skip the write-ahead log: an unfinished store is deleted, so it never needs recovery.
 """
 
+import logging
 import threading
 from collections.abc import Mapping
 
@@ -20,6 +21,8 @@ from leaf.segment.builder import seal
 from leaf.segment.files import BlockWriter
 from leaf.settings import LeafSettings
 from leaf.shard.tombstone_changes import TOMBSTONES_PER_BLOCK
+
+logger = logging.getLogger(__name__)
 
 
 class ChildWriter:
@@ -103,7 +106,13 @@ class ChildWriter:
         self._digest = combined(self._digest, digest_rows(seeds, rows))
 
     def _seal(self) -> None:
-        sealed = seal(self._unsealed, self._kept.cluster_by_paths, self._kept.indexes)
+        arguments = self._unsealed, self._kept.cluster_by_paths, self._kept.indexes
+        try:
+            sealed = seal(*arguments)
+        except Exception:
+            # The old shard may have these rows in the plain encoding for the same reason.
+            logger.exception("a segment of the new shard could not be built; omitting its indexes")
+            sealed = seal(*arguments, plain=True)
         writer = BlockWriter(self._store, len(self._segments), threading.RLock())
         writer.put(sealed.blocks)
         self._segments.append(SegmentEntry(writer.segment, sealed.rows, writer.finish()))

@@ -26,7 +26,7 @@ from leaf.engine.projection import is_stored, reads_lists
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.scan import list_reads
-from leaf.scan.batches import engine_schema
+from leaf.scan.batches import BATCH_BYTES_MAX, CODED, engine_schema
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.raw_blocks import FORMS
@@ -108,6 +108,12 @@ def flat_rows(selected: SelectedRows, streams: Streams, needs: ColumnNeeds) -> S
         raise Unsupported
     needs = replace(needs, stored=("_birth", *needs.stored))
     rows = list_reads.record_batch(batch, needs, engine_schema(needs, needs.schema().names, []))
+    # A lookup copies a document's strings for each element, whereas a scan repeats only codes.
+    lengths = (pc.binary_length(one.dictionary) for one in rows.columns if one.type == CODED)
+    if rows.nbytes * len(rows) > BATCH_BYTES_MAX and (
+        sum(pc.max(one).as_py() or 0 for one in lengths) * len(rows) > BATCH_BYTES_MAX
+    ):
+        raise Unsupported
     return SelectedRows(MemtableChunk(0, pa.Table.from_batches([rows])), None)
 
 

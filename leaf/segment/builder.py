@@ -85,8 +85,13 @@ def seal(
     tables: Sequence[pa.Table],
     cluster_by: Sequence[str] = (),
     indexes: Sequence[IndexSetting] = (),
+    plain: bool = False,
 ) -> SealedSegment:
-    """Builds a segment from tables of rows. The rows must have distinct row ids."""
+    """Builds a segment from tables of rows. The rows must have distinct row ids.
+
+    The ``plain`` encoding is the fallback after failures. It has no document templates,
+    dictionaries, member columns or indexes of fields. Queries give the same results, more slowly.
+    """
     # The rows of different partitions are interleaved, so this usually leaves them fully sorted.
     tables = sorted(tables, key=lambda one: one.column("_birth")[:1].to_pylist())
     table = pa.concat_tables(tables, promote_options="default")
@@ -96,7 +101,7 @@ def seal(
         keys = [single_array(table[name]) for name in key_columns(cluster_by, table.column_names)]
         table = table.take(row_order(keys, row_ids))
     entries = sorted_entries(table)
-    sparse, columns, blocks = seal_sparse(0, entries, WORDS_ONLY)
+    sparse, columns, blocks = seal_sparse(0, entries, NONE if plain else WORDS_ONLY)
     # The chunks of a column are concatenated only when it is its turn, to save memory.
     arrays = {
         name: column
@@ -106,7 +111,7 @@ def seal(
     if "_doc" in arrays:
         fields = {name: arrays[name] for name in arrays if name not in SYSTEM_COLUMNS}
         # Rebuilding these documents would read many columns, each for a few rows.
-        as_text = [one.rows for one in entries.values()]
+        as_text = [np.arange(len(table))] if plain else [one.rows for one in entries.values()]
         documents = templated(arrays.pop("_doc"), fields, arrays.pop(LAYOUTS, None), as_text)
         if documents.templates is not None:
             columns[TEMPLATES], parts = template_column(len(columns), documents.templates)
@@ -116,7 +121,7 @@ def seal(
     large = [
         path_of(name)
         for name, values in arrays.items()
-        if name.startswith("json:") and _is_large(single_array(values))
+        if name.startswith("json:") and not plain and _is_large(single_array(values))
     ]
     lists: dict[str, ListsMeta] = {}
     for field in large:
@@ -130,8 +135,9 @@ def seal(
         blocks.extend(parts)
     for name, values in arrays.items():
         tag = tag_of(name, bool(cluster_by))
-        wanted = index_of(name, indexes)
-        columns[name], parts = seal_column(len(columns), tag, single_array(values), wanted)
+        wanted = index_of(name, indexes, plain)
+        encode = plain_column if plain else seal_column
+        columns[name], parts = encode(len(columns), tag, single_array(values), wanted)
         blocks.extend(parts)
     first, last = (tuple(ends(row_ids).tolist()) for ends in (first_row_ids, last_row_ids))
     meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse, first)
@@ -301,11 +307,11 @@ def plain_pages(
     return _pages(number, values, page_rows, first_row, zone_of_rows, scaled)
 
 
-def index_of(name: str, indexes: Iterable[IndexSetting]) -> str:
+def index_of(name: str, indexes: Iterable[IndexSetting], plain: bool = False) -> str:
     """The kind of index that the collection's settings request for a column."""
     if name in SYSTEM_COLUMNS:
         return WITHOUT_WORDS
-    return wanted_kind(indexes, split_column_name(name)[1])
+    return NONE if plain else wanted_kind(indexes, split_column_name(name)[1])
 
 
 def member_index_of(field: str, indexes: Iterable[IndexSetting]) -> str:

@@ -76,7 +76,8 @@ class MergePlan:
 
     Rows are sorted by the paths in ``cluster_by``. ``indexes`` are the collection's index settings.
     ``dropped`` lists, for each input segment, the rows to leave out; it is empty if all rows are
-    kept. ``history`` is a second output of the same inputs, which has their dead rows.
+    kept. ``history`` is a second output of the same inputs, which has their dead rows. A ``plain``
+    merge builds no dictionaries, no indexes of fields, and no new member columns.
     """
 
     segment: int
@@ -85,6 +86,7 @@ class MergePlan:
     dropped: tuple[NDArray[np.int64], ...] = ()
     indexes: tuple[IndexSetting, ...] = ()
     history: "MergePlan | None" = None
+    plain: bool = False
 
     @property
     def outputs(self) -> list["MergePlan"]:
@@ -163,7 +165,10 @@ class _Merge:
             if counts := merge._add_entries(columns, tag, paths, sources, order):
                 sparse[tag] = counts
         lists: dict[str, ListsMeta] = {}
-        for field in (fields := large_fields(self._metas)):
+        fields = large_fields(self._metas)
+        if plan.plain:
+            fields = [one for one in fields if any(one in meta.lists for meta in self._metas)]
+        for field in fields:
             del names[f"json:{field}"]
             limit = columns_per_field(len(fields))
             own = prepared(field, self._inputs, opened, order, limit, self._compute)
@@ -172,7 +177,7 @@ class _Merge:
                 lists[field] = merge._add_members(columns, field, own)
 
         def merged(number: int, name: str) -> ColumnMeta | None:
-            return self._column(number, name, order, index_of(name, plan.indexes))
+            return self._column(number, name, order, index_of(name, plan.indexes, plan.plain))
 
         with ThreadPoolExecutor(workers, "leaf-merge") as threads:
             found = threads.map(merged, count(len(columns)), names)
@@ -199,7 +204,8 @@ class _Merge:
             return {}
         columns[rows] = merged.rows
         self._writer.put(merged.blocks)
-        if meta := self._column_in_runs(len(columns), values, merged.order, WORDS_ONLY):
+        wanted = NONE if self._plan.plain else WORDS_ONLY
+        if meta := self._column_in_runs(len(columns), values, merged.order, wanted):
             columns[values] = meta
         return merged.counts
 
@@ -207,7 +213,7 @@ class _Merge:
         self, columns: dict[str, ColumnMeta], field: str, lists: PreparedLists
     ) -> ListsMeta:
         """Merges member columns, each in the order of the elements that are its rows."""
-        wanted = member_index_of(field, self._plan.indexes)
+        wanted = NONE if self._plan.plain else member_index_of(field, self._plan.indexes)
         tables = set(map(table_of, lists.names))
         rows, starts = {"": len(lists.order)}, {}
         waiting = [("", lists.order)]
@@ -247,7 +253,8 @@ class _Merge:
 
     def _column(self, number: int, name: str, order: Order, wanted: str) -> ColumnMeta | None:
         """Merges and writes one column. Returns its metadata, or None if no row has a value."""
-        if has_index(tag_of(name)) or tag_of(name) in (LIST, OBJECT) or name == TEMPLATES:
+        is_indexed = has_index(tag_of(name)) and not self._plan.plain
+        if is_indexed or tag_of(name) in (LIST, OBJECT) or name == TEMPLATES:
             parts = self._whole_parts(name)
             if parts is not None:
                 merged = self._compute(

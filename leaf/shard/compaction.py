@@ -28,6 +28,7 @@ from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
 from leaf.shard.expiry import ExpiryTracker, are_obsolete, oldest_cut, rows_dropped
 from leaf.shard.merge_choice import MergeState, next_merge, splits
+from leaf.shard.merge_failures import MergeFailures
 from leaf.shard.state import ReplicaState
 from leaf.shard.tombstone_changes import TombstoneChange, archived, without
 from leaf.snapshot.view import ShardView
@@ -75,6 +76,7 @@ class Compaction:
         self.archiving: Final = threading.Lock()
         """While it is held, no segment gets a new number, or its new dead rows would be lost."""
         self._reserved: frozenset[int] = frozenset()
+        self._failures = MergeFailures()
         self._choice: tuple[tuple[object, ...], Sequence[SegmentEntry]] = (), ()
 
     @property
@@ -173,7 +175,8 @@ class Compaction:
             return None
         dropped = rows_dropped(view, inputs)
         plan = MergePlan(0, inputs, collection.cluster_by_paths, dropped, collection.indexes)
-        plan = self._with_history(plan, chosen, view)
+        plain = self._failures.recent(self._clock()).needs_plain(inputs[0])
+        plan = self._with_history(replace(plan, plain=plain), chosen, view)
         with replica.lock:
             if self._merge is not None or not replica.manifest.numbers - self._reserved >= {
                 *inputs
@@ -267,6 +270,11 @@ class Compaction:
                 for output in plan.outputs:
                     self._replica.segments.discard(output.segment)
 
+    def note_failure(self, plan: MergePlan) -> None:
+        """Records that a merged segment could not be built, so that later plans are smaller."""
+        now_s = self._clock()
+        self._failures = self._failures.recent(now_s).with_failure(plan.inputs, now_s)
+
     def note_load_ended(self) -> None:
         """Lets the shard count as idle at once, until it receives rows again."""
         self._rows_born, self._last_row_s = self._replica.view.counters.rows_born, -inf
@@ -282,12 +290,13 @@ class Compaction:
         if self._is_cut_off:
             unavailable = unavailable.union(self._replica.segments.objects.copy())
         rest = self._expiry.droppable, self.with_erased, self._is_at_rest(), is_loading, unavailable
+        failures = self._failures.recent(self._clock())
         # The key holds no segment and no run, which would keep their blocks on disk.
-        key = entries, view.segments.scope_set, archive.identity, rest
+        key = entries, view.segments.scope_set, archive.identity, rest, failures
         if key != self._choice[0]:
             if [one.segment for one in entries] != [one.number for one in view.segments]:
                 return ()  # A commit has replaced the manifest, and is about to replace the view.
-            state = MergeState(entries, view.segments, archive, *rest)
+            state = MergeState(entries, view.segments, archive, *rest, failures)
             self._choice = key, next_merge(state, self._settings)
         return self._choice[1]
 

@@ -4,6 +4,7 @@
 2. Segments are merged by size (:mod:`leaf.shard.merge_policy`).
 3. A segment is rewritten if it has an outdated index, or to move its many dead rows to another.
 4. Old segments are merged with their neighbours in time, unless a bulk load is running.
+5. A segment that was set aside after failed merges is rewritten if most of its rows can go.
 
 Segments in which every row is dead are merged only with each other, unless they are small, so that
 current queries never read them.
@@ -21,6 +22,7 @@ from leaf.rows.tombstones import Archive
 from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
+from leaf.shard.merge_failures import MergeFailures
 from leaf.shard.merge_policy import MergePolicy, choose_merges, choose_old_merge, is_mostly_gone
 
 OLD_COLUMN_BYTES_MAX: Final = 512 << 20
@@ -43,7 +45,8 @@ class MergeState:
     with_erased: frozenset[int]
     is_at_rest: bool
     is_loading: bool
-    unavailable: frozenset[int] = frozenset()
+    unavailable: frozenset[int]
+    failures: MergeFailures
 
 
 def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEntry]:
@@ -51,6 +54,15 @@ def next_merge(state: MergeState, settings: LeafSettings) -> Sequence[SegmentEnt
     available = [one for one in state.entries if one.segment not in state.unavailable]
     if erased := [one for one in available if one.segment in state.with_erased]:
         return erased[:1]
+    usual = [one for one in available if not state.failures.is_set_aside(one.segment)]
+    if chosen := _choose_among(usual, state, settings):
+        return state.failures.shorten(chosen)
+    return [one for one in available if is_mostly_gone(one, state.droppable)][:1]
+
+
+def _choose_among(
+    available: Sequence[SegmentEntry], state: MergeState, settings: LeafSettings
+) -> Sequence[SegmentEntry]:
     policy = MergePolicy.on_disk(settings)
     dead = {number: len(rows) for number, rows in state.archive.dead.items()}
     weighed = _weighed(available, state.segments, policy)

@@ -14,7 +14,8 @@ class SealPlan:
     """The plan for one seal: the live tail chunks that become the segment number ``segment``.
 
     The chunks consist of all live tail blocks before block ``to_block``. The rows will be sorted by
-    the paths ``cluster_by``. ``indexes`` contains the collection's index settings.
+    the paths ``cluster_by``. ``indexes`` contains the collection's index settings. ``plain``
+    selects the fallback encoding.
     """
 
     segment: int
@@ -22,6 +23,7 @@ class SealPlan:
     tail: tuple[MemtableChunk, ...]
     cluster_by: tuple[str, ...] = ()
     indexes: tuple[IndexSetting, ...] = ()
+    plain: bool = False
 
 
 def tail_to_seal(

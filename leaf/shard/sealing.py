@@ -7,6 +7,9 @@ One commit adds the new segment to the manifest and deletes the live tail blocks
 replaces. If the leaf crashes before that commit, the segment's blocks (:mod:`leaf.segment.files`)
 are unreferenced, and are removed when the replica is next opened. After the commit, the disk space
 of the live tail blocks can be freed.
+
+If a segment can't be built twice, its rows are sealed in the plain encoding, and in pieces that are
+halved with each further failure. Otherwise the live tail would fill up, and ingestion would stop.
 """
 
 from dataclasses import replace
@@ -42,6 +45,8 @@ class Sealing:
         self._collection = collection
         self._settings = settings
         self._plan: SealPlan | None = None
+        self._failures = self._failed_to_block = 0
+        """How often building has failed, and the first block after those that it failed on."""
         self.freed_to_block = replica.manifest.sealed_to_block
         """The live tail blocks before this one no longer take disk space."""
 
@@ -74,10 +79,18 @@ class Sealing:
             view = self._replica.view
             if self._plan is not None or not view.tail_rows:
                 return None
-            tail, to_block = self._tail.begin_seal(view)
+            if view.tail[0].first_block >= self._failed_to_block:
+                self._failures = 0
+            halvings = max(0, self._failures - 1)
+            tail, to_block = self._tail.begin_seal(view, halvings)
             number, collection = self._replica.segments.new_number(), self._collection
             self._plan = SealPlan(
-                number, to_block, tail, collection.cluster_by_paths, collection.indexes
+                number,
+                to_block,
+                tail,
+                collection.cluster_by_paths,
+                collection.indexes,
+                plain=halvings > 0,
             )
             return self._plan
 
@@ -106,6 +119,11 @@ class Sealing:
             self._plan = None
             if not view.tail and any(chunk.file for chunk in plan.tail):
                 self._compaction.note_load_ended()
+
+    def note_failure(self, plan: SealPlan) -> None:
+        """Records that the segment of the running seal could not be built."""
+        self._failures += 1
+        self._failed_to_block = max(self._failed_to_block, plan.to_block)
 
     def end(self, plan: SealPlan) -> None:
         """Ends a seal. If its segment was not published, the rows stay in the live tail."""

@@ -94,10 +94,14 @@ class TailGrowth:
         """True if the tail has blocks that must be sealed at once."""
         return bool(view.tail) and view.tail[0].first_block < self.urgent_before
 
-    def begin_seal(self, view: ShardView) -> tuple[tuple[MemtableChunk, ...], int]:
-        """Returns the chunks for the next segment, and the number of the first block after them."""
+    def begin_seal(self, view: ShardView, halvings: int) -> tuple[tuple[MemtableChunk, ...], int]:
+        """Returns the chunks for the next segment, and the number of the first block after them.
+
+        The usual size of a segment is halved ``halvings`` times, down to one chunk.
+        """
         self._since_s = self._clock()
-        return tail_to_seal(view, *self._limits(any(chunk.file for chunk in view.tail)))
+        limits = self._limits(not halvings and any(chunk.file for chunk in view.tail))
+        return tail_to_seal(view, *(max(1, limit >> halvings) for limit in limits))
 
     def _limits(self, is_backlog: bool) -> tuple[int, int]:
         """The rows and bytes that fill a new segment."""

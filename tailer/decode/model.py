@@ -59,7 +59,7 @@ class Decoded:
     ``batch`` has one column per type and path, named by ``alder.catalog.field_types.column_name``
     and sorted by name. A column is null where the document has no value of that type at that path.
     ``kept`` has the input index (int64, ascending) of each row of ``batch``. ``overflow`` is true
-    if a path got no column because ``collection_fields_max`` was reached. ``first_seen`` has the
+    if a path got no column because the paths are too many or too long. ``first_seen`` has the
     paths that the decoder saw for the first time, even if all their values are null. ``repaired``
     has the valid JSON of each document that had to be repaired, by input index.
     """

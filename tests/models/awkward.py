@@ -122,3 +122,43 @@ def documents(rng, count, first=0, late=False):
     """Documents that are numbered by ``id``, and grouped by ``part``."""
     numbers = range(first, first + count)
     return [{"id": n, "part": rng.choice("abc"), **document(rng, late)} for n in numbers]
+
+
+SKEW_BYTES = 15 << 20
+SKEWS = {
+    "text": lambda size: {"note": "a long report " * (size // 14)},
+    "escaped_text": lambda size: {"note": 'a "line"\n' * (size // 12)},
+    "rare_field": lambda size: {"dump": "x" * size},
+    "dictionary_term": lambda size: {"level": "x" * size},
+    "other_type": lambda size: {"count": "x" * size},
+    "numbers": lambda size: {"sizes": list(range(size // 15))},
+    "strings": lambda size: {"labels": [f"w{n}" for n in range(size // 15)]},
+    "objects": lambda size: {"parts": [{"qty": n % 9} for n in range(size // 15)]},
+    "element": lambda size: {"labels": ["x" * size]},
+    "member": lambda size: {"parts": [{"sku": "x" * (size // 2), "rare": "y" * (size // 2)}]},
+    "text_beside_list": lambda size: {"note": "x" * (size // 2), "parts": [{"qty": 1}] * 5_000},
+    "name": lambda size: {"x" * size: 1},
+    "name_of_object": lambda size: {"x" * (size // 2): {f"m{n}": n for n in range(1_000)}},
+    "name_in_list": lambda size: {"parts": [{"x" * size: 1}]},
+    "key": lambda size: {"key": "x" * size},
+}
+"""Fields that give one document up to ``size`` bytes. At SKEW_BYTES, a list has 2**20 elements."""
+
+
+def skewed(skew, count, first=0, size=SKEW_BYTES):
+    """Small documents with a unique ``key``. The middle one has the fields of ``SKEWS[skew]``."""
+    found = [
+        {
+            "id": n,
+            "key": f"k{n}",
+            "level": ("info", "warn")[n % 2],
+            "note": f"request {n} served",
+            "count": n % 7,
+            "sizes": [n % 5],
+            "labels": ["a", "b"],
+            "parts": [{"sku": f"s{n % 3}", "qty": 1}],
+        }
+        for n in range(first, first + count)
+    ]
+    found[count // 2] |= SKEWS[skew](size)
+    return found

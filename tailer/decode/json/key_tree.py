@@ -29,6 +29,10 @@ _SPARSE_VALUES_MIN: Final = 0.25
 _ROWS_PER_FIELD: Final = 1 / 16
 # DuckDB refuses keys in one structure that differ in case only; they go to further structures.
 _LAYERS_MAX: Final = 4
+# A path repeats the keys of its parents, so one long key above many members would take gigabytes in
+# every schema. Paths beyond the first length therefore share the second as a budget.
+_SHORT_PATH_CHARACTERS_MAX: Final = 1 << 10
+_LONG_PATHS_CHARACTERS_MAX: Final = 4 << 20
 
 
 @dataclass(slots=True, eq=False, repr=False)
@@ -92,25 +96,30 @@ class Structure:
         self.overflow = False
         self.is_sparse = False
         self._fields_max = fields_max
-        self._fields = 0
+        self._fields = self._long_characters = 0
         self._rows = self._unheeded_rows = 0.0
         for path in known_paths:
             node: Node | None = self.root
             for key in paths.split(path):
-                node = self.child(node, key) if node else None
+                node = self.child(node, key, is_known=True) if node else None
             if node:
                 self.admit(node)
 
-    def child(self, parent: Node, key: str) -> Node | None:
+    def child(self, parent: Node, key: str, *, is_known: bool = False) -> Node | None:
         """Returns the child node for a key, and creates it if necessary.
 
-        If a new node is needed but the field limit is reached, sets ``overflow`` and returns None.
+        If a new node is needed but a limit is reached, sets ``overflow`` and returns None. A path
+        that already has a column (``is_known``) may have any length.
         """
         node = parent.children.get(key)
         if node is None:
-            if self._fields >= self._fields_max:
+            length = len(parent.path) + len(key)
+            cost = length if length > _SHORT_PATH_CHARACTERS_MAX else 0
+            is_too_long = cost and self._long_characters + cost > _LONG_PATHS_CHARACTERS_MAX
+            if self._fields >= self._fields_max or (is_too_long and not is_known):
                 self.overflow = True
                 return None
+            self._long_characters += cost
             node = Node(key, paths.child(parent.path, key))
             parent.children[key] = node
         return node

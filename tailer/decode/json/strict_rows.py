@@ -10,7 +10,6 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 
-from alder.catalog import paths
 from tailer.decode.engine import Engine
 from tailer.decode.json.cells import LongCells
 from tailer.decode.json.key_tree import Node, Structure
@@ -69,7 +68,7 @@ class StrictRows:
                 continue
             new = self._walk(self._structure.root, members, len(good), found)
             if new:
-                places = enumerate(_paths("", members))
+                places = enumerate(_paths(self._structure.root, members))
                 self.first_seen += (NewPath(path, row, at) for at, path in places if path in new)
             good.append(row)
         self._structure.observe(len(rows))
@@ -148,11 +147,11 @@ class _Cells:
         return LongCells(list(self._nodes), slots, rows, pa.array(self._texts, pa.string()))
 
 
-def _paths(parent: str, members: Members) -> Iterator[str]:
-    """The paths of the values of an object, in order."""
+def _paths(parent: Node | None, members: Members) -> Iterator[str | None]:
+    """The paths of the values of an object, in order; None for one that the key tree lacks."""
     for key, value in members:
-        path = paths.child(parent, key)
+        node = parent.children.get(key) if parent else None
         if isinstance(value, Members) and value:
-            yield from _paths(path, value)
+            yield from _paths(node, value)
         else:
-            yield path
+            yield node.path if node else None

@@ -9,6 +9,7 @@ import pytest
 from aggregator.engine.copies import Copies
 from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run
 from aggregator.engine.tables import with_tables
+from alder.errors import AlderError, Reason
 from alder_common.fragments.fragment_answer import FixedRows
 
 MIB = 1 << 20
@@ -138,6 +139,23 @@ def test_copies_are_evicted_when_a_query_needs_their_memory() -> None:
             hungry = HUNGRY.format(f"range({rows})")
             assert run(engine, session, hungry, [], {}).to_pylist() == [{"n": rows}]
         assert (copies, tables(session.cursor)) == (2, 0)
+    engine.close()
+
+
+def test_a_query_that_lacks_memory_is_retried_once_without_copies(monkeypatch) -> None:
+    engine, copies_by_attempt = Engine(EngineSettings()), []
+
+    def lack_memory(*_):
+        copies_by_attempt.append(tables(session.cursor))
+        assert len(copies_by_attempt) < 5
+        raise duckdb.OutOfMemoryException("Out of Memory Error: could not allocate a block")
+
+    with engine.session() as session:
+        run(engine, session, "SELECT count(*) FROM t AS s", statement(100), {})
+        monkeypatch.setattr("aggregator.engine.engine.converted", lack_memory)
+        with pytest.raises(AlderError, match="more memory") as caught:
+            run(engine, session, "SELECT count(*) FROM t AS s", statement(100), {})
+    assert (caught.value.reason, copies_by_attempt) == (Reason.LIMIT, [2, 0])
     engine.close()
 
 
