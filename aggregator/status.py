@@ -22,6 +22,7 @@ from alder_common.host.machine import machine_if
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.health import LOG_PART, problem_of
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
+from alder_common.records.change_events import SNAPSHOT_RULES_MIN, precedes_commit
 from alder_common.rpc.caller import IDENTITY
 
 Described = (
@@ -164,6 +165,7 @@ async def status(
         if end.HasField("problem")
     }
     warnings = {(one.log_topic, end.warning) for one, end in zip(collections, ends, strict=True)}
+    warnings |= {(one.log_topic, _rules_warning(one)) for one in collections}
     for tailer in working:
         warnings |= {
             (w.collection, f"{w.collection}/{w.part}: {w.message}") for w in tailer.warnings
@@ -186,6 +188,18 @@ async def status(
             {text for name, text in warnings if text and IDENTITY.get().may(Right.OPERATE, name)}
         ),
         machines=_machines(own, [controller, *described, *working]),
+    )
+
+
+def _rules_warning(collection: Collection) -> str:
+    """Says if a collection's rules can lose changes; otherwise empty."""
+    settings, name = collection.settings, collection.log_topic
+    is_affected = settings.envelope and precedes_commit(settings.version_path)
+    if collection.rules >= SNAPSHOT_RULES_MIN or not is_affected:
+        return ""
+    return (
+        f"{name} may lack the changes of transactions that were open during a Debezium snapshot; "
+        f"run `alder rebuild {name}`"
     )
 
 

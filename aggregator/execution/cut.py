@@ -258,7 +258,7 @@ class CutSelector:
         return route, state
 
     async def _initial_rows(self, run: Run, collection: Collection) -> PositionVector:
-        """The position after the rows of CREATE OR REPLACE, which a query sees all or not at all."""
+        """The position after the rows of CREATE OR REPLACE, all of which a query must see."""
         ends = list(collection.initial_ends)
         # A log that was restored or repaired may end earlier, and queries would wait for ever.
         with suppress(AlderError):

@@ -107,8 +107,8 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        # Rules 4 to 6 changed nothing about slots.
-        same_hash = self.rules == other.rules or {self.rules, other.rules} <= {3, 4, 5, 6}
+        # Rules 4 to 8 changed nothing about slots.
+        same_hash = self.rules == other.rules or {self.rules, other.rules} <= {3, 4, 5, 6, 7, 8}
         alike = same_hash and self.keyed == other.keyed
         return alike or own.types != ("string",)
 

@@ -28,7 +28,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 7
+RULES_NEWEST: Final = 8
 """The rules version that new collections get; see :attr:`Collection.rules`."""
 PROTOCOL: Final = 4
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""

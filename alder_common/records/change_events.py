@@ -12,13 +12,18 @@ from typing import Final
 
 import orjson
 
+from alder.catalog.paths import split
+
 CHANGE: Final = "_change"
-"""A pushed column (string) that is not stored. It is null, or has one of three JSON texts.
+"""A pushed column (string) that is not stored. It is null, or has one of four JSON texts.
 
 - :data:`TRUNCATE`: the row has no document and no key, and is sent to every shard.
 - ``{"before": ROW}``: the row before the change, if the document has placeholders.
 - ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
+- :data:`SNAPSHOT`: the row's version is the position of a snapshot, and not that of its last change.
 """
+SNAPSHOT: Final = '{"snapshot":true}'
+SNAPSHOT_RULES_MIN: Final = 8
 TRUNCATE: Final = '{"truncate":true}'
 BEFORE: Final = '{"before":'
 UPDATE: Final = '{"update":'
@@ -38,6 +43,15 @@ _UUID: Final = "b68a35a7-17ad-35b3-af2a-ae46edb4545a"
 _SCALES: Final = range(39)
 INTEGER_PLACEHOLDER: Final = orjson.dumps(list(_BYTES)).decode()
 """The placeholder in an array of integers, dates or times: one element for each byte."""
+
+
+def precedes_commit(version_path: str) -> bool:
+    """True if a change may get this version before a snapshot, and be committed after it.
+
+    That holds for positions and times in the database's log, except those of the commit itself.
+    """
+    first, *others = split(version_path) if version_path else [""]
+    return first == "source" and not any(name.startswith("commit") for name in others)
 
 
 @dataclass(frozen=True, slots=True)

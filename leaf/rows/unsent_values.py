@@ -29,6 +29,7 @@ from alder_common.records.change_events import (
     BEFORE,
     FIRST_PLACEHOLDERS,
     PLACEHOLDERS,
+    SNAPSHOT,
     TYPES,
     UPDATE,
     Placeholders,
@@ -91,6 +92,7 @@ class UnsentValues:
             states = [KeyDocument() for _ in names]
         completed: dict[int, bytes] = {}
         refusals: dict[int, tuple[str, bytes]] = {}
+        numbers = rows.numbers.copy()
         for place, (key, number, is_part, document, change) in enumerate(
             zip(
                 owners.tolist(),
@@ -104,6 +106,8 @@ class UnsentValues:
             state = states[key]
             number = state.number if number == UNNUMBERED else number
             is_late = number < state.number
+            if change == SNAPSHOT and not is_late:
+                number = numbers[place] = _snapshot_version(number, state.number)
             if change and change.startswith(UPDATE) and not is_late:
                 try:
                     document = completed[place] = self._updated(state.text, change)
@@ -119,6 +123,7 @@ class UnsentValues:
                 document = completed[place] = _completed(document, earlier, change, forms)
             if not is_late:
                 state.number, state.text = number, document
+        rows = replace(rows, numbers=numbers)
         living = {name: state.value() for name, state in zip(names, states, strict=True)}
         overflow = False
         if completed:
@@ -178,9 +183,26 @@ def is_partial(rows: PushedRows) -> NDArray[np.bool_]:
     mask = have_no_key(rows)
     if rows.changes is not None:
         is_whole = pc.fill_null(pc.starts_with(rows.changes, BEFORE), True)
+        is_whole = pc.or_(is_whole, is_snapshot(rows))
         is_own = pc.fill_null(pc.starts_with(rows.changes, _OWN), False)
         mask = mask | np.asarray(pc.or_(pc.invert(is_whole), is_own))
     return mask
+
+
+def is_snapshot(rows: PushedRows) -> NDArray[np.bool_]:
+    """A mask of the rows whose pushed version is the position of a snapshot."""
+    if rows.changes is None:
+        return np.zeros(len(rows.places), np.bool_)
+    return np.asarray(pc.equal(rows.changes, SNAPSHOT).fill_null(False))
+
+
+def _snapshot_version(position: int, highest: int) -> int:
+    """The version to store for a snapshot's row, given the highest one that its key has had.
+
+    A transaction that was open during the snapshot has lower positions than the snapshot. So the
+    row ranks just above the changes that it has replaced: a new change wins, and a repeat loses.
+    """
+    return UNNUMBERED if highest == UNNUMBERED else min(highest + 1, position)
 
 
 def _is_of_record(name: str) -> bool:

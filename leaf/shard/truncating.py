@@ -18,6 +18,7 @@ from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.row_ids import pack_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock
 from leaf.rows.truncations import Truncation, truncated
+from leaf.rows.unsent_values import is_snapshot
 from leaf.shard.write_set import WriteSet
 from leaf.snapshot.selection import are_stored
 from leaf.snapshot.view import ShardView
@@ -39,6 +40,7 @@ def with_truncations(
     the whole key map. Raises AlderError(CORRUPT).
     """
     stream, source = write_set.stream, write_set.record.source
+    rows = rows and _without_snapshot_positions(rows)
     earlier = {} if rows is None else _earlier(records, source, int(rows.numbers.min()))
     if not earlier and not pushed:
         return write_set
@@ -63,11 +65,19 @@ def with_truncations(
 
 def may_be_truncated(records: Sequence[StreamRecord], stream: int, rows: PushedRows) -> Mask:
     """A mask of the redriven rows of a partition that a truncation might have deleted."""
+    rows = _without_snapshot_positions(rows)
     earlier = _earlier(records, records[stream].source, UNNUMBERED)
     numbers = [one.number for truncations in earlier.values() for one in truncations]
     places = [one.place for one in records[stream].truncations]
     mask: Mask = rows.places < max(places, default=0)
     return mask | (rows.numbers <= max(numbers)) if numbers else mask
+
+
+def _without_snapshot_positions(rows: PushedRows) -> PushedRows:
+    """A snapshot's rows derive their version from their key, like rows that have none."""
+    if rows.changes is None:
+        return rows
+    return replace(rows, numbers=np.where(is_snapshot(rows), UNNUMBERED, rows.numbers))
 
 
 def _earlier(

@@ -24,7 +24,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
-from alder_common.records.change_events import BEFORE, CHANGE, COPY, PLACEHOLDERS, TRUNCATE
+from alder_common.records.change_events import (
+    BEFORE,
+    CHANGE,
+    COPY,
+    PLACEHOLDERS,
+    SNAPSHOT,
+    TRUNCATE,
+    precedes_commit,
+)
 from alder_common.records.lsn import NO_VERSION
 from tailer.decode.connect_values import convert_by_schemas, decimal_types, row_schema
 from tailer.decode.engine import Engine, sql_text
@@ -103,6 +111,8 @@ def unwrapped(
         if rules.exact_changes:
             # An incremental snapshot reads rows from the table, so they have no log position.
             has_number |= _is_in(op, "r") & ~_flags(pc.not_equal(version[0], "null"))
+        if rules.marks_snapshots and precedes_commit(version_path):
+            changes = pc.if_else(_is_in(op, "r") & _flags(numbers.is_valid()), SNAPSHOT, changes)
     is_truncate = _is_in(op, "t") & rules.exact_changes
     truncates = is_truncate & has_number & (is_sole or numbers is not None)
     has_key = _flags(keys.is_valid())

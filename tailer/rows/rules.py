@@ -48,7 +48,8 @@ class Rules:
     their text, which changes their digests. If ``repairs_json`` is set, NaN and infinities become
     null and the last value of a repeated key wins; otherwise such documents go to quarantine. If
     ``typed_changes`` is set, change events keep the types that their log record declares. If
-    ``finds_time`` is set, the time path ``auto`` stands for the usual names of time fields.
+    ``finds_time`` is set, the time path ``auto`` stands for the usual names of time fields. If
+    ``marks_snapshots`` is set, streamed changes win over the rows of an earlier snapshot.
     ``time_zone`` is the zone of event times that have none; empty for UTC.
     """
 
@@ -67,6 +68,7 @@ class Rules:
     repairs_json: bool = False
     typed_changes: bool = False
     finds_time: bool = False
+    marks_snapshots: bool = False
     time_zone: str = ""
 
 
@@ -135,4 +137,7 @@ _RULES_4: Final = replace(_RULES_3, distinct_paths=True)
 _RULES_5: Final = replace(_RULES_4, row_layouts=True)
 _RULES_6: Final = replace(_RULES_5, repairs_json=True, typed_changes=True)
 _RULES_7: Final = replace(_RULES_6, text_times=times_in_zone, finds_time=True)
-_VERSIONS: Final = (_RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6, _RULES_7)
+_RULES_8: Final = replace(_RULES_7, marks_snapshots=True)
+_VERSIONS: Final = (
+    _RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6, _RULES_7, _RULES_8,
+)  # fmt: skip

@@ -153,7 +153,8 @@ async def _replace(run: Run, server: Server, request: CreateCollectionRequest) -
         Collection.from_proto(created.collection).source(LOG_SOURCE).topic_id,
     ):
         raise unsupported(
-            f"a controller of an earlier release took over, and left {request.name} empty; finish the upgrade"
+            f"a controller of an earlier release took over, and left {request.name} empty; "
+            "finish the upgrade"
         )
     await wait_for_revision(server, run, created.revision)
 

@@ -159,3 +159,13 @@ def test_statements_on_the_postgres_port(server, ask, database):
         assert (ask("FROM m"), accelerated()) == ([("a",)], {"m": False})
         pg.execute("DROP MATERIALIZED VIEW IF EXISTS m")
         assert accelerated() == {}
+
+
+def test_the_status_warns_of_rules_that_lose_changes(client, ask, monkeypatch):
+    options = "WITH (key = 'id', envelope = 'debezium', version = 'source.lsn')"
+    ask(f"CREATE TABLE newer {options}")
+    monkeypatch.setattr("controller.collections.creation.RULES_NEWEST", 7)
+    ask(f"CREATE TABLE older {options}")
+    ask("CREATE TABLE plain")
+    [warning] = (one for one in client.status().warnings if "Debezium" in one)
+    assert warning.endswith("`alder rebuild older`")

@@ -175,6 +175,57 @@ def test_a_snapshot_row_without_a_position_takes_the_version_of_its_key(feed):
     assert [reason[:10] for reason in fed.reasons()] == ["no version"] * 2
 
 
+@pytest.mark.parametrize("is_one_push", [True, False])
+def test_streamed_changes_win_over_an_earlier_snapshot(feed, is_one_push):
+    histories = {
+        "r50 u42": "u42",
+        "r50 d42": None,
+        "r50 u42 u43 u42": "u43",
+        "r50 u60 r50": "u60",
+        "r50 d60 r50": None,
+        "r50 r70": "r70",
+        "r50 r70 u42": "u42",
+        "u10 r50 u10": "r50",
+        "u10 r50 u42": "u42",
+        "d10 r50 d10": "r50",
+        "u50 r50": "r50",
+    }
+    events = [
+        event(step[0], {"id": key, "by": step}, int(step[1:]), before={"id": key})
+        for key in histories
+        for step in key.split()
+    ]
+    fed = feed(version="source.lsn")
+    for batch in [events] if is_one_push else zip(events):
+        fed.push(*batch)
+    found = {one["id"]: one["by"] for one in fed.documents()}
+    assert ({key: found.get(key) for key in histories}, fed.reasons()) == (histories, [])
+
+
+@pytest.mark.parametrize(
+    ("version", "rules", "winner"),
+    [
+        ("source.lsn", 8, 42),
+        ("source.lsn", 7, 50),
+        ("after.n", 8, 50),
+        ("source.commit_lsn", 8, 50),
+    ],
+)
+def test_only_positions_before_a_commit_override_a_snapshot(feed, version, rules, winner):
+    fed = feed(version=version, rules=rules)
+    for op, n, text in ("r", 50, "long"), ("u", 42, UNSENT):
+        fed.push(event(op, {"id": 1, "n": n, "text": text}, source={"lsn": n, "commit_lsn": n}))
+        fed.reopen()
+    assert fed.documents() == [{"id": 1, "n": winner, "text": "long"}]
+
+
+def test_a_snapshot_with_a_position_follows_a_truncation_in_its_push(feed):
+    fed = feed(version="source.lsn")
+    fed.push(event("c", {"id": 1}, 1), event("t", lsn=5), event("r", {"id": 1, "new": 1}, 9))
+    assert fed.documents() == [{"id": 1, "new": 1}]
+    assert fed.push(event("t", lsn=8)).documents() == []
+
+
 def test_a_truncation_deletes_the_earlier_rows_of_every_shard(feed):
     rows = [{"id": n} for n in range(8)]
     fed = feed(shards=4).push(*(event("c", row) for row in rows[:6]))
