@@ -15,6 +15,7 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.reads import pushdown
 from aggregator.reads.leaf_aggregation import described_value
 from aggregator.statement.aliases import expand_aliases, resolve_term
@@ -77,7 +78,7 @@ def final_select(outer: Select, groups: str) -> FinalSelect | None:
     if outer.where or outer.having or outer.qualify or outer.distinct is not None:
         return None
     rows = first_rows(outer.limit, _ROWS_MAX) if outer.limit else (0, None)
-    if rows is None or tree.contains(outer, Window):
+    if rows is None or tree.contains(outer, Window) or tree.calls(outer, CHANGING_ROWS):
         return None
     return FinalSelect(groups, outer.items, outer.orders, *rows)
 

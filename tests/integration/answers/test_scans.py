@@ -133,6 +133,16 @@ def test_limit_and_exists_stop_early(work_of, sql, monkeypatch):
     assert set(work.values) <= {"small", "gaps", "note"}
 
 
+@pytest.mark.parametrize("order", ["", "ORDER BY count(*) DESC"])
+@pytest.mark.parametrize(
+    "rows", ["regexp_split_to_table({}, ' ')", "generate_subscripts(split({}, ' '), 1)"]
+)
+def test_a_limit_counts_the_rows_that_groups_expand_to(server, rows, order):
+    rare = rows.format("CASE WHEN max(id) % 50 = 0 THEN 'x' END")
+    sql = f"SELECT id, {rare} FROM events GROUP BY id {order} LIMIT 100"
+    assert len(server.execute(sql).fetchall()) == 100
+
+
 def test_the_keys_of_a_few_rows_narrow_a_join(work_of):
     work = work_of("SELECT sum(price) FROM events JOIN owners USING (owner) WHERE name = 'owner 7'")
     assert max(scan.rows_scanned for scan in work.scans if scan.rows_total == ROWS) == 10
