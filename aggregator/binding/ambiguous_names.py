@@ -10,7 +10,7 @@ from aggregator.binding.collections import CollectionTable
 from aggregator.binding.scope import Scope, Table
 from aggregator.statement.ambiguities import Ambiguity
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Query, Select
+from alder_common.syntax.nodes import Conjunction, Expression, Subquery
 
 Findings = Iterator[tuple[Ambiguity, str]]
 
@@ -50,11 +50,11 @@ def of_future_field(level: Scope, inner: Table, parts: Sequence[str]) -> Finding
         yield Ambiguity.CONTESTED, _advice(parts, inner, other, reason)
 
 
-def of_select_list(subquery: Query, outer: Sequence[str]) -> list[str]:
-    """The advice among ``outer`` for the names that a subquery returns, which is hardly meant."""
-    names = filter(None, map(tree.names_of, subquery.items if isinstance(subquery, Select) else ()))
-    starts = tuple(f"{'.'.join(parts)} in a subquery " for parts in names)
-    return [advice for advice in outer if advice.startswith(starts)]
+def is_correlation(node: Expression, scope: Scope) -> bool:
+    """True if an expression relates its outer names to a column of the subquery, as a join does."""
+    return not tree.contains(node, Conjunction, Subquery) and any(
+        map(scope.find, tree.column_names(node))
+    )
 
 
 def _from_outside(scope: Scope, level: Scope, parts: Sequence[str], other: str) -> Findings:

@@ -95,8 +95,15 @@ class Binder:
             return query
         if node.is_postgres not in {None, context.is_postgres}:
             return self._in_other_dialect(node, parent, ctes, closed)
+        if node.is_write:
+            with context.writing(True):
+                return self.query(node.replace(is_write=False), parent, ctes, closed)
         if node.is_view or node.is_strict:
-            with self.outputs.bindings.ambiguities.in_definition(node.is_strict):
+            with (
+                self.outputs.bindings.ambiguities.in_definition(node.is_strict),
+                context.writing(False),
+                context.guarding(None),
+            ):
                 return self.query(
                     node.replace(is_view=False, is_strict=False), parent, ctes, closed
                 )
@@ -156,4 +163,5 @@ class Binder:
             return set_operations.recursive(self.expressions, cte, cte.entry.query)
         query = self.cte_query(cte)
         cte.read, cte.log_order = query.read, query.read_log_order
+        cte.omitted = query.read_omitted
         return Cte(cte.table, query.node, materialized=cte.entry.materialized)

@@ -8,7 +8,7 @@ from typing import Final
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement.member_schema import MemberSchema
-from aggregator.statement.names import SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
+from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, time_zones, types, wide_numbers
@@ -58,6 +58,8 @@ class CollectionTable(Table):
     ) -> None:
         """``zoned``: the statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
         super().__init__(alias, log_order=cache(partial(_log_order, reference, bindings)))
+        if names.overflow:
+            self.omitted = self._find_omitted
         self._zoned = zoned
         self._names = names
         self._reference = reference
@@ -80,7 +82,39 @@ class CollectionTable(Table):
         return self._subtree(None, tree.NULL)
 
     def find(self, parts: Sequence[str]) -> Found | None:
-        return self._found(parts, self._names.resolve(parts))
+        entry = self._names.resolve(parts)
+        if entry and (name := parts[0].lower()) in self._names.shadowed:
+            self._warn(
+                entry,
+                f"{name} means the system column, but documents have a field of that name too; "
+                f'write "\\{name}" for the field, or "{SYSTEM}".{name} for the system column',
+            )
+        elif entry and len(parts) > 1 and not entry.types:
+            self._warn_of_list(parts, entry)
+        return self._found(parts, entry)
+
+    def _warn_of_list(self, parts: Sequence[str], entry: Field) -> None:
+        """Warns of a name such as ``items.sku``, which is NULL because ``items`` is a list."""
+        for end in range(1, len(parts)):
+            if parts[end].isdecimal() or not (outer := self._names.resolve(parts[:end])):
+                return
+            if outer.types and self._type(outer).is_list:
+                advice = f"write {outer.path}[1].{parts[end]} for its first element"
+                self._warn(entry, f"{outer.path} is a list, so {entry.path} is NULL; {advice}")
+
+    def _warn(self, entry: Field, message: str) -> None:
+        """Adds a warning that applies only if the statement reads the field."""
+        self._bindings.warn(message, self._bindings.column(self._reference, entry))
+
+    def _warn_of_overflow(self, entry: Field) -> None:
+        self._warn(
+            entry,
+            f"{entry.path} has no column, because {self._reference.name.name} has too many fields; "
+            f"if the name is misspelled, it is NULL. To confirm it, write _doc.{entry.path}",
+        )
+
+    def _find_omitted(self, parts: Sequence[str]) -> Found | None:
+        return self.assume(parts) if parts and self._names.may_be_omitted(parts[0]) else None
 
     def paths_named(self, words: Sequence[str]) -> Iterator[tuple[str, ...]]:
         return self._names.paths_named(words)
@@ -89,7 +123,9 @@ class CollectionTable(Table):
         return Column(keys[-1], self._value(self._names.at(keys)), True), ()
 
     def assume(self, parts: Sequence[str]) -> Found | None:
-        return self._found(parts, self._names.assumed(parts) or self._names.resolve_overflow(parts))
+        if entry := self._names.resolve_overflow(parts):
+            self._warn_of_overflow(entry)
+        return self._found(parts, entry or self._names.assumed(parts))
 
     @property
     def is_open(self) -> bool:
@@ -132,7 +168,7 @@ class CollectionTable(Table):
         is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
         if column := self._names.followed.get(entry.path):
             if column.warning:
-                self._bindings.warn(column.warning, self._bindings.column(self._reference, entry))
+                self._warn(entry, column.warning)
             found = followed.typed(found, column)
             if column.default:
                 offset = self._column(Field("_offset", SYSTEM_TYPES["_offset"]))
@@ -194,13 +230,13 @@ class CollectionTable(Table):
     def _member(self, entry: Field, key: str) -> Value:
         member = self._names.member(entry, key)
         known = self._names.members(entry)[0]
-        if known and paths.matching(key, known) is None and not self._names.overflow:
-            similar = [f"{entry.path}.{one}" for one in nearest_of(key, known)]
-            self._bindings.warn(
-                f"{self._reference.name.name} has no field {member.path}, so it is NULL"
-                + did_you_mean(similar),
-                self._bindings.column(self._reference, member),
-            )
+        is_unknown = known and paths.matching(key, known) is None
+        if is_unknown and self._names.overflow:
+            self._warn_of_overflow(member)
+        elif is_unknown:
+            hint = did_you_mean([f"{entry.path}.{one}" for one in nearest_of(key, known)])
+            name = self._reference.name.name
+            self._warn(member, f"{name} has no field {member.path}, so it is NULL{hint}")
         return self._value(member)
 
     def _parts(self, entry: Field) -> dict[str, Expression]:

@@ -11,12 +11,15 @@ from aggregator.binding.scope import BoundColumn, Column, Found, Scope, ScopedCt
 from aggregator.functions.allowed import CURRENT_USER
 from aggregator.statement import instants, reader_values
 from aggregator.statement.access import leading_keys, steps
+from aggregator.statement.guards import Overwrite
 from aggregator.statement.instants import Instant
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.scope import CLOCK_COLUMNS, ONLY_DOTTED_KEY
 from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
+from aggregator.statement.templates import fill_template
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
+from aggregator.values.bounds import warn_of_mismatch
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import paths
@@ -91,13 +94,34 @@ class Expressions:
         elif isinstance(node, Position):
             found = _by_position(node.index, scope)
         else:
-            found = Column("", self._value(tree.named(node, ""), scope))
+            outer = self.outputs.bindings.ambiguities.outer
+            earlier, found = len(outer), Column("", self._value(tree.named(node, ""), scope))
+            if len(outer) > earlier and ambiguous_names.is_correlation(node, scope):
+                del outer[earlier:]
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 
     def condition(self, node: Expression, scope: Scope) -> Expression:
         """The bound expression as a boolean."""
-        return coercions.boolean(self.value(node, scope))
+        return coercions.boolean(self.forgiving(node, scope))
+
+    def forgiving(self, node: Expression, scope: Scope) -> Value:
+        """Binds an expression whose NULLs the statement handles, so coercions may give NULL."""
+        if self.context.guarded_coercions is None:
+            return self.value(node, scope)
+        with self.context.guarding(None):
+            return self.value(node, scope)
+
+    def _overwrite(self, node: Overwrite, scope: Scope) -> Value:
+        guarded: list[Expression] = []
+        with self.context.guarding(guarded):
+            new = self.value(node.new, scope).node
+        if not guarded:
+            return Value(tree.TRUE, types.BOOLEAN)
+        has_value = tree.operation("IS NOT NULL", coercions.presence(self.value(node.old, scope)))
+        # Unlike IS NULL, this makes DuckDB evaluate every member and element.
+        evaluated = fill_template("a0::VARCHAR = ''", new)
+        return Value(tree.when(has_value, evaluated), types.BOOLEAN)
 
     def _value(self, node: Expression, scope: Scope) -> Value:
         if node.rule:
@@ -110,12 +134,21 @@ class Expressions:
                 return Value(node, types.TEXT if node.is_string else _LITERALS[node.kind])
             case Comparison(operator, left, right):
                 sides = self.value(left, scope), self.value(right, scope)
-                return Value(comparisons.compare_values(context, operator, *sides), types.BOOLEAN)
+                return Value(comparisons.compare_checked(context, operator, *sides), types.BOOLEAN)
             case Call():
                 return functions.bind_call(self, node, scope)
             case Conjunction(operands) | Operator("NOT", operands):
-                conditions = tuple([self.condition(operand, scope) for operand in operands])
+                values = [self.value(operand, scope) for operand in operands]
+                conditions = tuple(
+                    [coercions.to(context, one, types.BOOLEAN).node for one in values]
+                )
                 return Value(node.replace(operands=conditions), types.BOOLEAN)
+            case Operator("COALESCE" | "IS NULL" | "IS NOT NULL" | "TRY", operands):
+                handled = len(operands) - (node.kind == "COALESCE")
+                values = [self.forgiving(operand, scope) for operand in operands[:handled]]
+                return self._operator(
+                    node, values + [self.value(one, scope) for one in operands[handled:]]
+                )
             case Operator(_, operands):
                 return self._operator(node, [self.value(operand, scope) for operand in operands])
             case Between():
@@ -129,6 +162,8 @@ class Expressions:
                 return self._case(node, scope)
             case Subquery():
                 return self._subquery(node, scope)
+            case Overwrite():
+                return self._overwrite(node, scope)
             case Collate():
                 value = self.value(node.child, scope)
                 child = coercions.text(value) if value.type.is_dynamic else value.node
@@ -187,6 +222,8 @@ class Expressions:
             return value
         if target.sql == "JSON" and value.literal in _EMPTY_JSON:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
+        if target.kind is Kind.TEXT:
+            target = replace(target, is_stated_text=True)
         value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not value.parts
         if is_plain or value.literal is not None or not target.sql:
@@ -218,11 +255,7 @@ class Expressions:
         return Value(made, types.list_of(result) if path.kind is Kind.LIST else result)
 
     def _subquery(self, node: Subquery, scope: Scope) -> Value:
-        exists, outer = node.kind == "EXISTS", self.outputs.bindings.ambiguities.outer
-        earlier = len(outer)
-        query = self.query(node.query, scope, scope.ctes, closed=not exists)
-        for advice in () if exists else ambiguous_names.of_select_list(node.query, outer[earlier:]):
-            self.context.warn(advice)
+        query = self.query(node.query, scope, scope.ctes, closed=node.kind != "EXISTS")
         example = (
             query.columns[0].value if node.kind == "SCALAR" else Value(tree.TRUE, types.BOOLEAN)
         )
@@ -261,6 +294,8 @@ class Expressions:
         equality = comparisons.is_equality(operator)
         left, right = [], []
         for pair in zip(outer, inner, strict=True):
+            if not equality:
+                warn_of_mismatch(context, *pair)
             pair = wide_numbers.operands(context, *pair)
             target = comparisons.comparison_type(context, pair[0].type, pair[1].type, equality)
             keys = (comparisons.key(context, one, target, equality) for one in pair)
@@ -387,7 +422,10 @@ class Expressions:
             known = types.TIMESTAMPTZ if is_instant else types.named_type(_KEYWORDS[first])
             return Column("", Value(call, known)), ()
         named = [table for table in tables if table.alias.lower() == first]
-        assumed = [one for table in named or tables if (one := table.assume(parts[bool(named) :]))]
+        own = parts[bool(named) :]
+        assumed = [
+            one for table in named or tables if (one := table.assume(own) or table.omitted(own))
+        ]
         return assumed[0] if len(assumed) == 1 else None
 
     def _note(self, findings: ambiguous_names.Findings) -> None:

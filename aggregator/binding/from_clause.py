@@ -105,6 +105,7 @@ class FromClause:
             table = BaseTable(cte.table, alias=self._alias(alias), sample=node.sample)
             _add(node, alias, rename_columns(cte.read(table.alias), own), scope)
             scope.tables[-1].log_order = partial(cte.log_order, table.alias)
+            scope.tables[-1].omitted = partial(cte.omitted, table.alias)
             return table
         bindings = self.expressions.outputs.bindings
         reference, names = bindings.add(name), bindings.collections[name]
@@ -124,6 +125,7 @@ class FromClause:
         columns = query.read(table.alias)
         _add(node, alias, rename_columns(columns, own) if own else columns, scope)
         scope.tables[-1].log_order = partial(query.read_log_order, table.alias)
+        scope.tables[-1].omitted = partial(query.read_omitted, table.alias)
         return table
 
     def _fixed_columns(self, alias: str, known: dict[str, Type]) -> list[Column]:
@@ -172,7 +174,9 @@ class FromClause:
                 for key, one in self._columns_of(f"{name}('1')").items()
             }
         elif name == "unnest" and len(arguments := tree.arguments(node.call)) == 1:
-            elements = Elements.of(coercions.as_list(self.expressions.value(arguments[0], scope)))
+            elements = Elements.of(
+                coercions.as_list(outputs.context, self.expressions.value(arguments[0], scope))
+            )
             call = tree.function(name, elements.source.node)
             if arguments[0].rule and tree.function_name(arguments[0]) == "generate_series":
                 call = elements.source.node  # A list has a size limit, but a table has none.

@@ -57,7 +57,10 @@ def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
         node = node.replace(
             qualifier=(), arguments=arguments, labels=node.labels and ("", *node.labels)
         )
-    written = node.name
+    written, context = node.name, expressions.context
+    if context.guarded_coercions is not None and written in Catalog.of_engine().aggregates:
+        with context.guarding(None):  # Aggregates skip NULL.
+            return bind_call(expressions, node, scope)
     if written == SEARCH:
         return Value(search.bind_search(expressions.context, node, scope), types.BOOLEAN)
     if written in GEO or written in {MATCH, SCORE}:
@@ -235,7 +238,7 @@ def _with_lambda(
     """list_transform, list_filter or list_reduce."""
     context = expressions.context
     first, _, *others = node.arguments
-    listed = coercions.as_list(expressions.value(first, scope))
+    listed = coercions.as_list(context, expressions.value(first, scope))
     initial = [expressions.value(one, scope) for one in others]
     written = function.head.arguments if isinstance(function.head, Function) else [function.head]
     names = ["".join(tree.names_of(parameter)[:1]).lower() for parameter in written]

@@ -9,7 +9,7 @@ Items that nothing reads are removed at the end.
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from aggregator.binding.scope import Column
+from aggregator.binding.scope import Column, Found
 from aggregator.statement import instants, reader_values
 from aggregator.statement.access import MemberRead
 from aggregator.statement.barriers import Barrier
@@ -99,6 +99,7 @@ class BoundQuery:
     outputs: Outputs
     columns: Sequence[Column] = ()
     log_order: Callable[[], list[Expression]] = list
+    omitted: Callable[[Sequence[str]], Found | None] = lambda _: None
     is_barrier: bool = False
     is_grouped: bool = False
     _exported: dict[Hashable, tuple[str, Expression]] = field(default_factory=dict)
@@ -127,24 +128,26 @@ class BoundQuery:
 
     def read(self, alias: str) -> list[Column]:
         """The columns as an outer query sees them, where the query is the table ``alias``."""
+        return [self._read_column(alias, column) for column in self.columns]
 
-        def outside(column: Column) -> Column:
-            value = column.value
-            if not isinstance(value.node, ColumnRef) and value.elements is None:
-                # Evaluating one member again could give another value, as with random().
-                value = replace(value, member=None)
+    def read_omitted(self, alias: str, parts: Sequence[str]) -> Found | None:
+        """Like :meth:`read`, for a field beyond the column limit, which a `*` has left out."""
+        found = self.omitted(parts) if parts else None
+        return found and (self._read_column(alias, found[0]), found[1])
 
-            if self.is_grouped:
-                value = replace(value, stored=None)
+    def _read_column(self, alias: str, column: Column) -> Column:
+        value = column.value
+        if not isinstance(value.node, ColumnRef) and value.elements is None:
+            # Evaluating one member again could give another value, as with random().
+            value = replace(value, member=None)
+        if self.is_grouped:
+            value = replace(value, stored=None)
 
-            def move(node: Expression) -> Expression:
-                exported = tree.column(alias, self.export(node, column.name))
-                return instants.converted_like(node, exported)
+        def move(node: Expression) -> Expression:
+            exported = tree.column(alias, self.export(node, column.name))
+            return instants.converted_like(node, exported)
 
-            moved = value.moved(move)
-            return replace(column, value=moved)
-
-        return [outside(column) for column in self.columns]
+        return replace(column, value=value.moved(move))
 
     def read_log_order(self, alias: str) -> list[Expression]:
         """The sort keys of a row's log position, as an outer query sees them."""

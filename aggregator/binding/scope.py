@@ -48,6 +48,7 @@ class Table:
     ``is_scan``: it is a subquery that only selects and filters. Released programs rely on the
     result columns over such a table being spelled as the query spells them.
     ``log_order``: returns the sort keys of a row's log position; none if rows have no position.
+    ``omitted``: resolves a name to a field that `*` leaves out only because it has no column.
     """
 
     alias: str
@@ -55,6 +56,7 @@ class Table:
     unlisted: Sequence[Column] = ()
     is_scan: bool = False
     log_order: Callable[[], list[Expression]] = list
+    omitted: Callable[[Sequence[str]], Found | None] = lambda _: None
 
     def columns(self) -> Sequence[Column]:
         """The columns of `*`."""
@@ -211,7 +213,7 @@ class ScopedCte:
 
     ``depth``: the length of the chain of CTEs that are written out here, or 0 if this one is
     shared. ``read`` is set for a shared one: it returns the columns under a table alias.
-    ``log_order`` does the same for :attr:`Table.log_order`.
+    ``log_order`` and ``omitted`` do the same for those attributes of :class:`Table`.
     """
 
     entry: Cte
@@ -222,4 +224,5 @@ class ScopedCte:
     table: str = ""
     read: Callable[[str], list[Column]] | None = None
     log_order: Callable[[str], list[Expression]] = lambda _: []
+    omitted: Callable[[str, Sequence[str]], Found | None] = lambda *_: None
     is_used: bool = False

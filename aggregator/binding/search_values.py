@@ -140,7 +140,7 @@ def condition(
             if words and not keys and value.type.sql == "VARCHAR[]":
                 texts.append(value)
             else:
-                found.append(_of_list(context, term, coercions.as_list(value), keys))
+                found.append(_of_list(context, term, coercions.as_list(context, value), keys))
         elif value.type.is_dynamic:
             document = Value(_json_at(coercions.json(value), keys), types.JSON)
             texts.append(document)
@@ -325,6 +325,7 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
         return search_addresses.compare(value.node, operator, address)
     elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):
         other = Value(tree.string(text), types.TEXT, literal=text)
+        return comparisons.compare_checked(context, operator, value, other)
     elif kind is Kind.BOOLEAN and not is_order and text.lower() in {"true", "false"}:
         other = Value(tree.constant("BOOLEAN", text.lower()), types.BOOLEAN)
     else:

@@ -10,10 +10,11 @@ from aggregator.binding.constant_conditions import bound_where
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.query import BoundQuery
 from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_node
-from aggregator.binding.select_list import Item, default_name, expand, unnest_item
+from aggregator.binding.select_list import Item, default_name, expand, find_omitted, unnest_item
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants
 from aggregator.statement.filters import as_filter
+from aggregator.statement.guards import guard_matches
 from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
@@ -76,7 +77,7 @@ class SelectBinder:
             identities = frozenset(tree.identity(group.node) for group in groups)
             having = self._condition(node.having, replace(scope, groups=identities))
         query.select = query.select.replace(
-            where=where,
+            where=guard_matches(where) if self._context.is_write else where,
             groups=tuple(self._groups),
             group_sets=self._group_sets,
             having=having,
@@ -89,6 +90,8 @@ class SelectBinder:
         self._write_select_list()
         if len(scope.tables) == 1:
             query.log_order = partial(_log_order, node, scope.tables[0])
+        if not (self._closed or query.is_grouped):
+            query.omitted = partial(find_omitted, node.items, scope)
         return query
 
     def _repeat(self, terms: Sequence[Expression]) -> list[Expression]:

@@ -10,7 +10,7 @@ from itertools import compress
 from typing import Final
 
 from aggregator.binding.expressions import Expressions
-from aggregator.binding.scope import Joined, Scope, bound_node, first_occurrences
+from aggregator.binding.scope import Found, Joined, Scope, bound_node, first_occurrences
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.values.types import Kind, Type, member_type, position_of
 from alder.catalog import paths
@@ -63,6 +63,18 @@ def expand(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:
         for table, column, joined in (own if relation else scope.occurrences())
     ]
     return _edit_star(items, star, any(table.is_open for table in tables))
+
+
+def find_omitted(items: Sequence[Expression], scope: Scope, parts: Sequence[str]) -> Found | None:
+    """Resolves a name to a field that a `*` would have selected if the field had a column."""
+    candidates = []
+    for star in (one for one in items if isinstance(one, Star) and not one.is_columns):
+        edited = [*star.excluded, *(names for names, _ in star.renames)]
+        edited += [(entry.name,) for entry in star.replacements]
+        if all(parts[0].lower() != names[-1].lower() for names in edited):
+            tables = scope.named(star.relation) if star.relation else scope.tables
+            candidates += [found for table in tables if (found := table.omitted(parts))]
+    return candidates[0] if len(candidates) == 1 else None
 
 
 def _inside(star: Star, scope: Scope, expressions: Expressions) -> list[Item]:

@@ -120,7 +120,7 @@ class PlanCache:
         self._threads = threads
         self._wall_clock_us = wall_clock_us
         self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX)
-        self._names: LruCache[tuple[int, bool], tuple[Schema, Names]] = LruCache(_NAMES_MAX)
+        self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(_NAMES_MAX)
         self._cuts: LruCache[Hashable, _Tables] = LruCache(_CUTS_MAX)
 
     def forget(self) -> None:
@@ -272,7 +272,7 @@ class PlanCache:
             for at, value in enumerate(parsed.shape.values)
         ]
         names = {
-            name: self._names_of(spec.states[one.collection_id].schema, _reads_changes(name))
+            name: self._names_of(one, spec.states[one.collection_id].schema, _reads_changes(name))
             for name, one in spec.collections.items()
         }
         bound = bind(
@@ -320,15 +320,19 @@ class PlanCache:
             now_us=now_us,
         )
 
-    def _names_of(self, schema: Schema, changes: bool) -> Names:
+    def _names_of(self, collection: Collection, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.
 
         The cache entry holds a reference to the schema, so no other schema can get the same id.
         """
-        key = id(schema), changes
+        sources = {"_id": collection.key_path, "_time": collection.time_path}
+        derived = tuple(
+            name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
+        )
+        key = id(schema), changes, derived
         found = self._names.get(key)
         if found is None:
-            found = schema, Names(schema, changes)
+            found = schema, Names(schema, changes, derived)
             self._names.put(key, found)
         return found[1]
 

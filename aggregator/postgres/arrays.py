@@ -20,7 +20,7 @@ def as_array(call: Call, value: Value, element: str = "") -> Value:
     if value.kind not in {Kind.TEXT, Kind.NULL} and not elements:
         if value.type.element and value.type.element.kind is Kind.LIST:
             raise unsupported(f"{call.name} takes only arrays of one dimension")
-        return coercions.as_list(value)
+        return coercions.as_list(call.context, value)
     if elements is not None:
         # Indexes serve only this form of a list.
         node = tree.function("list_value", *(one.node for one in elements))

@@ -57,6 +57,6 @@ def _any(call: Call, value: Value, array: Value) -> Value:
         return call.sql("list_contains(a0, a1)", listed, value)
 
     def test(element: Value) -> Value:
-        return Value(comparisons.compare_values(context, operator, value, element), types.BOOLEAN)
+        return Value(comparisons.compare_checked(context, operator, value, element), types.BOOLEAN)
 
     return arrays.any_true(call, context.mapped(listed, test))

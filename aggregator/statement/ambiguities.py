@@ -39,7 +39,7 @@ class Ambiguities:
     def __init__(self) -> None:
         self.found: dict[Ambiguity, str] = {}
         self.outer: list[str] = []
-        """The advice for each name that means a column of an outer query."""
+        """The advice for each name that means a column of an outer query, perhaps by mistake."""
         self._is_strict: bool | None = None
 
     @contextmanager

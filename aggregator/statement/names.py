@@ -37,6 +37,8 @@ It can't collide with a real key, because no real key is escaped in this way.
 """
 STORED_AS: Final = "\\stored"
 """Followed by a type and a path, it names that one stored column of a field, for UPDATE."""
+SYSTEM: Final = "\\system"
+"""Before the name of a system column, it states that no field of the documents is meant."""
 _RESERVED: Final = frozenset((*paths.SYSTEM_FIELDS, *paths.RECORD_FIELDS))
 _NEAREST_MAX: Final = 3
 _UNROUNDED: Final = {"DOUBLE": "VARIANT", "DOUBLE[]": "JSON"}
@@ -101,10 +103,12 @@ class Names:
 
     ``are_open``: the collection has stored no field yet, so any name may be a future field.
     ``changes``: the collection is read by DIFF, and so has the extra column
-    :data:`alder.catalog.paths.CAUSES`.
+    :data:`alder.catalog.paths.CAUSES`. ``derived``: the system columns that are read from the field
+    of the same name, as under ``--key _id``. ``shadowed``: the other system columns whose names
+    the documents also use.
     """
 
-    def __init__(self, schema: Schema, changes: bool = False) -> None:
+    def __init__(self, schema: Schema, changes: bool = False, derived: Container[str] = ()) -> None:
         self.overflow = schema.overflow
         self.are_open = schema.is_empty
         self.hides_fields = False
@@ -124,6 +128,13 @@ class Names:
             for name in _tree_keys(path):
                 key = key.child(name)
             key.types = key.types | schema.declared.get(path, schema.fields[path])
+        self._derived = derived
+        self._bound: BoundTable | None = None
+        self.shadowed = {
+            name
+            for name in SYSTEM_TYPES
+            if name not in derived and self._root.folded.keys() & {name, f"\\{name}"}
+        }
 
     def all_keys(self) -> list[Keys]:
         """Returns every path of the collection as a tuple of keys, in order of first appearance."""
@@ -159,7 +170,8 @@ class Names:
                 for path in sorted(ranks, key=ranks.__getitem__)
             }
             schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
-            names = Names(replace(schema, followed=self.followed), self._changes)
+            names = Names(replace(schema, followed=self.followed), self._changes, self._derived)
+            names._bound = bound
             names.hides_fields = len(fields) < len(self._paths)
             self._restricted[bound] = names
         return self._restricted[bound]
@@ -269,6 +281,12 @@ class Names:
             return None
         return Field(paths.join(list(parts)), "JSON")
 
+    def may_be_omitted(self, key: str) -> bool:
+        """True if a top-level key has no column, and a view's `*` would show it if it had one."""
+        if self._bound and is_reserved([key], self._bound.reserved):
+            return False
+        return key.lower() not in self._root.folded and key.lower() not in _RESERVED
+
     def assumed(self, parts: Sequence[str]) -> Field | None:
         """Resolves any name to an always-NULL field if the collection has no fields yet.
 
@@ -299,6 +317,8 @@ class Names:
         name = parts[0].lower()
         if self._changes and name == paths.CAUSES:
             return Field(name, "VARCHAR[]")
+        if name == SYSTEM and len(parts) > 1:
+            return self._system(parts[1:])
         if name == STORED_AS and len(parts) == 3:
             _, tag, path = parts
             tags = self._schema.fields.get(path, frozenset())

@@ -13,7 +13,7 @@ import orjson
 from aggregator.statement import instants
 from alder.common_errors import unsupported
 from alder.errors import AlderError
-from alder_common.sql.text_times import key_of, resembles_time
+from alder_common.sql.text_times import key_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression, Node, TypeName
 from alder_common.syntax.printing import quote_string
@@ -83,7 +83,7 @@ def describe_value(value: Expression) -> Filling | None:
         case Constant("STRING", text) if text.isprintable():
             if moment := key_of(text):
                 return _describe_time(instants.time_literal(text, moment), "TIME_STRING")
-            return None if resembles_time(text) else _describe_string("STRING", text)
+            return _describe_string("STRING", text)
     return _describe_time(value, "TIMESTAMP") if isinstance(value, Cast) else None
 
 

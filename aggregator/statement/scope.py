@@ -169,7 +169,9 @@ class Bindings:
             read.update(one.columns.values(), one.members.values())
         found = [text for text, names in self._warnings.items() if names & read]
         shadowed = self.ambiguities.found.get(Ambiguity.SHADOWED)
-        return tuple([shadowed, *found] if shadowed else found)[:WARNINGS_MAX]
+        found.sort(key=lambda text: text.startswith(ONLY_DOTTED_KEY))
+        every = filter(None, [shadowed, *self.ambiguities.outer, *found])
+        return tuple(dict.fromkeys(every))[:WARNINGS_MAX]
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.

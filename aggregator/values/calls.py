@@ -156,9 +156,11 @@ def _pass_argument(context: Context, call: Call, value: Value, parameter: Type) 
     if parameter.kind is Kind.STRUCT:
         return nested.as_struct(context, value)
     if is_generic(parameter):
-        return coercions.as_list(value) if parameter.kind is Kind.LIST else value
+        return coercions.as_list(context, value) if parameter.kind is Kind.LIST else value
     if parameter.kind is Kind.TIME:
         parameter = types.named_type("TIMESTAMP_NS" if call.name in _NANOSECONDS else "TIMESTAMP")
+    if parameter.kind is Kind.NUMBER and value.kind is Kind.TEXT:
+        coercions.warn_of_times(context, value)
     return coercions.to(context, value, parameter)
 
 

@@ -57,6 +57,7 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
     if not text_times.has_times(context.spellings(value.type.origins)):
         return plain
     # DuckDB's cast ignores an offset, and knows fewer formats.
-    time = coercions.time(context, value, exact=target.sql.endswith("_NS"))
+    with context.guarding(None):
+        time = coercions.time(context, value, exact=target.sql.endswith("_NS"))
     time = time_zones.castable(context, time, target)
     return tree.first_of([templates.cast(time.node, target.sql, attempt), plain])

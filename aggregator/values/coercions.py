@@ -12,6 +12,7 @@ from typing import Final
 
 from aggregator.functions.allowed import VOLATILE
 from aggregator.statement import instants
+from aggregator.statement.guards import fail_if
 from aggregator.statement.instants import TextTime
 from aggregator.statement.templates import Template, fill_template
 from aggregator.values import time_zones, types
@@ -243,9 +244,10 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
         # This lets the planner derive a range of strings from a range of times.
         node = TextTime(node.sql, node.arguments)
     if not is_zoned:
-        return Value(node, known)
+        return _guard(context, value, Value(node, known))
     is_finite = not (exact or parts_of(value, Kind.TIME))
-    return Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
+    zoned = Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
+    return _guard(context, value, zoned)
 
 
 def boolean(value: Value) -> Expression:
@@ -255,12 +257,40 @@ def boolean(value: Value) -> Expression:
     return tree.cast(fill_template(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
 
 
-def as_list(value: Value) -> Value:
+def as_list(context: Context, value: Value) -> Value:
     """A dynamic value as a list of JSON values, if it is a list."""
     if not value.type.is_dynamic:
         return value
     listed = types.list_of(value.type.extracted)
-    return Value(tree.cast(json(value), "JSON[]", attempt=True), listed, elements=value.elements)
+    node = tree.cast(json(value), "JSON[]", attempt=True)
+    return _guard(context, value, Value(node, listed, elements=value.elements))
+
+
+def _guard(context: Context, value: Value, coerced: Value) -> Value:
+    """In a new value of an UPDATE, makes a coercion fail where it would turn a value into NULL."""
+    if context.guarded_coercions is None:
+        return coerced
+    name, sql = context.label(value) or "value", coerced.type.sql
+    advice = (
+        f" in {name} can't be read as {sql}, so a value would be lost; cast it to the type that "
+        f"you mean, as in CAST({name} AS DATE), or accept NULL with TRY_CAST({name} AS {sql})"
+    )
+    message = fill_template("left(json(a0)::VARCHAR, 80) || a1", json(value), tree.string(advice))
+    is_lost = fill_template("a0 IS NULL AND json_type(a1) <> 'NULL'", coerced.node, json(value))
+    context.guarded_coercions.append(node := fail_if(is_lost, message, coerced.node))
+    context.measure(node)
+    return Value(node, coerced.type)
+
+
+def warn_of_times(context: Context, value: Value) -> None:
+    """Warns if strings are used as numbers although they have times and no numbers."""
+    spellings = context.stored_spellings(value)
+    if text_times.has_times(spellings) and not text_times.has_numbers(spellings):
+        name = context.label(value) or "value"
+        context.warn(
+            f"the times in {name} are used as numbers, which gives NULL; write "
+            f"CAST({name} AS DATE) or CAST({name} AS TIMESTAMP)"
+        )
 
 
 def pack_struct(members: Mapping[str, Value], whole: Value | None = None) -> Value:
@@ -278,13 +308,13 @@ def pack_struct(members: Mapping[str, Value], whole: Value | None = None) -> Val
 def to(context: Context, value: Value, target: Type) -> Value:
     """The value as the kind of ``target``, for a parameter of a function."""
     if target.kind is Kind.LIST and target.element is not None:
-        listed, element = as_list(value), target.element
+        listed, element = as_list(context, value), target.element
         if not listed.type.has_dynamic:
             return listed
         return context.mapped(listed, lambda one: to(context, one, element))
     if target.sql in types.INTEGERS:
         node = integer(value, target.sql)
-        return value if node is value.node else Value(node, target)
+        return value if node is value.node else _guard(context, value, Value(node, target))
     if target.kind is Kind.TEXT and value.kind not in {Kind.TEXT, Kind.NULL}:
         return Value(text(value), types.TEXT)
     if target.kind is Kind.INTERVAL and value.as_interval is not None:
@@ -296,9 +326,10 @@ def to(context: Context, value: Value, target: Type) -> Value:
             return narrow_type(value)
         case Kind.NUMBER:
             coerced = "DOUBLE" not in value.parts or value.type.schema is not None
-            return Value(number(value), Type(Kind.NUMBER, "DOUBLE", coerced=coerced))
+            known = Type(Kind.NUMBER, "DOUBLE", coerced=coerced)
+            return _guard(context, value, Value(number(value), known))
         case Kind.TIME:
             return time(context, value, exact=target.sql.endswith("_NS"))
         case Kind.BOOLEAN if value.type.is_dynamic:
-            return Value(boolean(value), target)
+            return _guard(context, value, Value(boolean(value), target))
     return value

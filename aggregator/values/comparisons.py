@@ -15,6 +15,7 @@ from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
+from aggregator.values.bounds import check_order, warn_of_epoch
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -44,6 +45,12 @@ _USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
 def is_equality(operator: str) -> bool:
     """True if a comparison does not depend on the order of values."""
     return operator not in _MIRRORED
+
+
+def compare_checked(context: Context, operator: str, left: Value, right: Value) -> Expression:
+    """Like :func:`compare_values`, for a comparison that the user wrote, which may be a mistake."""
+    made = compare_values(context, operator, left, right)
+    return made if is_equality(operator) else check_order(context, made, left, right)
 
 
 def compare_values(context: Context, operator: str, left: Value, right: Value) -> Expression:
@@ -143,7 +150,7 @@ def compare_between(context: Context, value: Value, bounds: Sequence[Value]) -> 
     """``value BETWEEN lower AND upper``. It stays a BETWEEN if nothing is coerced."""
     value, *bounds = _narrow_types([value, *bounds], False)
     pairs = list(zip((AT_LEAST, _AT_MOST), bounds, strict=True))
-    made = [compare_values(context, operator, value, bound) for operator, bound in pairs]
+    made = [compare_checked(context, operator, value, bound) for operator, bound in pairs]
     plain = [tree.comparison(operator, value.node, bound.node) for operator, bound in pairs]
     # A time in a string becomes a cast, which is no longer the plain bound.
     is_cast = any(
@@ -230,7 +237,7 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
     if value.type.typed.kind is target.kind:
         value = coercions.narrow_type(value)
     if target.kind is Kind.LIST and (inner := target.element) is not None:
-        listed = coercions.as_list(value)
+        listed = coercions.as_list(context, value)
         if listed.kind is not Kind.LIST:
             return value
         return context.mapped(listed, lambda one: key(context, one, inner, equality))
@@ -308,7 +315,7 @@ def _among_literals(
         return tree.one_of(value.node, options)
     if value.type.explicit or "INTERVAL" in value.parts:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
-    _warn_of_epoch(context, value, texts)
+    warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
     options = [tree.string(one) for one in texts]
     found = []
@@ -336,9 +343,7 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
 
 
 def _with_literal(context: Context, operator: str, value: Value, text: str) -> Expression:
-    _warn_of_epoch(context, value, [text])
-    if not is_equality(operator):
-        _warn_of_words(context, value, text)
+    warn_of_epoch(context, value, [text])
     [text] = time_zones.literals_for(context, value, [text])
     literal = tree.string(text)
     number, moment = spelled_number(text), text_times.key_of(text)
@@ -377,36 +382,6 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
         return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact
     return exact
-
-
-def _warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> None:
-    """Warns if numbers, which may well count milliseconds since 1970, meet a time in a literal."""
-    if value.kind is not Kind.NUMBER and not coercions.parts_of(value, Kind.NUMBER):
-        return
-    if time := next(filter(text_times.key_of, texts), None):
-        name = context.label(value) or "value"
-        context.warn(
-            f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
-            f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "
-            "seconds"
-        )
-
-
-def _warn_of_words(context: Context, value: Value, text: str) -> None:
-    """Warns if numbers or times are ordered against a word, which sorts after all their digits."""
-    name = context.label(value) or "value"
-    if value.kind is Kind.NUMBER:
-        if spelled_number(text) is None and not text_times.key_of(text):
-            context.warn(f"the numbers in {name} are ordered as strings; compare with a number")
-    elif (
-        text_times.resembles_time(text)
-        and value.kind in {Kind.TEXT, Kind.MIXED}
-        and text_times.has_times(context.spellings(value.type.string_origins))
-    ):
-        context.warn(
-            f"{name} is compared with '{text}' as a string, not as a time; for a time, write an "
-            "expression such as now() - INTERVAL 1 DAY"
-        )
 
 
 def _is_json(text: str) -> bool:

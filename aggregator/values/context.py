@@ -13,7 +13,7 @@ from aggregator.statement.scope import Bindings
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
 from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
-from alder_common.sql.text_times import Spellings, merged
+from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
 from alder_common.syntax.printing import to_sql
@@ -26,6 +26,10 @@ class Context:
         self.zone = evaluator.zone
         """If set, stored times are TIMESTAMPTZ. PostgreSQL's dialect sets it even in UTC."""
         self.is_postgres = False
+        self.is_write = False
+        """True in the query of an UPDATE, DELETE or ERASE, but not in the views that it reads."""
+        self.guarded_coercions: list[Expression] | None = None
+        """If set, a coercion must fail instead of giving NULL, and is added here."""
         self.evaluator = evaluator
         self._bindings = bindings
         self._definitions: dict[str, Value] = {}
@@ -41,6 +45,31 @@ class Context:
             yield
         finally:
             self.is_postgres, self.zone = before
+
+    @contextmanager
+    def writing(self, is_write: bool) -> Iterator[None]:
+        """Sets :attr:`is_write` while a query is bound."""
+        before, self.is_write = self.is_write, is_write
+        try:
+            yield
+        finally:
+            self.is_write = before
+
+    @contextmanager
+    def guarding(self, coercions: list[Expression] | None) -> Iterator[None]:
+        """Sets :attr:`guarded_coercions` while an expression is bound."""
+        before, self.guarded_coercions = self.guarded_coercions, coercions
+        try:
+            yield
+        finally:
+            self.guarded_coercions = before
+
+    def stored_spellings(self, value: Value) -> Spellings:
+        """The spellings that a value's stored strings are known to have; none if unknown."""
+        found = self.spellings(
+            frozenset(one for one in value.type.origins if isinstance(one, tuple))
+        )
+        return frozenset() if found >= ANY else found
 
     def spellings(self, origins: frozenset[Origin]) -> Spellings:
         """The spellings of all strings with these origins. The plan then depends on them."""
@@ -81,7 +110,8 @@ class Context:
 
     def label(self, value: Value) -> str:
         """The field path or alias of a value that is a column, for messages; else ""."""
-        return self._bindings.user_names().get(tree.last_name(value.node), "")
+        name = value.node.name if isinstance(value.node, MemberRead) else tree.last_name(value.node)
+        return self._bindings.user_names().get(name, "")
 
     def spend(self, nodes: int) -> None:
         """Counts work. Raises AlderError(LIMIT) if the statement has grown too large."""

@@ -313,7 +313,7 @@ def _concatenates(context: Context, call: Call) -> Value:
         len(values) > 1 and all(one.type.is_list for one in values)
     )
     if are_lists or call.name == "list_concat":
-        lists = [coercions.as_list(one) for one in call.arguments]
+        lists = [coercions.as_list(context, one) for one in call.arguments]
         nodes, common = nested.unify_values(context, lists)
         return Value(call.build([Value(one, common) for one in nodes]), common)
     if call.name == "+":
@@ -341,7 +341,7 @@ def _divides(context: Context, call: Call) -> Value:
 def _aggregates_list(context: Context, call: Call) -> Value:
     """Applies the aggregate's own rule to the list's elements."""
     listed, name, *others = call.arguments
-    listed = coercions.as_list(listed)
+    listed = coercions.as_list(context, listed)
     known = overloads().get((name.literal or "").lower())
     if listed.kind is not Kind.LIST or not known or known[0].kind != "aggregate":
         return by_signature(context, call.having(listed))

@@ -125,7 +125,7 @@ def element(context: Context, value: Value, index: Value) -> Value:
             fill_template(_ELEMENT, document, index.node),
             value.type.extracted.made_from([value.type]),
         )
-    listed = coercions.as_list(value)
+    listed = coercions.as_list(context, value)
     elements = Elements.of(listed, coercions.can_repeat(index.node))
     node = tree.operation("INDEX", elements.source.node, index.node)
     if value.kind is Kind.TEXT:
@@ -176,7 +176,7 @@ def slice_list(context: Context, value: Value, bounds: Sequence[Value]) -> Value
         value = Value(
             fill_template(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON")
         )
-    elements = Elements.of(coercions.as_list(value), coercions.can_repeat(*nodes))
+    elements = Elements.of(coercions.as_list(context, value), coercions.can_repeat(*nodes))
     return context.listed(elements.over(tree.operation("SLICE", elements.source.node, *nodes)))
 
 
@@ -189,7 +189,7 @@ def listed_members(context: Context, value: Value, path: str) -> Value:
         raise invalid(str(error)) from error
     if first or path.count("[]") + len(keys) > _PATH_STEPS_MAX:
         raise invalid(f"[]{path} is not a path inside a list; write it as in items[].sku")
-    elements = Elements.of(coercions.as_list(value))
+    elements = Elements.of(coercions.as_list(context, value))
 
     def read(node: Expression) -> Value:
         found = reduce(partial(member, context), keys, elements.read(node))

@@ -73,7 +73,7 @@ def _slices(context: Context, call: Call) -> Value:
 
 @RULES.register("unnest")
 def _unnests(context: Context, call: Call) -> Value:
-    listed = coercions.as_list(call.arguments[0])
+    listed = coercions.as_list(context, call.arguments[0])
     if len(call.arguments) > 1:
         node = call.build(call.having(listed).arguments)
         return Value(node, context.engine_type(node).made_from([listed.type]))
@@ -83,9 +83,9 @@ def _unnests(context: Context, call: Call) -> Value:
 
 @RULES.register("flatten")
 def _flattens(context: Context, call: Call) -> Value:
-    outer = Elements.of(coercions.as_list(call.arguments[0]))
+    outer = Elements.of(coercions.as_list(context, call.arguments[0]))
     with context.variables([element_example(outer.source)]) as (variable,):
-        listed = coercions.as_list(outer.read(variable.node))
+        listed = coercions.as_list(context, outer.read(variable.node))
     if listed.kind is not Kind.LIST or not listed.type.has_dynamic or len(call.arguments) > 1:
         return by_signature(context, call)
     inner = Elements.of(listed)
@@ -96,7 +96,7 @@ def _flattens(context: Context, call: Call) -> Value:
 
 @RULES.register("list_select list_where", 2)
 def _picks(context: Context, call: Call) -> Value:
-    listed = coercions.as_list(call.arguments[0])
+    listed = coercions.as_list(context, call.arguments[0])
     return by_signature(
         context, call.having(listed), listed.type if listed.type.has_dynamic else None
     )
@@ -109,7 +109,7 @@ def _repeats(context: Context, call: Call) -> Value:
 
 @RULES.register("array_length")
 def _counts_elements(context: Context, call: Call) -> Value:
-    elements = Elements.of(coercions.as_list(call.arguments[0]))
+    elements = Elements.of(coercions.as_list(context, call.arguments[0]))
     return by_signature(context, call.having(elements.source))
 
 
@@ -126,7 +126,7 @@ def _string_or_list(context: Context, call: Call) -> Value:
     as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
     if value.type.made or value.type.scalar or (value.parts and "JSON" not in value.parts):
         return as_text
-    listed = _string_or_list(context, call.having(coercions.as_list(value)))
+    listed = _string_or_list(context, call.having(coercions.as_list(context, value)))
     either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"
     if _may_be_list(value.type):
         # An object is neither a list nor a string. Beside lists, its JSON text would pass for one.
@@ -146,7 +146,7 @@ def _may_be_list(known: Type) -> bool:
 def _searches(context: Context, call: Call) -> Value:
     if len(call.arguments) != 2:
         return by_signature(context, call)
-    listed, other = coercions.as_list(call.arguments[0]), call.arguments[1]
+    listed, other = coercions.as_list(context, call.arguments[0]), call.arguments[1]
     listed, other = wide_numbers.operands(context, listed, other)
     takes_list = call.name not in {"list_contains", "list_position", "contains"}
     wanted = other.type if takes_list else types.list_of(other.type)
@@ -158,7 +158,7 @@ def _searches(context: Context, call: Call) -> Value:
 
 @RULES.register("list_distinct list_unique list_intersect")
 def _deduplicates(context: Context, call: Call) -> Value:
-    lists = [coercions.as_list(one) for one in call.arguments]
+    lists = [coercions.as_list(context, one) for one in call.arguments]
     nodes, common = (
         nested.unify_values(context, lists) if len(lists) > 1 else ([lists[0].node], lists[0].type)
     )
@@ -169,7 +169,7 @@ def _deduplicates(context: Context, call: Call) -> Value:
 @RULES.register("list_sort list_reverse_sort list_grade_up")
 def _sorts(context: Context, call: Call) -> Value:
     listed, *options = call.arguments
-    listed = coercions.as_list(listed)
+    listed = coercions.as_list(context, listed)
     descending = call.name == "list_reverse_sort" or any(
         str(one.literal).upper().startswith("DESC") for one in options
     )
@@ -184,7 +184,7 @@ def _sorts(context: Context, call: Call) -> Value:
 @RULES.register("list_resize", 2)
 def _resizes(context: Context, call: Call) -> Value:
     listed, size, *padding = call.arguments
-    listed = coercions.as_list(listed)
+    listed = coercions.as_list(context, listed)
     result = listed.type.made_from([listed.type]) if padding else listed.type
     if padding and (listed.type.has_dynamic or padding[0].type.has_dynamic):
         filler = nested.size_numbers(context, padding[0])
@@ -197,7 +197,7 @@ def _resizes(context: Context, call: Call) -> Value:
 
 @RULES.register("list_zip")
 def _zips(context: Context, call: Call) -> Value:
-    lists = [coercions.as_list(one) for one in call.arguments]
+    lists = [coercions.as_list(context, one) for one in call.arguments]
     row = types.tuple_of(
         one.type.element or types.NULL for one in lists if one.kind is not Kind.BOOLEAN
     )
@@ -208,14 +208,14 @@ def _zips(context: Context, call: Call) -> Value:
 
 @RULES.register("map", 2)
 def _makes_map(context: Context, call: Call) -> Value:
-    lists = [coercions.as_list(one) for one in call.arguments]
+    lists = [coercions.as_list(context, one) for one in call.arguments]
     found = by_signature(context, call.having(*lists))
     return _with_entries(found, [one.type.extracted for one in lists])
 
 
 @RULES.register("map_from_entries")
 def _makes_map_of_entries(context: Context, call: Call) -> Value:
-    listed = coercions.as_list(call.arguments[0])
+    listed = coercions.as_list(context, call.arguments[0])
     if listed.type.has_members:
         listed = context.mapped(listed, partial(nested.as_struct, context))
     found = by_signature(context, call.having(listed))

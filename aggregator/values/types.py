@@ -77,6 +77,7 @@ class Type:
     were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
 
     ``column``: the column of a database table whose own rules compare these values.
+    ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
     """
 
     kind: Kind
@@ -96,6 +97,7 @@ class Type:
     numeric: bool = False
     decimals: bool = False
     column: TableColumn | None = None
+    is_stated_text: bool = False
 
     @property
     def is_dynamic(self) -> bool:

@@ -64,15 +64,6 @@ _NANOSECONDS: Final = r"^[^\[]*[.,]\d{6}(\d{1,3})"
 _NANOSECONDS_BYTES_MIN: Final = len("2024-5-2 1:2:3.1234567")
 OFFSET: Final = r"(:\d\d?|\d[T ]\d{2,6})([.,]\d+)? ?([+-]\d|[A-Za-z])"
 """Finds the offset or the name of a zone in a string that is a time."""
-_LIKE_TIME: Final = re.compile(
-    r"(?is)now(\(\))?( ?[-+].*)?|today|yesterday|tomorrow|.* ago|\d+ (minute|hour|day|week|month)s?"
-    r"|\d\d?[./]\d\d?[./]\d{4}( .*)?"
-)
-
-
-def resembles_time(text: str) -> bool:
-    """True for what only other systems read as a time, such as ``now-1d`` or ``31.12.2019``."""
-    return _LIKE_TIME.fullmatch(text) is not None and key_of(text) is None
 
 
 def has_offset(time: str) -> bool:

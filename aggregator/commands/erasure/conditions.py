@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from aggregator.statement.names import SYSTEM
 from alder.catalog import paths
 from alder.v1.erasure_pb2 import TextCondition
 from alder_common.records.erasures import text_matches
@@ -48,7 +49,7 @@ def text_condition(node: Expression, depth: int = 0) -> TextCondition:
         *map(_in_json, values),
         *(rf"{one}\s*[,}}]" for one in values if _INTEGER.fullmatch(one)),
     ]
-    return _any_of(rf"(?i:{_in_json(names[-1])})\s*:\s*", forms)
+    return _any_of(rf"(?i:{_in_json(_unescape(names)[-1])})\s*:\s*", forms)
 
 
 def named_keys(node: Expression, alias: str, key_path: str) -> list[str]:
@@ -57,7 +58,9 @@ def named_keys(node: Expression, alias: str, key_path: str) -> list[str]:
         return [key for one in node.operands for key in named_keys(one, alias, key_path)]
     names, values = _equalities(node)
     key = paths.split(key_path)
-    return values if names in (key, ["_id"], [alias, *key], [alias, "_id"]) else []
+    is_key = _unescape(names) in (key, [alias, *key])
+    system = ["_id"], [alias, "_id"], [SYSTEM, "_id"], [alias, SYSTEM, "_id"]
+    return values if is_key or names in system else []
 
 
 def names_only_keys(node: Expression, alias: str, key_path: str) -> bool:
@@ -78,7 +81,7 @@ def document_matches(
     names, values = _equalities(node)
     if not names:
         return text_matches(text_condition(node, _DEPTH_MAX), texts)
-    path, wanted = names[len(names) > 1 and names[0] == alias :], set(values)
+    path, wanted = _unescape(names)[len(names) > 1 and names[0] == alias :], set(values)
     fields = (reduce(member, path, one) for one in documents)
     return np.array([type(one) in {str, int} and str(one) in wanted for one in fields], np.bool_)
 
@@ -88,6 +91,11 @@ def member(document: object, name: str) -> object:
     if not isinstance(document, dict):
         return None
     return document.get(name if name in document else paths.matching(name, document))
+
+
+def _unescape(names: Sequence[str]) -> list[str]:
+    """The keys in the documents. SQL escapes those that have the name of a system column."""
+    return [name[1:] if name.startswith("\\_") else name for name in names]
 
 
 def _equalities(node: Expression) -> tuple[list[str], list[str]]:

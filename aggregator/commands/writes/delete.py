@@ -22,6 +22,7 @@ from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
+from aggregator.statement.names import SYSTEM
 from aggregator.statement.scope import ONLY_DOTTED_KEY
 from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.catalog.field_types import quote
@@ -133,8 +134,9 @@ async def query_of(
     if run.may_read_stored:
         stored = TableName(collection.name, as_of=AsOf(STORED, "")).encode()
         query = query.replace(source=tree.table(stored, query.source.alias))
-    items = [*query.items, *[tree.column("_id")] * with_keys]
-    return query.replace(items=items, distinct=None, orders=(), limit=tree.limit(ROWS_MAX + 1))
+    items = [*query.items, *[tree.column(SYSTEM, "_id")] * with_keys]
+    limit = tree.limit(ROWS_MAX + 1)
+    return query.replace(items=items, distinct=None, orders=(), limit=limit, is_write=True)
 
 
 async def matching_rows(run: Run, server: Server, collection: Collection, sql: str) -> pa.Table:
@@ -184,7 +186,8 @@ def selection(reader: TokenReader, table: str, items: Sequence[str] = ()) -> str
     """Consumes the WHERE, if any. Returns the query for ``items`` and the rows' locations."""
     where = f" WHERE {expression(reader)}" if reader.accept("WHERE") else ""
     reader.end()
-    return f"SELECT {', '.join([*items, *_LOCATION])} FROM {table}{where}"
+    location = (f"{quote(SYSTEM)}.{name}" for name in _LOCATION)
+    return f"SELECT {', '.join([*items, *location])} FROM {table}{where}"
 
 
 def parse(sql: str, first: Sequence[Token]) -> Delete | None:

@@ -21,7 +21,8 @@ from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import converted, fields_of, run_instead
 from aggregator.commands.writes.kept_types import KeptTypes
 from aggregator.execution.model import Run
-from aggregator.statement.names import SYSTEM_TYPES, Keys
+from aggregator.statement.guards import Overwrite
+from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.time_paths import is_auto, usual_paths
@@ -132,12 +133,22 @@ class Update:
         if casts := fields.casts_to_declared():
             parsed = await server.queries.statement(f"SELECT {', '.join(casts.values())}")
             assert isinstance(parsed.statement.node, Select)
-            items = [item for item in parsed.statement.node.items if isinstance(item, Cast)]
-            nodes = dict(zip(casts, items, strict=True))
+            typed = [item for item in parsed.statement.node.items if isinstance(item, Cast)]
+            nodes = dict(zip(casts, typed, strict=True))
             values = [_with_casts(one, alias, nodes) for one in values]
         kept = KeptTypes.of(fields.schema, changed)
-        others = *locations, *map(tree.column, ("_doc", "_log_time")), *kept.columns()
-        return _Plan(changed, targets, kept, [*values, *others])
+        system = (tree.column(SYSTEM, name) for name in ("_doc", "_log_time"))
+        guards = (
+            Overwrite(
+                tree.column(SYSTEM, "_doc", *paths.split(path)),
+                tree.named(new, ""),
+                alias=f"guard {at}",
+            )
+            for at, (path, new) in enumerate(zip(changed, values, strict=True))
+            if not tree.literal(new)
+        )
+        items = [*values, *locations, *system, *kept.columns(), *guards]
+        return _Plan(changed, targets, kept, items)
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole new value."""

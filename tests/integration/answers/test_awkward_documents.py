@@ -11,6 +11,7 @@ from itertools import count
 
 import awkward
 import pytest
+import strict_writes
 import values
 import volume
 from awkward_statements import AwkwardStatements, ExactStatement, compare
@@ -30,11 +31,11 @@ NUMBERS = count()
 class Docs:
     """A collection with segments and a live tail, and the documents that it should have."""
 
-    def __init__(self, admin, rng, options="shards = 2"):
+    def __init__(self, admin, rng, options="shards = 2", make=awkward.documents):
         self.admin, self.rng, self.name = admin, rng, f"docs{next(NUMBERS)}"
         self.documents, self.earlier = [], []
         admin.execute(f"CREATE TABLE {self.name} {awkward.DECLARED} WITH ({options})")
-        self.append(awkward.documents(rng, DOCUMENTS))
+        self.append(make(rng, DOCUMENTS))
 
     def append(self, documents):
         self.documents += documents
@@ -195,6 +196,31 @@ def test_writes_change_exactly_the_matching_rows(admin, rng, options):
         docs.documents[:] = [one for one in docs.documents if one not in matches]
         docs.append(awkward.documents(rng, deleted + 1, len(docs.earlier), late=step == 3))
         assert_none(docs.difference(docs.statements().selected()))
+
+
+@pytest.mark.parametrize("options", ["shards = 2", "key = 'id'"])
+def test_a_write_is_refused_or_does_what_a_strict_model_does(admin, rng, options):
+    docs = Docs(admin, rng, options, strict_writes.documents)
+    steps, refused, changed = volume.size(60, 600), 0, 0
+    for step in range(steps):
+        write = strict_writes.generate(docs.statements(), docs.earlier)
+        before = {one["id"]: one["mark"] for one in docs.documents}
+        end, expected = admin.log_end(docs.name), write.marks
+        try:
+            admin.execute(docs.named(write.sql))
+        except Error as error:
+            if not re.match("nothing was changed|there is no column", error.message):
+                raise
+            assert admin.log_end(docs.name) == end, write.sql
+            expected, refused = before, refused + 1
+        rows = admin.execute(f"SELECT id, mark FROM {docs.name}").fetchall()
+        assert (dict(rows), len(rows)) == (expected, len(expected or ())), write.sql
+        changed += expected != before
+        kept = [one for one in docs.documents if one["id"] in expected]
+        docs.documents[:] = [one | {"mark": expected[one["id"]]} for one in kept]
+        if missing := DOCUMENTS - len(kept):
+            docs.append(strict_writes.documents(rng, missing, len(docs.earlier), step > steps / 4))
+    assert min(refused, changed) > steps / 10
 
 
 CONDITIONS = (

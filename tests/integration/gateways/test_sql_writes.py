@@ -684,7 +684,7 @@ def test_an_unfinished_or_ambiguous_statement_changes_nothing(ask):
         "UPDATE t SET n = *, m = 5": r"can't be \*",
         "DELETE FROM t LIMIT": "LIMIT",
         "DELETE FROM t WHERE n IN (SELECT n FROM u)": "write u.n or t.n",
-        "DELETE FROM t WHERE n < 'yesterday'": "ordered as strings",
+        "DELETE FROM t WHERE n < 'yesterday'": "which is no number",
     }.items():
         with pytest.raises(alder.Error, match=words):
             ask(sql)

@@ -124,7 +124,11 @@ export class Search {
     const signal = AbortSignal.any([this.#all.signal, this.#requests.get(sql).signal]);
     const work = async () => {
       const result = await query(this.settings + sql, { signal, pin: this.pin });
-      for (const text of warningsOf(result.info)) this.warnings.add(text);
+      for (const text of warningsOf(result.info)) {
+        // Explore's own statements do mean the system columns.
+        const shadowed = /^(_\w+) means the system column/.exec(text)?.[1];
+        if (!shadowed || this.#state.q?.includes(shadowed)) this.warnings.add(text);
+      }
       onResult(result);
     };
     this.#attempt(work, signal, onError);

@@ -1,0 +1,184 @@
+"""Checks that a bound, such as the literal in ``ts < '2026-03-01'``, has the type of its values.
+
+Otherwise the two are ordered as strings, and every time is less than ``'Invalid Date'``. Where the
+schema shows such a mismatch, the statement gets a warning, which stops a write. A write also gets
+a guard, for the values and bounds whose types show only when it runs.
+"""
+
+from collections.abc import Sequence
+from typing import Final
+
+from aggregator.statement import placeholders
+from aggregator.statement.guards import GuardedComparison
+from aggregator.statement.placeholders import Placeholder
+from aggregator.statement.templates import fill_template
+from aggregator.values import coercions, nested
+from aggregator.values.context import Context
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder_common.sql import text_times
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast, ColumnRef, Constant, Expression, Node, Subquery
+
+_SHOWN_CHARACTERS_MAX: Final = 80
+_EXAMPLES: Final = {
+    Kind.NUMBER: "a number",
+    Kind.TIME: "a time such as '2026-03-01 12:00' or now() - INTERVAL 1 DAY",
+    Kind.OBJECT: "one of their members",
+}
+_OTHER_ORDER: Final = "(a0 < a1) IS DISTINCT FROM (a2 < a3) OR (a0 = a1) <> (a2 = a3)"
+
+
+def check_order(context: Context, comparison: Expression, left: Value, right: Value) -> Expression:
+    """Checks a comparison that orders two values. In a write, it is returned with a guard."""
+    if left.kind is right.kind is Kind.STRUCT:
+        members = (nested.members(context, one).values() for one in (left, right))
+        for pair in zip(*members, strict=False):
+            comparison = check_order(context, comparison, *pair)
+        return comparison
+    is_mirrored = _readable_as(left) is not None or _reads_row(left.node) < _reads_row(right.node)
+    value, bound = (right, left) if is_mirrored else (left, right)
+    if value.type.is_stated_text or (value.type.column and value.type.column.labels):
+        return comparison
+    if warn_of_mismatch(context, value, bound) or not context.is_write:
+        return comparison
+    if _reads_row(bound.node) or not _reads_row(value.node):
+        return comparison
+    if not (tests := _mismatch_tests(context, value, bound)):
+        return comparison
+    name = context.label(value) or "value"
+    message = (
+        f"{name} is ordered against {_show(bound)}, but has another type in some rows; to leave "
+        f"those out, write TRY_CAST({name} AS TIMESTAMP) or TRY_CAST({name} AS DOUBLE), or to "
+        f"compare strings, CAST({name} AS VARCHAR)"
+    )
+    return GuardedComparison(comparison, tree.disjunction(tests), message)
+
+
+def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
+    """Warns, and returns True, if a literal can't be read as a type that the values have."""
+    readable = _readable_as(bound)
+    if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
+        return False
+    if value.type.sql == "DOUBLE" and bound.literal in {"Infinity", "-Infinity"}:
+        return False
+    kinds = _known_kinds(context, value)
+    if (
+        bound.kind is Kind.NUMBER
+        and readable
+        and (kinds & readable or _has_numerals(context, value))
+    ):
+        return False  # The values that are no numbers are NULL, and so don't match.
+    kind = next((one for one in _EXAMPLES if one in kinds - readable), None)
+    if kind is None:
+        return False
+    if isinstance(bound.node, Placeholder):
+        raise placeholders.value_needed()
+    if not warn_of_epoch(context, value, [bound.literal or ""]):
+        name = context.label(value) or "value"
+        context.warn(
+            f"the {kind.value}s in {name} are ordered against {_show(bound)}, which is no "
+            f"{kind.value}; compare {_EXAMPLES[kind]}, or to order strings, write "
+            f"CAST({name} AS VARCHAR)"
+        )
+    return True
+
+
+def warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> bool:
+    """Warns, and returns True, if numbers meet a time in a literal. They may count from 1970."""
+    if value.kind is not Kind.NUMBER and not coercions.parts_of(value, Kind.NUMBER):
+        return False
+    if time := next(filter(text_times.key_of, texts), None):
+        name = context.label(value) or "value"
+        context.warn(
+            f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
+            f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "
+            "seconds"
+        )
+    return bool(time)
+
+
+def _readable_as(bound: Value) -> set[Kind] | None:
+    """The kinds besides text that a literal can be read as; None for other expressions."""
+    if isinstance(bound.node, Placeholder):
+        is_time = "TIMESTAMP" in placeholders.COLUMN_TYPES[bound.node.kind]
+        return {Kind.TIME} if is_time else {bound.kind} - {Kind.TEXT}
+    text, origins = _literal_text(bound.node), bound.type.origins
+    if text is not None and bound.kind is not Kind.TEXT:
+        if text.lower() == "nan" or bound.kind is Kind.BOOLEAN:
+            return set()
+        return {Kind.NUMBER} if bound.kind is Kind.NUMBER else None
+    if text is not None:
+        origins = frozenset({text_times.spellings_of_text(text)})
+    # Literals keep their spellings on the way through lists, CASE and subqueries.
+    each = [one for one in origins if isinstance(one, frozenset) and one != text_times.ANY]
+    if bound.kind is not Kind.TEXT or not each or len(each) < len(origins):
+        return None
+    tests = {Kind.NUMBER: text_times.has_numbers, Kind.TIME: text_times.has_times}
+    return {kind for kind, test in tests.items() if all(map(test, each))}
+
+
+def _known_kinds(context: Context, value: Value) -> set[Kind]:
+    """The kinds that some values certainly have. DuckDB itself checks bounds of typed times."""
+    kinds = {kind for kind in _EXAMPLES if coercions.parts_of(value, kind)}
+    kinds |= {value.type.typed.kind} & {Kind.NUMBER, Kind.OBJECT}
+    if value.type.numeric or (value.kind is Kind.MIXED and value.type.tags & {"int", "float"}):
+        kinds.add(Kind.NUMBER)
+    if text_times.has_times(context.stored_spellings(value)):
+        kinds.add(Kind.TIME)
+    return kinds
+
+
+def _has_numerals(context: Context, value: Value) -> bool:
+    return text_times.has_numbers(context.stored_spellings(value))
+
+
+def _mismatch_tests(context: Context, value: Value, bound: Value) -> Sequence[Expression]:
+    """Conditions for the rows in which a value and a string of another type are ordered as text."""
+    if bound.kind not in {Kind.TEXT, Kind.MIXED} or not coercions.is_flexible(value):
+        return []
+    if isinstance(bound.node, Placeholder):
+        raise placeholders.value_needed()
+    tests = [tree.comparison("<>", _is_time(context, value), _is_time(context, bound))]
+    if bound.kind is Kind.MIXED or value.type.typed.kind is not Kind.MIXED:
+        return tests
+    document, limit = coercions.json(value), coercions.text(bound)
+    number = fill_template(coercions.NUMBER_OF_TEXT, limit)
+    template = (
+        "CASE WHEN json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE') THEN a1 IS NULL "
+        "ELSE json_type(a0) <> 'VARCHAR' END"
+    )
+    tests.append(fill_template(template, document, number))
+    # As strings, both "timeout" and "30" are greater than '100'.
+    is_text = "json_type(a4) = 'VARCHAR'" if bound.literal else "a4 IS NOT NULL"
+    template = f"a1 IS NOT NULL AND {is_text} AND ({_OTHER_ORDER})"
+    sides = coercions.number(value), number, coercions.text(value), limit
+    return [*tests, fill_template(template, *sides, document)]
+
+
+def _is_time(context: Context, value: Value) -> Expression:
+    if value.literal is not None:
+        return tree.TRUE if text_times.key_of(value.literal) else tree.FALSE
+    time = text_times.timestamp_sql("a0", context.spellings(value.type.string_origins))
+    template = f"CASE WHEN a0 IS NOT NULL THEN ({time}) IS NOT NULL END"
+    return fill_template(template, coercions.text(value))
+
+
+def _reads_row(node: Node) -> bool:
+    if isinstance(node, ColumnRef):
+        return True
+    return not isinstance(node, Subquery) and any(map(_reads_row, tree.children(node)))
+
+
+def _literal_text(node: Expression) -> str | None:
+    """A cast of a literal states no intent, because some drivers cast every parameter."""
+    if isinstance(node, Cast):
+        return _literal_text(node.child)
+    return node.text if isinstance(node, Constant) and node.kind != "NULL" else None
+
+
+def _show(bound: Value) -> str:
+    text = _literal_text(bound.node)
+    if text is None:
+        return "a computed value"
+    return repr(text[:_SHOWN_CHARACTERS_MAX]) if bound.kind is Kind.TEXT else text
