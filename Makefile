@@ -17,7 +17,7 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 
 .PHONY: setup renew demo compiled test test-smoke test-all test-long test-oldest check lint \
-	types imports protos-check protos release-data release-surface bench fix clean
+	types imports protos-check protos release-data release-surface bench scorecard fix clean
 
 setup: $(VENV)/.installed
 
@@ -102,6 +102,9 @@ release-surface: setup
 bench: setup
 	$(INSTALL) -e '.[bench]'
 	$(BIN)/python -m bench.run $(BENCH_ARGS)
+
+scorecard: setup
+	$(BIN)/python -m bench.scorecard $(SCORECARD_ARGS)
 
 fix: setup
 	$(BIN)/ruff check --fix .

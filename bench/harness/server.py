@@ -48,11 +48,13 @@ class Server:
 
     def start(self) -> int:
         """Starts the server, waits until it is ready, and returns its root process id."""
+        # Two checkouts may share an environment, in which only one of them is installed.
+        own_code = {"PYTHONPATH": str(self._checkout)} if self._checkout else {}
         with self._log.open("a") as log:
             self._process = subprocess.Popen(
                 self._command,
                 cwd=self._checkout,
-                env=os.environ | {"ALDER_PG_PORT": "off"},
+                env=os.environ | {"ALDER_PG_PORT": "off"} | own_code,
                 stdout=subprocess.PIPE,
                 stderr=log,
                 text=True,

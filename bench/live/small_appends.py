@@ -139,28 +139,30 @@ def _compare(
 def cost_of_an_append(world: World) -> Row:
     """The server's CPU time for a single-document append, until it is visible."""
     row = Row("append-cost", "server CPU time per single-document append, until visible")
-    bodies = rockbench.bodies(SINGLES)
     with versions(world) as servers:
         for partitions, limit in ((4, 1 / 5), (1, 1 / 3)):
             name = f"{_STREAM}{partitions}"
             spent: dict[str, float] = {}
             for version, alder in servers.items():
                 alder.plain.create_collection(name, log_partitions=partitions)
-                for measured in (False, True):
-                    before = alder.processor_s()
-                    begun = time.time_ns() // 1_000
-                    for number in range(SINGLES):
-                        document = rockbench.stamped(bodies, number, 1, begun + number)
-                        token = alder.plain.append(name, document)
-                    sql = f"SELECT count(*) FROM {name}"
-                    alder.plain.execute(sql, min_positions=token).fetchall()
-                    if measured:
-                        spent[version] = (alder.processor_s() - before) / SINGLES * 1e3
+                append_singly(alder, name)  # Warms up.
+                _, spent[version] = append_singly(alder, name)
             ours = spent.pop(OURS)
             verdict = at_most(f"<= {limit:.2g} x", ours, spent.get(OTHER), limit)
             verdicts = [verdict] if spent else []
             row.compare(f"log partitions: {partitions}", "ms", ours, spent, verdicts)
     return row
+
+
+def append_singly(alder: Alder, name: str) -> tuple[float, float]:
+    """Appends documents one by one. Returns the elapsed and the server's CPU ms for each."""
+    bodies, first_us = rockbench.bodies(SINGLES), time.time_ns() // 1_000
+    before_s, begun_s = alder.processor_s(), time.perf_counter()
+    for number in range(SINGLES):
+        token = alder.plain.append(name, rockbench.stamped(bodies, number, 1, first_us + number))
+    alder.plain.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
+    taken_s, cpu_s = time.perf_counter() - begun_s, alder.processor_s() - before_s
+    return taken_s / SINGLES * 1e3, cpu_s / SINGLES * 1e3
 
 
 def visibility_during_queries(world: World) -> Row:

@@ -15,6 +15,7 @@ from bench.generators import evolving, files, jsonbench, rockbench, ssb, strings
 from bench.harness import clients, pace
 from bench.harness.server import server
 from bench.queries import aggregations, dashboards
+from bench.scorecard.table import format_table
 
 EVENTS = 40_000
 
@@ -314,3 +315,12 @@ def test_clients_distinguish_results_refusals_and_failures(tmp_path: Path) -> No
     assert not outcome.refused_ms
     assert "nothing" in outcome.messages[0]
     assert outcome.rate == len(outcome.completed_ms) / 0.5
+
+
+def test_the_scorecard_marks_a_slowdown_but_not_a_busy_moment() -> None:
+    ours = {"load": [34.0], "query": [2.0, 9.0, 4.0]}
+    theirs = {"load": [14.0], "query": [2.0, 2.0, 4.0]}
+    assert format_table(ours, theirs, "abc").splitlines()[2:] == [
+        "| load | 34 | 14 | 2.43 | 2.43 to 2.43 | WORSE |",
+        "| query | 4 | 2 | 1.00 | 1.00 to 2.75 |  |",
+    ]

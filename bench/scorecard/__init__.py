@@ -1,0 +1,1 @@
+"""A quick comparison of this checkout with an earlier commit: ``make scorecard``."""
