@@ -20,7 +20,7 @@ CHANGE: Final = "_change"
 - :data:`TRUNCATE`: the row has no document and no key, and is sent to every shard.
 - ``{"before": ROW}``: the row before the change, if the document has placeholders.
 - ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
-- :data:`SNAPSHOT`: the row's version is the position of a snapshot, and not that of its last change.
+- :data:`SNAPSHOT`: the row's version is the position of a snapshot, not that of its last change.
 """
 SNAPSHOT: Final = '{"snapshot":true}'
 SNAPSHOT_RULES_MIN: Final = 8

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import Collection, Snapshot
+from alder.catalog.model import Snapshot
 from alder.catalog.postgres_url import TableUrl
 from alder.v1 import catalog_pb2
 
@@ -23,15 +23,21 @@ def planned(
     They join the slot of an earlier request for the same database, if there was one.
     """
     database = TableUrl.parse_database(request.tables.url)
-    followed = [pair for pair in _followed(snapshot) if pair[1].shares_slot_with(database)]
-    known = {url.table: (collection.name, url) for collection, url in followed}
-    mirror = followed[0][1].mirror if followed else secrets.token_hex(16)
+    followed = list(followed_tables(snapshot, database))
+    known = {url.table: (name, url) for name, _, url in followed}
+    by_collection = {name: (name, url) for name, _, url in followed}
+    mirror = followed[0][2].mirror if followed else secrets.token_hex(16)
     taken = {name.lower() for name in (*snapshot.collections, *snapshot.definitions)}
     found, creations = list(tables), []
     for table in found:
         name = _collection_name(request.prefix, table.path)
-        if table.name in known:
-            table.collection, url = known[table.name]
+        # A tailer has set the collection of a table that is followed under an earlier name.
+        follower, table.collection = (
+            known.get(table.name) or by_collection.get(table.collection),
+            "",
+        )
+        if follower:
+            table.collection, url = follower
             if kept := set(table.excluded) - set(url.excluded):
                 table.problem = f"{table.collection} has {min(kept)}; drop it first to exclude that"
         elif name.lower() in taken:
@@ -49,12 +55,17 @@ def planned(
     return found, creations
 
 
-def _followed(snapshot: Snapshot) -> Iterator[tuple[Collection, TableUrl]]:
+def followed_tables(snapshot: Snapshot, database: TableUrl) -> Iterator[tuple[str, str, TableUrl]]:
+    """Yields the collection, the source and the URL of each mirrored table of a database."""
     for collection in snapshot.collections.values():
         for source in collection.sources:
             is_serving = source.kind.is_database and not collection.topic
-            if is_serving and (url := TableUrl.parse(source.url)).mirror:
-                yield collection, url
+            if (
+                is_serving
+                and (url := TableUrl.parse(source.url)).mirror
+                and url.shares_slot_with(database)
+            ):
+                yield collection.name, source.name, url
 
 
 def _collection_name(prefix: str, path: Sequence[str]) -> str:

@@ -143,9 +143,13 @@ class CollectionRequests:
         Raises the errors of :meth:`create_collection` and of the database.
         """
         self._catalog.check_open()
-        TableUrl.parse_database(request.tables.url)
+        database = TableUrl.parse_database(request.tables.url)
         if self._reach is None:
             raise unsupported("this controller can't reach sources")
+        for name, source, _ in mirrors.followed_tables(self.snapshot, database):
+            asked = log_pb2.ProducerRequest(topic=name, producer=source, connector=True)
+            progress = await self._log.producer(asked, timeout_s)
+            request.tables.states[name] = progress.connector_state
         listed = await self._reach.tables(request.tables, timeout_s)
         await self._wait_for_leaf(timeout_s)
         async with self._releasing:

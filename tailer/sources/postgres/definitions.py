@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Container, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final, NamedTuple
 
@@ -14,6 +15,7 @@ from alder.v1 import catalog_pb2
 from tailer.sources.postgres.connections import Connection, all_rows, first_row, message_of
 from tailer.sources.postgres.decimals import first_scale
 from tailer.sources.postgres.migrations import Definition
+from tailer.sources.postgres.state import State
 from tailer.sources.postgres.tables import Column, Part, Table, written_by
 
 _SCHEMAS_VERSION: Final = 150_000
@@ -123,6 +125,10 @@ WHERE c.oid = ANY (%(tables)s::oid[])
   )
 ORDER BY 2
 """
+_RENAMED: Final = """
+SELECT format('%%I.%%I', nspname, relname)
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = %s AND relkind IN ('r', 'p')
+"""
 _COLUMN_NAMED: Final = """
 SELECT attrelid, attname FROM parse_ident(%s) path, pg_attribute
 WHERE attname = path[cardinality(path)] AND attnum > 0 AND cardinality(path) > 1
@@ -174,6 +180,25 @@ class Definitions:
         has_schemas = self._version >= _SCHEMAS_VERSION
         query = _VERSIONS.format(schemas=f"pg_publication{'_namespace' * has_schemas}")
         return dict(await all_rows(self._connection, query, [oids]))
+
+    async def new_name(self, url: TableUrl, state: State) -> str:
+        """The name of a followed table that was renamed, unless another has its old name; or ""."""
+        if state.table is None:
+            return ""
+        with suppress(psycopg.ProgrammingError):  # Reading the definition reports it.
+            (oid,) = await first_row(self._connection, "SELECT to_regclass(%s)::oid", url.table)
+            if oid is None and await self._is_same_server(state):
+                (name,) = await first_row(self._connection, _RENAMED, state.table.oid) or ("",)
+                return str(name)
+        return ""
+
+    async def _is_same_server(self, state: State) -> bool:
+        """On another server, the oid of the state's table may belong to any other table."""
+        if not state.server:
+            return True  # Only the end of a snapshot records it.
+        query = "SELECT system_identifier FROM pg_control_system()"
+        (system,) = await first_row(self._connection, query)
+        return state.server.startswith(f"{system % (1 << 64)}/")
 
     async def read(self, url: TableUrl, before: Table | None = None) -> Definition:
         """Raises AlderError if the table can't be followed, or if publishing it would do harm."""
@@ -247,6 +272,11 @@ class Definitions:
             oid: catalog_pb2.MirroredTable(name=name, path=path)
             for oid, name, *path in await all_rows(self._connection, _SELECTED, given)
         }
+        for collection, data in selection.states.items():
+            state = State.decode(data)
+            table = found.get(state.table.oid) if state.table else None
+            if table is not None and await self._is_same_server(state):
+                table.collection = collection
         for text in selection.excluded:
             oid, column = await first_row(self._connection, _COLUMN_NAMED, text) or (0, "")
             if oid not in found:

@@ -44,6 +44,8 @@ class Member:
         self.state, self.is_loaded = State(), False
         self.cursor: Cursor | None = None
         self.definition: Definition | None = None
+        self.new_name = ""
+        """The name of the table, if no table has the name in the URL any more."""
         self.versions: list[str | None] = []
         self.checked_lsn = self.end = 0
         self.copied_s = time.monotonic()
@@ -52,6 +54,11 @@ class Member:
         self._declaration: TableCopy | None = None
         self._served: TableCopy | None = None
         self._retry_at_s, self._delay_s = 0.0, _RETRY_S
+
+    @property
+    def current_url(self) -> TableUrl:
+        """The URL with the name that the table has now."""
+        return replace(self.url, table=self.new_name or self.url.table)
 
     @property
     def may_retry(self) -> bool:

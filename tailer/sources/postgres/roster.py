@@ -97,6 +97,10 @@ class Roster:
         oids = {m: m.definition.table.oids if m.definition else [] for m in self.members.values()}
         found = await self._definitions.versions([oid for own in oids.values() for oid in own])
         versions = {one: [found.get(oid) for oid in (0, *own)] for one, own in oids.items()}
+        for member in oids:
+            # No version changes when another table takes the name that this one has given up.
+            if member.new_name and not await self._definitions.new_name(member.url, member.state):
+                member.versions = []
         changed = [m for m in oids if (m.versions != versions[m] if m.definition else m.may_retry)]
         for member in changed:
             member.versions = versions[member]
@@ -115,7 +119,8 @@ class Roster:
 
     async def _read(self, member: Member) -> None:
         try:
-            member.definition = await self._definitions.read(member.url, member.state.table)
+            member.new_name = await self._definitions.new_name(member.url, member.state)
+            member.definition = await self._definitions.read(member.current_url, member.state.table)
             if member.is_loaded and not member.state.table:
                 _check_excluded(member)
         except AlderError as error:

@@ -77,7 +77,7 @@ class Snapshot:
         server: tuple[str, str],
     ) -> None:
         await replication.lock(table)
-        if (await definitions.read(member.url, member.state.table)).table != table:
+        if (await definitions.read(member.current_url, member.state.table)).table != table:
             member.fail("it was altered while the snapshot began; trying again")
             return
         member.target.problem, member.target.activity = "", "snapshot: 0 rows so far"

@@ -80,6 +80,22 @@ def test_tables_are_selected_added_and_removed(t, server):
     assert t.write(SLOTS) == [(1,)]
 
 
+def test_a_renamed_table_keeps_its_collection_and_its_exclusions(t):
+    t.write("CREATE TABLE a (id int PRIMARY KEY, secret text); INSERT INTO a VALUES (1, 'x')")
+    t.db.mirror(t.pg.url(), excluded=["a.secret"])
+    assert t.read("SELECT * FROM a") == [(1,)]
+    t.write("CREATE SCHEMA s; ALTER TABLE a RENAME TO b; ALTER TABLE b SET SCHEMA s")
+    [found] = t.db.mirror(t.pg.url())
+    assert (found.name, found.collection, found.is_new) == ("s.b", "a", False)
+    t.write("INSERT INTO s.b VALUES (2, 'y')")
+    assert t.read("SELECT * FROM a ORDER BY id") == [(1,), (2,)]
+    assert [one.copy_begin for one in t.db.collections()] == [0]
+    t.write("ALTER TABLE s.b RENAME id TO n")
+    assert t.read("SELECT * FROM a ORDER BY 1") == [(1,), (2,)]
+    t.write("CREATE TABLE a (LIKE s.b INCLUDING ALL); INSERT INTO a VALUES (3, 'z')")
+    assert t.read("SELECT * FROM a") == [(3,)]
+
+
 def test_a_paused_table_holds_the_slot_and_a_broken_one_does_not(t):
     follow(t, "(id int PRIMARY KEY)", "CREATE TABLE other (id int PRIMARY KEY)")
     passed = f"{SLOTS} WHERE confirmed_flush_lsn >= '{{}}'".format
