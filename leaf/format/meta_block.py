@@ -92,6 +92,8 @@ def encode_meta(meta: SegmentMeta) -> bytes:
         "sparse": meta.sparse,
         "kinds": sorted({index.kind for one in meta.columns.values() for index in one.indexes}),
     }
+    if meta.long_bytes:
+        head["long_bytes"] = meta.long_bytes
     lines = [orjson.dumps(name) + b"\t" + _line(one) for name, one in meta.columns.items()]
     return framed(b"\n".join([orjson.dumps(head), *lines, b""]), FRAME_FORMAT)
 
@@ -116,6 +118,7 @@ def decode_meta(data: bytes, what: str, with_lists: bool = True) -> SegmentMeta:
             {path: _lists(entry) for path, entry in lists.items()},
             {tag: _counts(entry) for tag, entry in fields.get("sparse", {}).items()},
             tuple(map(_count, fields.get("first_births", ()))),
+            _count(fields.get("long_bytes", 0)),
         )
         if newline:
             return meta

@@ -158,6 +158,7 @@ class SegmentMeta:
     partition. ``columns`` includes the member columns of the fields in ``lists``, and those of
     :func:`sparse_names`.
     ``sparse`` has the number of entries by type and path, in the order in which they are stored.
+    ``long_bytes`` is a hint for merges: see :mod:`leaf.segment.long_values`.
     """
 
     rows: int
@@ -167,6 +168,7 @@ class SegmentMeta:
     lists: Mapping[str, ListsMeta] = field(default_factory=dict)
     sparse: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     first_row_ids: tuple[int, ...] = ()
+    long_bytes: int = 0
 
     @property
     def is_legacy(self) -> bool:

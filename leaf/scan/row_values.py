@@ -14,7 +14,6 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.arrow_take import take_rows
 from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -131,7 +130,7 @@ class ValueReader:
         if coded is not None:
             results = self.of_terms(value, coded[0])
             if pa.types.is_primitive(results.type):
-                return take_rows(results, coded[1])
+                return results.take(coded[1])
         if value.stored is not None:
             array = self._stored(selected, value.stored)
             return self.evaluated(value, array) if value.sql else _joined(array)

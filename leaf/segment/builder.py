@@ -48,6 +48,7 @@ from leaf.indexes.base import ROW_ID, Column
 from leaf.indexes.registry import SELECTIVE, WITHOUT_WORDS, WORDS_ONLY, indexed
 from leaf.rows.pushed_rows import SYSTEM_COLUMNS
 from leaf.rows.row_ids import first_row_ids, last_row_ids
+from leaf.segment.long_values import count_long_bytes
 from leaf.segment.member_choice import columns_per_field, is_large, split_lists, text_bytes
 from leaf.segment.row_order import key_columns, row_order
 from leaf.segment.sparse_choice import pinned_paths, sorted_entries, with_sparse_packed
@@ -140,7 +141,16 @@ def seal(
         columns[name], parts = encode(len(columns), tag, single_array(values), wanted)
         blocks.extend(parts)
     first, last = (tuple(ends(row_ids).tolist()) for ends in (first_row_ids, last_row_ids))
-    meta = SegmentMeta(table.num_rows, last, columns, tuple(cluster_by), lists, sparse, first)
+    meta = SegmentMeta(
+        table.num_rows,
+        last,
+        columns,
+        tuple(cluster_by),
+        lists,
+        sparse,
+        first,
+        count_long_bytes(table),
+    )
     blocks += closing_blocks(meta, {block.suffix: entry_of(block.value) for block in blocks})
     return SealedSegment(table.num_rows, tuple(blocks))
 

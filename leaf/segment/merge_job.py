@@ -183,7 +183,11 @@ class _Merge:
             found = threads.map(merged, count(len(columns)), names)
             columns |= {name: meta for name, meta in zip(names, found, strict=True) if meta}
         first, last = row_ids.first_row_ids, row_ids.last_row_ids
-        meta = SegmentMeta(len(order), last, columns, self._cluster_by, lists, sparse, first)
+        kept = zip(self._metas, np.bincount(order.segments).tolist(), strict=False)
+        long_bytes = sum(one.long_bytes * rows // one.rows for one, rows in kept)
+        meta = SegmentMeta(
+            len(order), last, columns, self._cluster_by, lists, sparse, first, long_bytes
+        )
         self._writer.put(closing_blocks(meta, self._writer.entries))
         return SegmentEntry(self._writer.segment, meta.rows, self._writer.finish())
 

@@ -23,6 +23,7 @@ class MergeFacts(NamedTuple):
 
     elements: int
     needs_rebuild: bool
+    long_bytes: int
 
 
 class SegmentSummary:
@@ -69,7 +70,7 @@ class SegmentSummary:
         if isinstance(meta.columns, ColumnLines):
             meta = replace(meta, columns=meta.columns.json_and_texts())
         is_outdated = len(large_fields([meta])) > len(meta.lists) or registry.needs_rebuild(meta)
-        return MergeFacts(max(elements, default=0), is_outdated)
+        return MergeFacts(max(elements, default=0), is_outdated, meta.long_bytes)
 
     @cached_property
     def widest_bytes(self) -> int:

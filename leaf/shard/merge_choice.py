@@ -19,6 +19,7 @@ from typing import Final
 
 from leaf.format.keyspace import SegmentEntry
 from leaf.rows.tombstones import Archive
+from leaf.segment.long_values import MERGED_LONG_BYTES_MAX
 from leaf.segment.member_choice import MERGED_ELEMENTS_MAX
 from leaf.segment.segment_list import Segments
 from leaf.settings import LeafSettings
@@ -132,9 +133,12 @@ def _early(
 def _weighed(
     entries: Sequence[SegmentEntry], segments: Segments, policy: MergePolicy
 ) -> list[SegmentEntry]:
-    """Elements compress well, but a merge needs memory for each, so they count as bytes."""
+    """Elements and long values compress well but need memory, so they count as bytes on disk."""
     least = {
-        one.number: one.merge_facts.elements * policy.bytes_max // MERGED_ELEMENTS_MAX
+        one.number: max(
+            one.merge_facts.elements * policy.bytes_max // MERGED_ELEMENTS_MAX,
+            one.merge_facts.long_bytes * policy.bytes_max // MERGED_LONG_BYTES_MAX,
+        )
         for one in segments
     }
     return [

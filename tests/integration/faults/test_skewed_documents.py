@@ -21,7 +21,6 @@ from alder.v1 import catalog_pb2, query_pb2
 from leaf.segment import builder
 
 ROWS = 2_000
-ALWAYS_LARGE = ("text", "numbers", "name_of_object")
 LEAF = replace(SETTINGS.leaf, seal_rows=ROWS + 1, seal_bytes=1 << 30, seal_rows_min=ROWS + 1)
 
 
@@ -96,9 +95,7 @@ async def run_stages(server, skew, size):
 
 @pytest.mark.parametrize("skew", awkward.SKEWS)
 def test_every_stage_needs_memory_in_proportion_to_the_bytes(tmp_path, caplog, skew):
-    size = int(
-        volume.size(awkward.SKEW_BYTES if skew in ALWAYS_LARGE else 300_000, awkward.SKEW_BYTES)
-    )
+    size = int(volume.size(awkward.SKEW_BYTES if skew == "text" else 300_000, awkward.SKEW_BYTES))
 
     async def main():
         async with running(tmp_path, settings=replace(SETTINGS, leaf=LEAF)) as server:

@@ -508,3 +508,14 @@ def test_row_ids_without_gaps_are_found_without_reading_a_page(tmp_path: Path, o
     assert {offsets[row] for row in rows} == {4, 5, 7} & set(offsets)
     assert bool(counts.read) == (5 not in offsets)
     shard.close()
+
+
+def test_merges_limit_the_decoded_size_of_long_values(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr("leaf.shard.merge_choice.MERGED_LONG_BYTES_MAX", 300_000)
+    with opened(tmp_path, merge_factor=2, merge_rest_s=0) as shard:
+        for n in range(8):
+            add(shard, {n: {"text": "x" * 100_000}}, n)
+            seal_now(shard)
+        while merge_now(shard):
+            pass
+        assert [one.rows for one in shard.view.segments] == [3, 3, 2]
