@@ -158,7 +158,7 @@ class SegmentMeta:
     partition. ``columns`` includes the member columns of the fields in ``lists``, and those of
     :func:`sparse_names`.
     ``sparse`` has the number of entries by type and path, in the order in which they are stored.
-    ``long_bytes`` is a hint for merges: see :mod:`leaf.segment.long_values`.
+    ``long_bytes`` is a hint for merges and scans: see :mod:`leaf.segment.long_values`.
     """
 
     rows: int

@@ -29,7 +29,7 @@ from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.scan import INLINE_ROWS_MAX, Scan, ScanPart, requested_columns
+from leaf.query.scan import Scan, ScanPart, requested_columns
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut, reading_whole
 from leaf.remote.reading import reading_for
@@ -82,7 +82,7 @@ class EngineScan:
     def run(self, scan: Scan) -> pa.Table:
         """Runs the fragment over the rows of a scan."""
         tools, fragment = self.tools, self.fragment
-        rows = scan if scan.rows_max > INLINE_ROWS_MAX else scan.table(tools.scan_bytes_max)
+        rows = scan.table(tools.scan_bytes_max) if scan.is_small() else scan
         projected, inputs = self.with_ranges(scan).sql, self.inputs
         if scan.checks_keys(len(fragment.key_filters)):
             begin = len(fragment.inputs)

@@ -20,7 +20,7 @@ from leaf.query.model import FragmentTools
 from leaf.query.shard_read import ShardAtCut
 from leaf.remote.reading import CONTEXT, Context, reading_for
 from leaf.scan import list_reads
-from leaf.scan.batches import Batch, Part, engine_schema, row_bytes
+from leaf.scan.batches import BATCH_BYTES_MAX, Batch, Part, engine_schema, row_bytes
 from leaf.scan.checks import IntegerKeys
 from leaf.scan.row_filter import RowFilter
 from leaf.segment.documents import DOCUMENTS
@@ -133,6 +133,17 @@ class Scan:
             for one, result, counts in results:
                 one.shard.note_reads(counts)
                 yield one, result
+
+    def is_small(self) -> bool:
+        """True if the rows are few and short enough to be read as one :meth:`table`."""
+        stored = self._plan.needs.stored
+        selections = (one.selected for one in self._parts)
+        sizes = (
+            one.rows_count * row_bytes(stored, one.part)
+            for one in selections
+            if isinstance(one.part, Segment) and one.part.stored_meta.long_bytes
+        )
+        return self.rows_max <= INLINE_ROWS_MAX and sum(sizes) <= BATCH_BYTES_MAX
 
     def table(self, bytes_max: int) -> pa.Table:
         """Reads all rows. Raises AlderError(LIMIT) if they have more than ``bytes_max`` bytes."""

@@ -27,11 +27,12 @@ from alder_common.arrays.buffers import (
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import derived_column
 from alder_common.records.row_layout import LAYOUTS
-from leaf.format.pages import PAGE_ROWS
+from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS
 from leaf.format.shredding import member_type
 from leaf.indexes.row_sets import RowSet
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
+from leaf.segment.builder import PAGE_ROWS_MIN
 from leaf.segment.columns import SPAN_ROWS_MAX
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.members import Members
@@ -51,12 +52,16 @@ from leaf.snapshot.selection import (
 T = TypeVar("T")
 BATCH_BYTES_MAX: Final = 16 << 20
 """A batch of wide rows has fewer rows, so that it stays below this size."""
+_ESTIMATE_BYTES_MAX: Final = PAGE_BYTES_TARGET // PAGE_ROWS_MIN
+"""The size of a page reveals that of its values only up to this."""
 CODED: Final = pa.dictionary(pa.int32(), pa.string())
 _CODED_TERMS_MAX: Final = 2048
 """DuckDB converts a dictionary again for every batch, so it gets larger ones as string views."""
 _TAKEN_SHARE: Final = 8
 """If a batch has fewer than 1/N as many rows as a dictionary has terms, its strings are copied."""
 _VIEW: Final = np.dtype("V16")
+_KNOWN_JSON: Final = {"ARROW:extension:name": "arrow.json"}
+"""Spares DuckDB a cast to JSON, which would parse 2,048 documents in many times their size."""
 
 
 class Part:
@@ -125,6 +130,9 @@ class Part:
         while size > PAGE_ROWS and size * row_bytes > BATCH_BYTES_MAX:
             size //= 2
         total = self.data.rows
+        long_bytes = _long_row_bytes(self.data, row_bytes)
+        while size > PAGE_ROWS_MIN and size * long_bytes > BATCH_BYTES_MAX:
+            size //= 2
         if rows is None:
             yield from (
                 Batch(self, range(at, min(at + size, total))) for at in range(0, total, size)
@@ -267,7 +275,11 @@ def engine_schema(
     for place, member in enumerate(needs.members, len(types) - len(needs.members)):
         is_repeated = members.list_path(member.path) != needs.unnested
         types[place] = member.arrow_type(partial(_member_type, segments, member, is_repeated))
-    return pa.schema(zip(names, types, strict=True))
+    fields = list(map(pa.field, names, types))
+    for place, name in enumerate(needs.stored):
+        if name == DOCUMENTS and types[place] == pa.string():
+            fields[place] = fields[place].with_metadata(_KNOWN_JSON)
+    return pa.schema(fields)
 
 
 def _member_type(
@@ -291,11 +303,19 @@ def row_bytes(columns: Sequence[str], part: Segment | MemtableChunk) -> int:
     if isinstance(part, Segment):
         lists = (derived_column(split_column_name(name)[1]) for name in columns)
         listed = [ordinary_columns(part, one) for one in lists if one and one.tag != "bool"]
-        return sum(map(part.row_bytes, chain(columns, *listed)))
+        estimate = sum(map(part.row_bytes, chain(columns, *listed)))
+        return estimate + _long_row_bytes(part, estimate)
     whole_bytes = part.size_bytes // part.rows
     if DOCUMENTS not in columns:
         return min(whole_bytes, 32 * len(columns))
     return 3 * whole_bytes if part.has(LAYOUTS) else whole_bytes
+
+
+def _long_row_bytes(part: Segment | MemtableChunk, estimate: int) -> int:
+    """The mean bytes per row of a segment's long values, if the estimated columns may have them."""
+    if estimate < _ESTIMATE_BYTES_MAX or not isinstance(part, Segment):
+        return 0
+    return part.stored_meta.long_bytes // part.rows
 
 
 def _rows(segments: Sequence[Segment]) -> int:

@@ -1,6 +1,6 @@
 """Measures the long values of a segment, so that merges don't gather too many of them.
 
-Merges, splits and scans decode at least a zone of 8,192 rows at once. Long values may compress so
+Merges and splits decode at least a zone of 8,192 rows at once. Long values may compress so
 well that gigabytes of them would fit into one zone of a segment of the usual size on disk.
 """
 

@@ -24,10 +24,15 @@ ROWS = 2_000
 LEAF = replace(SETTINGS.leaf, seal_rows=ROWS + 1, seal_bytes=1 << 30, seal_rows_min=ROWS + 1)
 
 
+def text_of(document):
+    """Without spaces in their lists, the small documents are stored as templates."""
+    return json.dumps(document, separators=(",", ":"))
+
+
 def expected_results(documents):
     parts = [(part, one) for one in documents for part in one["parts"]]
     return {
-        "SELECT _doc FROM t": [(json.dumps(one),) for one in documents],
+        "SELECT _doc FROM t": [(text_of(one),) for one in documents],
         "SELECT key, level, note FROM t": [
             (one["key"], one["level"], one["note"]) for one in documents
         ],
@@ -57,7 +62,7 @@ async def run_stages(server, skew, size):
 
     async def append(added):
         documents.extend(added)
-        await server.parts.log.append(stream(message(*map(json.dumps, added))))
+        await server.parts.log.append(stream(message(*map(text_of, added))))
 
     async def has_shards(count, segments, tail_rows):
         status = await server.aggregator.status(query_pb2.StatusRequest())

@@ -61,7 +61,6 @@ _LOWERED = {
     "leaf.query.kernel_choice.BUILT_ROWS_MAX": 0,
     "alder_common.fragments.physical_plan.TOP_N_ROWS_MIN": 0,
     "leaf.query.scan.INLINE_ROWS_MAX": 100,
-    "leaf.query.engine_scan.INLINE_ROWS_MAX": 100,
     "leaf.scan.row_filter._SAVED_BYTES_MIN": 0,
     "leaf.scan.checks.SPAN_ROWS_MAX": BATCH_ROWS,
     "leaf.scan.batches.SPAN_ROWS_MAX": BATCH_ROWS,
