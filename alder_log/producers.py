@@ -160,7 +160,8 @@ class Producers:
         """Replaces the producer entries in memory with the entries from the store."""
         self._entries.clear()
         self._pages.clear()
-        self.update(dict(sorted(entries.items(), key=lambda entry: entry[1])))
+        oldest_first = sorted(entries.items(), key=lambda entry: entry[1])
+        self.update(dict(oldest_first))
 
     def __contains__(self, key: bytes) -> bool:
         return key in self._entries

@@ -127,7 +127,8 @@ ORDER BY 2
 """
 _RENAMED: Final = """
 SELECT format('%%I.%%I', nspname, relname)
-FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = %s AND relkind IN ('r', 'p')
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE c.oid = %s AND relkind IN ('r', 'p')
 """
 _COLUMN_NAMED: Final = """
 SELECT attrelid, attname FROM parse_ident(%s) path, pg_attribute

@@ -169,3 +169,10 @@ def test_the_status_warns_of_rules_that_lose_changes(client, ask, monkeypatch):
     ask("CREATE TABLE plain")
     [warning] = (one for one in client.status().warnings if "Debezium" in one)
     assert warning.endswith("`alder rebuild older`")
+
+
+def test_an_erasure_without_time_to_search_the_log_says_so(ask, monkeypatch):
+    monkeypatch.setattr("aggregator.commands.erasure.repeated_members.TIME_SHARE", 0)
+    ask("CREATE OR REPLACE TABLE t AS SELECT 1 AS n")
+    [(*_, [line])] = ask("ERASE FROM t WHERE n = 1")
+    assert line.startswith("not checked: earlier values")
