@@ -226,6 +226,14 @@ def test_a_snapshot_with_a_position_follows_a_truncation_in_its_push(feed):
     assert fed.push(event("t", lsn=8)).documents() == []
 
 
+def test_a_leaf_warns_if_an_older_truncation_hides_a_snapshot(feed, caplog):
+    fed = feed(version="source.lsn", partitions=2)
+    fed.push(event("c", {"id": 1}, 1), event("c", {"id": 2}, 7))
+    fed.push(event("t", lsn=5), partition=1)
+    fed.push(event("r", {"id": 1}, 9), event("r", {"id": 2}, 9))
+    assert "hides 1 rows of a Debezium snapshot" in caplog.text
+
+
 def test_a_truncation_deletes_the_earlier_rows_of_every_shard(feed):
     rows = [{"id": n} for n in range(8)]
     fed = feed(shards=4).push(*(event("c", row) for row in rows[:6]))
