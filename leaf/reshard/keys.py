@@ -140,7 +140,10 @@ class KeyCopier:
             changed = {key: rolled_back[key] for key in values.keys() & rolled_back.keys()}
             wanted = [one.version.row_id for one in changed.values() if one.version]
             texts = _documents(self._parent.view, wanted) if wanted else {}
-            values |= {key: _document(one, texts).value() for key, one in changed.items()}
+            values |= {
+                key: _document(one, texts, KeyDocument.stored(values[key]).snapshot).value()
+                for key, one in changed.items()
+            }
             self._writer.put(keyspace.LIVING, {new + key: value for key, value in values.items()})
 
 
@@ -166,7 +169,7 @@ def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, bytes]:
     return found
 
 
-def _document(earlier: _Earlier, texts: Mapping[int, bytes]) -> KeyDocument:
+def _document(earlier: _Earlier, texts: Mapping[int, bytes], snapshot: int) -> KeyDocument:
     if earlier.version is None:
         return KeyDocument()
     text = texts.get(earlier.version.row_id)
@@ -174,4 +177,9 @@ def _document(earlier: _Earlier, texts: Mapping[int, bytes]) -> KeyDocument:
         raise too_far_apart(
             "a key changed between the two checkpoints, and its old document may have expired"
         )
-    return KeyDocument(earlier.version.number, text)
+    number = earlier.version.number
+    # After a snapshot's row, changes with lower versions must still win.
+    state = KeyDocument(key_map.UNNUMBERED if number == snapshot else number, text)
+    if number >= snapshot:
+        state.snapshot, state.is_changed = snapshot, number > snapshot
+    return state

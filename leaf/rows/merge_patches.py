@@ -36,6 +36,8 @@ from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.rows.key_map import UNNUMBERED, Mask, distinct_keys
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
+_SNAPSHOT: Final = struct.Struct(">?q")
+"""May precede a stored document. No JSON text begins with the byte 0 or 1."""
 _NUMBER: Final = struct.Struct(">q")
 _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
@@ -187,9 +189,14 @@ class _RefusedError(ValueError):
 
 
 class KeyDocument:
-    """The current document of a key in one partition, and its version number."""
+    """The current document of a key in one partition, and its version number.
+
+    ``snapshot`` is the position of the last Debezium snapshot that had the key (rules 8), and
+    ``is_changed`` says whether a streamed change has followed it.
+    """
 
     def __init__(self, number: int = UNNUMBERED, text: bytes | None = None) -> None:
+        self.snapshot, self.is_changed = UNNUMBERED, False
         self.number = number
         self.text = text
         self._document: Json = None
@@ -204,11 +211,18 @@ class KeyDocument:
             return cls()
         if len(value) < _NUMBER.size:
             raise corrupt("a document stored for merge patches is truncated")
-        return cls(_NUMBER.unpack_from(value)[0], value[_NUMBER.size :] or None)
+        state, text = cls(_NUMBER.unpack_from(value)[0]), value[_NUMBER.size :]
+        if len(text) >= _SNAPSHOT.size and text[0] <= 1:
+            state.is_changed, state.snapshot = _SNAPSHOT.unpack_from(text)
+            text = text[_SNAPSHOT.size :]
+        state.text = text or None
+        return state
 
     def value(self) -> bytes:
         """Serializes the version number and the document text; a deleted key has no text."""
-        return _NUMBER.pack(self.number) + (self.text or b"")
+        has_snapshot = self.snapshot != UNNUMBERED
+        snapshot = _SNAPSHOT.pack(self.is_changed, self.snapshot) if has_snapshot else b""
+        return _NUMBER.pack(self.number) + snapshot + (self.text or b"")
 
     def applied(self, patch: str | None, number: int, limits: DocumentColumns) -> bytes | None:
         """Applies a patch, or a deletion if ``patch`` is None, and returns the new document.

@@ -9,6 +9,10 @@ MongoDB's description of an update is applied to the previous document.
 For this purpose, the current document of each key is stored in the same way as for merge patches
 (:mod:`leaf.rows.merge_patches`). The stored document depends only on its partition's log (invariant
 I1), and an event with a lower version does not change it.
+
+A transaction that is open during a snapshot has lower positions than the snapshot, although the
+snapshot lacks its changes. So a change that is newer than the key's other changes gets at least the
+version of the key's snapshot, and then wins because it is later in the log.
 """
 
 from collections.abc import Callable, Sequence
@@ -104,10 +108,14 @@ class UnsentValues:
             )
         ):
             state = states[key]
-            number = state.number if number == UNNUMBERED else number
-            is_late = number < state.number
-            if change == SNAPSHOT and not is_late:
-                number = numbers[place] = _snapshot_version(number, state.number)
+            if change == SNAPSHOT:
+                is_late = _is_outdated_snapshot(state, number)
+                if is_late:
+                    numbers[place] = number - 1  # With an equal version, the later row would win.
+            else:
+                is_late = UNNUMBERED < number < state.number
+                if not is_late and UNNUMBERED < number < state.snapshot:
+                    numbers[place] = state.snapshot
             if change and change.startswith(UPDATE) and not is_late:
                 try:
                     document = completed[place] = self._updated(state.text, change)
@@ -122,7 +130,8 @@ class UnsentValues:
                 earlier = None if is_late else state.text
                 document = completed[place] = _completed(document, earlier, change, forms)
             if not is_late:
-                state.number, state.text = number, document
+                _advance(state, number, change == SNAPSHOT)
+                state.text = document
         rows = replace(rows, numbers=numbers)
         living = {name: state.value() for name, state in zip(names, states, strict=True)}
         overflow = False
@@ -183,26 +192,26 @@ def is_partial(rows: PushedRows) -> NDArray[np.bool_]:
     mask = have_no_key(rows)
     if rows.changes is not None:
         is_whole = pc.fill_null(pc.starts_with(rows.changes, BEFORE), True)
-        is_whole = pc.or_(is_whole, is_snapshot(rows))
+        is_whole = pc.or_(is_whole, pc.equal(rows.changes, SNAPSHOT).fill_null(False))
         is_own = pc.fill_null(pc.starts_with(rows.changes, _OWN), False)
         mask = mask | np.asarray(pc.or_(pc.invert(is_whole), is_own))
     return mask
 
 
-def is_snapshot(rows: PushedRows) -> NDArray[np.bool_]:
-    """A mask of the rows whose pushed version is the position of a snapshot."""
-    if rows.changes is None:
-        return np.zeros(len(rows.places), np.bool_)
-    return np.asarray(pc.equal(rows.changes, SNAPSHOT).fill_null(False))
+def _is_outdated_snapshot(state: KeyDocument, position: int) -> bool:
+    is_repeat = position == state.snapshot and state.is_changed
+    return is_repeat or position < max(state.number, state.snapshot)
 
 
-def _snapshot_version(position: int, highest: int) -> int:
-    """The version to store for a snapshot's row, given the highest one that its key has had.
-
-    A transaction that was open during the snapshot has lower positions than the snapshot. So the
-    row ranks just above the changes that it has replaced: a new change wins, and a repeat loses.
-    """
-    return UNNUMBERED if highest == UNNUMBERED else min(highest + 1, position)
+def _advance(state: KeyDocument, number: int, is_snapshot: bool) -> None:
+    """Records an event that has won. ``state.number`` is the lowest version that can follow it."""
+    state.is_changed = not is_snapshot
+    if not is_snapshot:
+        state.number = max(state.number, number)
+    elif number > state.snapshot:
+        state.snapshot = number
+        if state.number != UNNUMBERED:  # A repeat of the change before the snapshot must lose.
+            state.number = min(state.number + 1, number)
 
 
 def _is_of_record(name: str) -> bool:

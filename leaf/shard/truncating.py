@@ -3,7 +3,6 @@
 A shard keeps the truncations of each partition in that partition's progress record.
 """
 
-import logging
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
@@ -19,12 +18,10 @@ from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.row_ids import pack_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock
 from leaf.rows.truncations import Truncation, truncated
-from leaf.rows.unsent_values import is_snapshot
 from leaf.shard.write_set import WriteSet
 from leaf.snapshot.selection import are_stored
 from leaf.snapshot.view import ShardView
 
-logger = logging.getLogger(__name__)
 _ENTRIES_MAX: Final = 65_536
 
 
@@ -42,7 +39,6 @@ def with_truncations(
     the whole key map. Raises AlderError(CORRUPT).
     """
     stream, source = write_set.stream, write_set.record.source
-    sent, rows = rows, rows and _without_snapshot_positions(rows)
     earlier = {} if rows is None else _earlier(records, source, int(rows.numbers.min()))
     if not earlier and not pushed:
         return write_set
@@ -54,8 +50,6 @@ def with_truncations(
         unnumbered = pack_row_ids(stream, rows.places[rows.numbers == UNNUMBERED])
     for number, truncations in earlier.items():
         blocks.append(truncated(new, number, truncations, blocks, unnumbered))
-        if sent is not None:
-            _warn_of_hidden_snapshot(sent, stream, truncations, blocks[-1])
     if pushed:
         stored = [before.tombstones.whole()]
         old = _versions((entry for _, entry in store.scan(keyspace.KEYS)), stored)
@@ -69,33 +63,11 @@ def with_truncations(
 
 def may_be_truncated(records: Sequence[StreamRecord], stream: int, rows: PushedRows) -> Mask:
     """A mask of the redriven rows of a partition that a truncation might have deleted."""
-    rows = _without_snapshot_positions(rows)
     earlier = _earlier(records, records[stream].source, UNNUMBERED)
     numbers = [one.number for truncations in earlier.values() for one in truncations]
     places = [one.place for one in records[stream].truncations]
     mask: Mask = rows.places < max(places, default=0)
     return mask | (rows.numbers <= max(numbers)) if numbers else mask
-
-
-def _warn_of_hidden_snapshot(
-    rows: PushedRows, stream: int, truncations: Sequence[Truncation], added: TombstoneBlock
-) -> None:
-    """A snapshot's row keeps a version from before a truncation if its insertion was missed."""
-    is_newer = is_snapshot(rows) & (rows.numbers > max(one.number for one in truncations))
-    if count := np.isin(pack_row_ids(stream, rows.places[is_newer]), added.deleted).sum():
-        logger.warning(
-            "an earlier truncate event in another partition hides %d rows of a Debezium snapshot, "
-            "because the connector has missed changes; send a new snapshot to a new topic and "
-            "collection",
-            count,
-        )
-
-
-def _without_snapshot_positions(rows: PushedRows) -> PushedRows:
-    """A snapshot's rows derive their version from their key, like rows that have none."""
-    if rows.changes is None:
-        return rows
-    return replace(rows, numbers=np.where(is_snapshot(rows), UNNUMBERED, rows.numbers))
 
 
 def _earlier(

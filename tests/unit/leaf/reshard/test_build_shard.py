@@ -321,6 +321,19 @@ def test_a_parent_is_not_rolled_back_beyond_its_history(tmp_path: Path) -> None:
         assert (error.reason, "be rolled back" in error.message) == (Reason.UNAVAILABLE, True)
 
 
+def test_a_change_still_wins_over_a_snapshot_to_which_a_merge_rolls_back(tmp_path: Path) -> None:
+    def change(op, lsn):
+        after = {"k": HIGH_KEY, "t": 1, "by": op}
+        return 1, "", json.dumps({"op": op, "after": after, "source": {"lsn": lsn}})
+
+    with World(tmp_path, collection_of("k", envelope=DEBEZIUM, version_path="source.lsn")) as world:
+        world.append(0, [change("r", 50)])
+        low = world.from_start(LOW)
+        world.append(0, [change("u", 42)])
+        merged = world.feed(world.child(ALL, low, world.from_start(HIGH)))
+        assert [json.loads(row[2])["by"] for row in content(merged.shard.view)] == ["u"]
+
+
 def test_an_expired_document_is_not_mistaken_for_a_deleted_one(tmp_path: Path) -> None:
     with World(tmp_path, collection_of("k", merge=True, retain_us=10 * SECOND)) as world:
         other = next(k for k in KEYS if k != HIGH_KEY and slot_of_key(k.encode()) in HIGH)

@@ -183,6 +183,11 @@ def test_streamed_changes_win_over_an_earlier_snapshot(feed, is_one_push):
         "r50 u42 u43 u42": "u43",
         "r50 u60 r50": "u60",
         "r50 d60 r50": None,
+        "r50 u42 r50": "u42",
+        "r50 u42 r50 u42": "u42",
+        "r50 d42 r50 d42": None,
+        "r50 r70 r50": "r70",
+        "r50 u42 r70 u42": "r70",
         "r50 r70": "r70",
         "r50 r70 u42": "u42",
         "u10 r50 u10": "r50",
@@ -223,15 +228,16 @@ def test_a_snapshot_with_a_position_follows_a_truncation_in_its_push(feed):
     fed = feed(version="source.lsn")
     fed.push(event("c", {"id": 1}, 1), event("t", lsn=5), event("r", {"id": 1, "new": 1}, 9))
     assert fed.documents() == [{"id": 1, "new": 1}]
-    assert fed.push(event("t", lsn=8)).documents() == []
+    assert fed.push(event("t", lsn=5)).documents() == [{"id": 1, "new": 1}]
+    assert fed.push(event("t", lsn=12), event("r", {"id": 1}, 9)).documents() == []
 
 
-def test_a_leaf_warns_if_an_older_truncation_hides_a_snapshot(feed, caplog):
+def test_a_snapshot_outlasts_an_older_truncation_in_another_partition(feed):
     fed = feed(version="source.lsn", partitions=2)
     fed.push(event("c", {"id": 1}, 1), event("c", {"id": 2}, 7))
     fed.push(event("t", lsn=5), partition=1)
     fed.push(event("r", {"id": 1}, 9), event("r", {"id": 2}, 9))
-    assert "hides 1 rows of a Debezium snapshot" in caplog.text
+    assert fed.documents() == [{"id": 1}, {"id": 2}]
 
 
 def test_a_truncation_deletes_the_earlier_rows_of_every_shard(feed):
