@@ -13,11 +13,8 @@ from typing import Final, TypeAlias
 from alder_common.records.key_count import key_count
 from tailer.decode.model import DecodeLimits
 
-
-class Number(str):
-    """The text of a JSON number."""
-
-    __slots__ = ()
+Number: TypeAlias = bytes
+"""The text of a JSON number. A subclass of str would need over 100 bytes for each."""
 
 
 class Members(list[tuple[str, "Json"]]):
@@ -33,6 +30,7 @@ class Members(list[tuple[str, "Json"]]):
 Json: TypeAlias = "bool | Number | str | list[Json] | Members | None"
 
 _KINDS: Final = {list: "an array", str: "a string", Number: "a number", bool: "a boolean"}
+_JOINED_MAX: Final = 4_096
 _SPACE: Final = " \t\r\n"
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
 
@@ -56,14 +54,14 @@ class StrictParser:
         self._keys = 0
         self._decoder = json.JSONDecoder(
             object_pairs_hook=self._members,
-            parse_int=Number,
-            parse_float=Number,
+            parse_int=str.encode,
+            parse_float=str.encode,
             parse_constant=_refuse_constant,
         )
         self._repairing = json.JSONDecoder(
             object_pairs_hook=lambda pairs: self._members(list(dict(pairs).items())),
-            parse_int=Number,
-            parse_float=Number,
+            parse_int=str.encode,
+            parse_float=str.encode,
             parse_constant=lambda _: None,
         )
 
@@ -127,12 +125,15 @@ def text_of(value: Json) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, Number):
-        return str(value)
+        return value.decode()
     if isinstance(value, str):
         return encode_basestring(value)
     if isinstance(value, Members):
         members = (f"{encode_basestring(key)}:{text_of(member)}" for key, member in value)
         return "{" + ",".join(members) + "}"
+    if len(value) > _JOINED_MAX:  # A join holds the texts of all its elements at once.
+        starts = range(0, len(value), _JOINED_MAX)
+        return "[" + ",".join(text_of(value[at : at + _JOINED_MAX])[1:-1] for at in starts) + "]"
     return "[" + ",".join(map(text_of, value)) + "]"
 
 

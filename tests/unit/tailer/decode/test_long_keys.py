@@ -1,6 +1,7 @@
 """A very long key, as a member's name or as the value of a collection's key, is not multiplied."""
 
 import json
+import tracemalloc
 
 import awkward
 import pyarrow as pa
@@ -8,6 +9,8 @@ from allocations import arrow_peak_below
 
 from alder.catalog.model import RULES_NEWEST
 from tailer.decode.json.decoder import JsonDecoder
+from tailer.decode.json.strict_parser import StrictParser, text_of
+from tailer.decode.model import DecodeLimits
 from tailer.rows.path_values import key_texts
 from tailer.rows.rules import rules_of
 
@@ -37,3 +40,13 @@ def test_a_key_that_is_read_from_its_document_is_not_copied_for_other_rows():
     with arrow_peak_below(4 << 20):
         keys = key_texts("key", columns, texts, rules_of(RULES_NEWEST), decoder.engine)
     assert keys.to_pylist() == [json.dumps(["x" * 100_000]), *map(str, range(2_000))]
+
+
+def test_a_long_list_of_numbers_takes_a_few_words_for_each():
+    text = '{"v":[' + ",".join(["7"] * 50_000) + "]}"
+    tracemalloc.start()
+    try:
+        assert text_of(StrictParser(DecodeLimits(), True).parse(text)) == text
+        assert tracemalloc.get_traced_memory()[1] < 50_000 * 32
+    finally:
+        tracemalloc.stop()
