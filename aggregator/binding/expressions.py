@@ -19,7 +19,7 @@ from aggregator.statement.security import CLOCK, is_scan, is_volatile
 from aggregator.statement.table_name import is_default_schema
 from aggregator.statement.templates import fill_template
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
-from aggregator.values.bounds import warn_of_mismatch
+from aggregator.values.bounds import warn_of_exclusion, warn_of_mismatch
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import paths
@@ -42,6 +42,7 @@ from alder_common.syntax.nodes import (
     Lambda,
     NoTable,
     Operator,
+    Or,
     Position,
     Query,
     Star,
@@ -137,12 +138,8 @@ class Expressions:
                 return Value(comparisons.compare_checked(context, operator, *sides), types.BOOLEAN)
             case Call():
                 return functions.bind_call(self, node, scope)
-            case Conjunction(operands) | Operator("NOT", operands):
-                values = [self.value(operand, scope) for operand in operands]
-                conditions = tuple(
-                    [coercions.to(context, one, types.BOOLEAN).node for one in values]
-                )
-                return Value(node.replace(operands=conditions), types.BOOLEAN)
+            case Conjunction() | Operator("NOT"):
+                return self._logical(node, scope)
             case Operator("COALESCE" | "IS NULL" | "IS NOT NULL" | "TRY", operands):
                 handled = len(operands) - (node.kind == "COALESCE")
                 values = [self.forgiving(operand, scope) for operand in operands[:handled]]
@@ -174,6 +171,20 @@ class Expressions:
                 raise unsupported("* and COLUMNS(…) are not supported here; name the columns")
         return Value(node, types.OTHER)
 
+    def _logical(self, node: Conjunction | Operator, scope: Scope) -> Value:
+        """AND, OR or NOT. The parser also writes NOT IN with NOT."""
+        context, operands = self.context, node.operands
+        if isinstance(node, Or) and any(tree.row_count(one, 1 << 63) for one in operands):
+            context.warn("a number after OR is true for every row; write IN (1, 2)")
+        listed = tree.operands(operands[0], "IN") if isinstance(node, Operator) else ()
+        if listed and isinstance(listed[0], ColumnRef):
+            literals = (self._literal(one) for one in listed if isinstance(one, Constant))
+            warn_of_exclusion(context, self.value(listed[0], scope), literals)
+        conditions = [
+            coercions.to(context, self.value(one, scope), types.BOOLEAN) for one in operands
+        ]
+        return Value(node.replace(operands=tuple([one.node for one in conditions])), types.BOOLEAN)
+
     def _operator(self, node: Operator, operands: list[Value]) -> Value:
         context = self.context
         plain = node.replace(operands=tuple([operand.node for operand in operands]))
@@ -181,6 +192,7 @@ class Expressions:
             case "IN":
                 return Value(comparisons.among(context, operands[0], operands[1:]), types.BOOLEAN)
             case "NOT IN":
+                warn_of_exclusion(context, operands[0], operands[1:])
                 among = comparisons.among(context, operands[0], operands[1:])
                 return Value(tree.operation("NOT", among), types.BOOLEAN)
             case "IS NULL" | "IS NOT NULL":

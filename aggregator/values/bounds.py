@@ -5,7 +5,7 @@ schema shows such a mismatch, the statement gets a warning, which stops a write.
 a guard, for the values and bounds whose types show only when it runs.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from aggregator.statement import placeholders
@@ -26,7 +26,10 @@ _EXAMPLES: Final = {
     Kind.TIME: "a time such as '2026-03-01 12:00' or now() - INTERVAL 1 DAY",
     Kind.OBJECT: "one of their members",
 }
-_OTHER_ORDER: Final = "(a0 < a1) IS DISTINCT FROM (a2 < a3) OR (a0 = a1) <> (a2 = a3)"
+_OTHER_ORDER: Final = (
+    "(a3 IS NOT NULL AND ((a0 < a1) IS DISTINCT FROM (a2 < a3) OR (a0 = a1) <> (a2 = a3)))"
+)
+"""True unless two numbers have the order of their texts. As text, "30" is greater than '100'."""
 
 
 def check_order(context: Context, comparison: Expression, left: Value, right: Value) -> Expression:
@@ -36,20 +39,22 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
         for pair in zip(*members, strict=False):
             comparison = check_order(context, comparison, *pair)
         return comparison
-    is_mirrored = _readable_as(left) is not None or _reads_row(left.node) < _reads_row(right.node)
+    is_mirrored = _readable_as(left) is not None or not _tables_read(left.node)
     value, bound = (right, left) if is_mirrored else (left, right)
     if value.type.is_stated_text or (value.type.column and value.type.column.labels):
         return comparison
     if warn_of_mismatch(context, value, bound) or not context.is_write:
         return comparison
-    if _reads_row(bound.node) or not _reads_row(value.node):
+    tables = _tables_read(value.node)
+    if not tables or _tables_read(bound.node) - tables:  # A guard would slow down a join.
         return comparison
     if not (tests := _mismatch_tests(context, value, bound)):
         return comparison
     name = context.label(value) or "value"
     message = (
-        f"{name} is ordered against {_show(bound)}, but has another type in some rows; to leave "
-        f"those out, write TRY_CAST({name} AS TIMESTAMP) or TRY_CAST({name} AS DOUBLE), or to "
+        f"{name} is ordered against {context.label(bound) or _show(bound)}, but some rows "
+        "match only as text; to compare times or numbers, "
+        f"write TRY_CAST({name} AS TIMESTAMP) or TRY_CAST({name} AS DOUBLE), or to "
         f"compare strings, CAST({name} AS VARCHAR)"
     )
     return GuardedComparison(comparison, tree.disjunction(tests), message)
@@ -82,6 +87,21 @@ def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
             f"CAST({name} AS VARCHAR)"
         )
     return True
+
+
+def warn_of_exclusion(context: Context, value: Value, excluded: Iterable[Value]) -> None:
+    """Warns of ``id <> 'undefined'`` or ``id NOT IN ('1,2')``, which every number meets."""
+    if not (value.type.typed.kind is Kind.NUMBER or value.type.numeric):
+        return
+    for one in excluded:
+        is_float = value.type.sql == "DOUBLE" and one.literal in {"NaN", "Infinity", "-Infinity"}
+        if one.literal is not None and not (is_float or _readable_as(one)):
+            name = context.label(value) or "value"
+            context.warn(
+                f"every number in {name} differs from {_show(one)}, which is no number; to "
+                f"compare strings, write CAST({name} AS VARCHAR)"
+            )
+            return
 
 
 def warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> bool:
@@ -140,20 +160,23 @@ def _mismatch_tests(context: Context, value: Value, bound: Value) -> Sequence[Ex
     if isinstance(bound.node, Placeholder):
         raise placeholders.value_needed()
     tests = [tree.comparison("<>", _is_time(context, value), _is_time(context, bound))]
-    if bound.kind is Kind.MIXED or value.type.typed.kind is not Kind.MIXED:
+    if bound.kind is Kind.MIXED or _tables_read(bound.node):
         return tests
-    document, limit = coercions.json(value), coercions.text(bound)
-    number = fill_template(coercions.NUMBER_OF_TEXT, limit)
-    template = (
-        "CASE WHEN json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE') THEN a1 IS NULL "
-        "ELSE json_type(a0) <> 'VARCHAR' END"
-    )
-    tests.append(fill_template(template, document, number))
-    # As strings, both "timeout" and "30" are greater than '100'.
-    is_text = "json_type(a4) = 'VARCHAR'" if bound.literal else "a4 IS NOT NULL"
-    template = f"a1 IS NOT NULL AND {is_text} AND ({_OTHER_ORDER})"
-    sides = coercions.number(value), number, coercions.text(value), limit
-    return [*tests, fill_template(template, *sides, document)]
+    text, limit = coercions.text(value), coercions.text(bound)
+    numbers = (fill_template(coercions.NUMBER_OF_TEXT, one) for one in (text, limit))
+    sides = *numbers, text, limit
+    if value.type.typed.kind is Kind.MIXED:
+        # Only a literal is compared with numbers as a number.
+        for_numbers = "a1 IS NULL" if bound.literal else _OTHER_ORDER
+        template = (
+            f"CASE WHEN json_type(a4) IN ('BIGINT', 'UBIGINT', 'DOUBLE') THEN {for_numbers} "
+            f"WHEN json_type(a4) = 'VARCHAR' THEN coalesce(a0, a1) IS NOT NULL AND {_OTHER_ORDER} "
+            "ELSE a4 IS NOT NULL END"
+        )
+        tests.append(fill_template(template, *sides, coercions.json(value)))
+    elif text_times.has_numbers(context.spellings(value.type.string_origins)):
+        tests.append(fill_template(f"a0 IS NOT NULL AND {_OTHER_ORDER}", *sides))
+    return tests
 
 
 def _is_time(context: Context, value: Value) -> Expression:
@@ -164,10 +187,12 @@ def _is_time(context: Context, value: Value) -> Expression:
     return fill_template(template, coercions.text(value))
 
 
-def _reads_row(node: Node) -> bool:
+def _tables_read(node: Node) -> set[tuple[str, ...]]:
+    """The qualifiers of an expression's columns, except for those in subqueries."""
     if isinstance(node, ColumnRef):
-        return True
-    return not isinstance(node, Subquery) and any(map(_reads_row, tree.children(node)))
+        return {node.names[:-1]}
+    children = () if isinstance(node, Subquery) else tree.children(node)
+    return {table for child in children for table in _tables_read(child)}
 
 
 def _literal_text(node: Expression) -> str | None:

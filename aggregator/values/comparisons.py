@@ -15,7 +15,7 @@ from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
-from aggregator.values.bounds import check_order, warn_of_epoch
+from aggregator.values.bounds import check_order, warn_of_epoch, warn_of_exclusion
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -50,6 +50,9 @@ def is_equality(operator: str) -> bool:
 def compare_checked(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """Like :func:`compare_values`, for a comparison that the user wrote, which may be a mistake."""
     made = compare_values(context, operator, left, right)
+    if operator in {"<>", "IS DISTINCT FROM"}:
+        warn_of_exclusion(context, left, [right])
+        warn_of_exclusion(context, right, [left])
     return made if is_equality(operator) else check_order(context, made, left, right)
 
 

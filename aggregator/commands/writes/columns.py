@@ -132,6 +132,12 @@ class Fields:
             if field := self._names.resolve(parts[:end]):
                 path = ".".join([field.path, *map(paths.escape, parts[end:])])
                 break
+        if path not in self.schema.fields:
+            alike = [one for one in self.schema.fields if one.lower() == path.lower()]
+            if len(alike) > 1:
+                raise invalid(
+                    f"nothing was changed, because {path} is ambiguous; write {' or '.join(alike)}"
+                )
         key, *inside = paths.split(path)
         if inside and self.declared.get(key, "") not in {"", "JSON"}:
             raise invalid(f"UPDATE can't set {path}, as {key} is declared as {self.declared[key]}")

@@ -1,6 +1,7 @@
 """``UPDATE NAME SET FIELD = ... [WHERE ...]``: appends a changed copy of each document."""
 
 import json
+import re
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -9,6 +10,7 @@ from itertools import permutations
 from operator import getitem
 from typing import Any, ClassVar, Final, NamedTuple
 
+import msgspec
 import numpy as np
 import orjson
 import pyarrow as pa
@@ -29,12 +31,14 @@ from alder.catalog.time_paths import is_auto, usual_paths
 from alder.common_errors import invalid, unsupported
 from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
+from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cast, Expression, Lambda, Select, Subquery
+from alder_common.syntax.nodes import Cast, Constant, Expression, Lambda, Select, Subquery
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
+_MISREAD: Final = frozenset({Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT})
 _PARSED_BYTES: Final = 256 << 10
 _DECODER: Final = json.JSONDecoder(
     parse_float=orjson.Fragment, parse_int=orjson.Fragment, parse_constant=orjson.Fragment
@@ -81,13 +85,20 @@ class Update:
         plan = await self._plan(run, server, collection, query, fields)
         while True:
             run_instead(run, query, query.replace(items=[*plan.items]))
-            rows = await delete.matching_rows(run, server, collection, self.sql)
+            try:
+                rows, refusal = await delete.matching_rows(run, server, collection, self.sql), None
+            except AlderError as error:
+                if run.prepared is None or error.reason not in _MISREAD:
+                    raise
+                refusal = error
             # The rows that the query has waited for may have other fields or types.
             assert run.prepared is not None
             schema, run.request = run.prepared.at.states[collection.collection_id].schema, request
             fields, used = replace(fields, schema=schema), plan
             if (plan := await self._plan(run, server, collection, query, fields)) == used:
                 break
+        if refusal:
+            raise refusal
         changed, count = plan.changed, len(plan.changed)
         external = rows["_log_time"].filter(pc.not_equal(rows["_source"], LOG_SOURCE))
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
@@ -126,6 +137,8 @@ class Update:
         changed = [fields.path_of(one, alias) for one in self.listed]
         _check_updatable(collection, changed)
         values, locations = query.items[:count], query.items[count:]
+        for path, value in zip(changed, values, strict=True):
+            _check_commas(path, value)
         [written], _, targets = literals.as_written(
             [values], list(map(fields.at, changed)), run.request.parameters
         )
@@ -169,6 +182,16 @@ def _with_casts(node: Expression, alias: str, casts: Mapping[str, Cast]) -> Expr
     if key and [one.lower() for one in table] in ([], [alias.lower()]):
         return Cast(tree.named(node, ""), casts[key].type, alias=node.alias)
     return tree.map_operands(node, lambda child: _with_casts(child, alias, casts))
+
+
+def _check_commas(path: str, value: Expression) -> None:
+    """Refuses ``SET a = 5 AND b = 6``, which would store a boolean in ``a``."""
+    first, *others = tree.conjuncts(value)
+    if others and isinstance(first, Constant) and first.kind not in {"BOOLEAN", "NULL"}:
+        raise invalid(
+            f"nothing was changed, because AND makes the new value of {path} a boolean; separate "
+            "the fields after SET with commas"
+        )
 
 
 def _overlap(path: str, other: str) -> bool:
@@ -289,10 +312,23 @@ def _in_slices(
 
 def _decoded(texts: pa.Array) -> list[dict[str, Any]]:
     """Parses documents, all in one call."""
-    parsed: list[dict[str, Any]] = _DECODER.decode(
-        f"[{','.join(texts.cast(pa.string()).to_pylist())}]"
-    )
+    if pc.max(pc.binary_length(texts := texts.cast(pa.string()))).as_py() > _PARSED_BYTES:
+        return list(map(_decode_large, texts.cast(pa.binary()).to_pylist()))
+    parsed: list[dict[str, Any]] = _DECODER.decode(f"[{','.join(texts.to_pylist())}]")
     return parsed
+
+
+def _decode_large(text: bytes) -> Any:
+    """Keeps long lists as text: their elements can't be set, and would take 50 times the memory.
+
+    Lists of strings are parsed, because :class:`KeptTypes` may compare them.
+    """
+    if len(text) > _PARSED_BYTES and re.match(rb"\s*\{", text):
+        members = msgspec.json.decode(text, type=dict[str, msgspec.Raw])
+        return {key: _decode_large(bytes(value)) for key, value in members.items()}
+    if len(text) > _PARSED_BYTES and re.match(rb"\[\s*[-\d\[{]", text):
+        return orjson.Fragment(text)
+    return _DECODER.decode(text.decode())
 
 
 def _with(parent: object, keys: Sequence[str], value: object, depth: int = 0) -> dict[str, Any]:

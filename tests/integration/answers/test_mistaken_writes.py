@@ -81,6 +81,9 @@ def warnings_of(db, sql, parameters=()):
         ("ms < ?", "1,000", "no number"),
         ("id < ?", "-Infinity", "no number"),
         ("id = (SELECT id + ? FROM other)", 0, "write other.id or"),
+        ("id <> ?", "undefined", "differs from 'undefined'"),
+        ("id NOT IN (?)", "1,2", "differs from '1,2'"),
+        ("id = 1 OR ?", 2, "IN (1, 2)"),
         ("f < ?", "NaN", "no number"),
         ("id < ?", float("nan"), "no number"),
         ("o > ?", "2030-01-01", "no object"),
@@ -102,6 +105,9 @@ def test_what_stops_a_write_is_a_warning_in_a_query(db, events, condition, value
         "epoch < '2020-01-01'",
         "day > '2030-01-01'",
         "ms > '100'",
+        "epoch < 'NaN'",
+        "epoch < '50'",
+        "due < ts",
         "(o ->> 'ts') < 'Invalid Date'",
         "(_doc -> 'id') < '2020-01-01'",
         "ts < strftime(now() - INTERVAL 90 YEAR, '%b %Y')",
@@ -121,6 +127,8 @@ def test_a_row_that_matches_only_as_text_stops_a_write(db, events, condition):
     [
         ("ts < '2026-03-01' AND id < '9' AND name < 'b' AND f < 'Infinity'", 1),
         ("due > '2020-01-01'", 1),
+        ("epoch < '1900000000' AND ms <> 'none' AND id <> '1'", 1),
+        ("o.ts < ts", 1),
         ("due < '2030-01-01' AND id = 1", 1),
         ("due = '' OR due < '2030-01-01'", 2),
         ("TRY_CAST(due AS TIMESTAMP) < '2030-01-01'", 1),
@@ -159,6 +167,7 @@ def test_the_dialect_of_postgres_has_the_same_rule(server, events):
     [
         ("due = due + 30 WHERE id = 1", '"2026-01-31" in due'),
         ("due = due + INTERVAL 1 DAY", "TRY_CAST(due AS TIMESTAMP)"),
+        ("ms = 5 AND name = 'x'", "with commas"),
         ("ms = ms * 2", '"timeout" in ms'),
         ("ms = greatest(ms, 0)", '"timeout"'),
         ("name = ms > 100", '"timeout"'),
@@ -208,6 +217,11 @@ def test_a_field_with_the_name_of_a_system_column_is_ambiguous(db):
     assert db.execute(rf'SELECT "\_id", n FROM {name}').fetchall() == [("a", 2)]
     keyed = create(db, [{"_id": "a"}, {"_id": "b"}], "key = '_id'")
     assert db.execute(f"DELETE FROM {keyed} WHERE _id <> 'a'").fetchone()[0] == 1
+
+
+def test_an_update_does_not_guess_among_spellings(db):
+    name = create(db, [{"name": "ann"}, {"Name": "bob"}])
+    assert_refused(db, name, f"UPDATE {name} SET NAME = NULL", "write name or Name")
 
 
 def test_names_beyond_the_column_limit(db):

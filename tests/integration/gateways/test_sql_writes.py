@@ -29,7 +29,7 @@ from waiting import eventually
 
 import alder
 from aggregator.commands.erasure import statements as erasure
-from aggregator.commands.writes import appending, attempts, create, delete, insert, rename
+from aggregator.commands.writes import appending, attempts, create, delete, insert, rename, update
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
 from alder.conversion import log_records
@@ -666,6 +666,17 @@ def test_update_keeps_maps_and_lists_with_nan(server, ask):
     before = ask("DESCRIBE t"), repr(ask("SELECT tags, f, l FROM t ORDER BY n"))
     ask("UPDATE t SET n = n + 1")
     assert (ask("DESCRIBE t"), repr(ask("SELECT tags, f, l FROM t ORDER BY n"))) == before
+
+
+@pytest.mark.parametrize("options", ["shards = 1", "key = 'k', merge = true"])
+def test_an_update_copies_a_long_list_without_parsing_it(server, ask, options):
+    ask(f"CREATE COLLECTION t WITH ({options})")
+    text = '{"k":1,"o":{"n":1,"v":[' + "1.10," * 60_000 + '0]},"f":2.50}'
+    with server.connect() as connection:
+        connection.append("t", [text])
+    ask("UPDATE t SET o.n = o.n + 1")
+    assert ask("SELECT _doc::VARCHAR FROM t") == [(text.replace('"n":1', '"n":2'),)]
+    assert not isinstance(update._decoded(pa.array([text]))[0]["o"]["v"], list)
 
 
 def test_a_patch_keeps_a_key_with_a_null_member(server, ask):

@@ -41,7 +41,7 @@ def compare(sign, value, constant, has_numbers):
         return truth if kind == "number" and number is not None else None
     if bool(values.as_time(value)) != bool(values.as_time(constant.text)):
         return None
-    is_numeric = has_numbers and number is not None
+    is_numeric = values.as_number(value) is not None or (has_numbers and number is not None)
     return None if is_numeric and values.compare(sign, value, number) != truth else truth
 
 
