@@ -27,6 +27,11 @@ def warning(term: Term) -> str:
             for text in texts:
                 if re.fullmatch(_IPV4, text) and not address(text):
                     return f"{text} is not a valid address, so it is compared as text"
-                if _TIME.fullmatch(text) and not text_times.key_of(text):
+                if is_invalid_time(text):
                     return f"{text} is not a valid time, so it is compared as text"
     return ""
+
+
+def is_invalid_time(text: str) -> bool:
+    """True for a text such as 2026-10-32."""
+    return bool(_TIME.fullmatch(text)) and not text_times.key_of(text)

@@ -213,7 +213,8 @@ def test_fields_beyond_the_column_limit(who: Connection) -> None:
     assert ids(who, "id:* -typo:v", "crowded", "if the name is misspelled") == [0, 1]
     assert ids(who, "id:* -_doc.late:v", "crowded") == [0]
     assert ids(who, "v", "(SELECT * EXCLUDE (a, pad) FROM crowded)", "* leaves them out") == []
-    assert ids(who, "v", "(SELECT id, late FROM crowded)") == [1]
+    assert ids(who, "v", "(SELECT id, late FROM crowded)", "write _doc.late") == [1]
+    assert ids(who, "v", "(SELECT id, _doc.late FROM crowded)") == [1]
     with pytest.raises(alder.Error, match="another type"):
         who.execute("SELECT id FROM crowded WHERE a IS NULL").fetchall()
 
