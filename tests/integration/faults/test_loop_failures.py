@@ -17,6 +17,7 @@ pytestmark = pytest.mark.smoke
 TOKEN = "a token for the metrics port"
 NOT_SUPERVISED = {
     # These end with one request, connection or command.
+    "aggregator/commands/writes/appending.py: _keep_renewing",
     "aggregator/gather/hedging.py: _hedge",
     "aggregator/subscriptions/feeds.py: run",
     "alder_common/tasks/watchdog.py: _relieve",
