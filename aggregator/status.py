@@ -165,7 +165,7 @@ async def status(
         if end.HasField("problem")
     }
     warnings = {(one.log_topic, end.warning) for one, end in zip(collections, ends, strict=True)}
-    warnings |= {(one.log_topic, _rules_warning(one)) for one in collections}
+    warnings |= {(one.log_topic, _snapshot_warning(one)) for one in collections}
     for tailer in working:
         warnings |= {
             (w.collection, f"{w.collection}/{w.part}: {w.message}") for w in tailer.warnings
@@ -191,15 +191,27 @@ async def status(
     )
 
 
-def _rules_warning(collection: Collection) -> str:
-    """Says if a collection's rules can lose changes; otherwise empty."""
+def _snapshot_warning(collection: Collection) -> str:
+    """Says if the rows of a Debezium snapshot can hide later changes; otherwise empty."""
     settings, name = collection.settings, collection.log_topic
-    is_affected = settings.envelope and precedes_commit(settings.version_path)
-    if collection.rules >= SNAPSHOT_RULES_MIN or not is_affected:
+    if not (settings.envelope and precedes_commit(settings.version_path)):
+        return ""
+    # Kafka keeps the events of a key in one partition. Files and the log don't.
+    filled = [one for one in collection.sources if one.partitions and one.name != LOG_SOURCE]
+    files = [one for one in filled if not one.kind.is_stream]
+    are_spread = bool(files) and sum(len(one.partitions) for one in filled) > 1
+    if are_spread or (not filled and any(len(one.partitions) > 1 for one in collection.sources)):
+        advice = (
+            "unless all events of a key are in one file or partition, load them in order with "
+            "`alder ingest` into a collection with one log partition"
+        )
+    elif collection.rules < SNAPSHOT_RULES_MIN:
+        advice = f"run `alder rebuild {name}`"
+    else:
         return ""
     return (
         f"{name} may lack the changes of transactions that were open during a Debezium snapshot; "
-        f"run `alder rebuild {name}`"
+        f"{advice}"
     )
 
 
