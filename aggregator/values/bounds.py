@@ -13,7 +13,7 @@ from aggregator.statement.guards import GuardedComparison
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, nested
-from aggregator.values.context import Context
+from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder_common.sql import text_times
@@ -50,7 +50,7 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
         return comparison
     if not (tests := _mismatch_tests(context, value, bound)):
         return comparison
-    name = context.label(value) or "value"
+    name = context.label(value) or UNNAMED
     message = (
         f"{name} is ordered against {context.label(bound) or _show(bound)}, but some rows "
         "match only as text; to compare times or numbers, "
@@ -80,7 +80,7 @@ def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
     if isinstance(bound.node, Placeholder):
         raise placeholders.value_needed()
     if not warn_of_epoch(context, value, [bound.literal or ""]):
-        name = context.label(value) or "value"
+        name = context.label(value) or UNNAMED
         context.warn(
             f"the {kind.value}s in {name} are ordered against {_show(bound)}, which is no "
             f"{kind.value}; compare {_EXAMPLES[kind]}, or to order strings, write "
@@ -96,7 +96,7 @@ def warn_of_exclusion(context: Context, value: Value, excluded: Iterable[Value])
     for one in excluded:
         is_float = value.type.sql == "DOUBLE" and one.literal in {"NaN", "Infinity", "-Infinity"}
         if one.literal is not None and not (is_float or _readable_as(one)):
-            name = context.label(value) or "value"
+            name = context.label(value) or UNNAMED
             context.warn(
                 f"every number in {name} differs from {_show(one)}, which is no number; to "
                 f"compare strings, write CAST({name} AS VARCHAR)"
@@ -109,7 +109,7 @@ def warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> bool:
     if value.kind is not Kind.NUMBER and not coercions.parts_of(value, Kind.NUMBER):
         return False
     if time := next(filter(text_times.key_of, texts), None):
-        name = context.label(value) or "value"
+        name = context.label(value) or UNNAMED
         context.warn(
             f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
             f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "

@@ -16,7 +16,7 @@ from aggregator.statement.guards import fail_if
 from aggregator.statement.instants import TextTime
 from aggregator.statement.templates import Template, fill_template
 from aggregator.values import time_zones, types
-from aggregator.values.context import Context
+from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
 from alder.catalog.paths import matching
@@ -270,7 +270,7 @@ def _guard(context: Context, value: Value, coerced: Value) -> Value:
     """In a new value of an UPDATE, makes a coercion fail where it would turn a value into NULL."""
     if context.guarded_coercions is None:
         return coerced
-    name, sql = context.label(value) or "value", coerced.type.sql
+    name, sql = context.label(value) or UNNAMED, coerced.type.sql
     advice = (
         f" in {name} can't be read as {sql}, so a value would be lost; cast it to the type that "
         f"you mean, as in CAST({name} AS DATE), or accept NULL with TRY_CAST({name} AS {sql})"
@@ -286,7 +286,7 @@ def warn_of_times(context: Context, value: Value) -> None:
     """Warns if strings are used as numbers although they have times and no numbers."""
     spellings = context.stored_spellings(value)
     if text_times.has_times(spellings) and not text_times.has_numbers(spellings):
-        name = context.label(value) or "value"
+        name = context.label(value) or UNNAMED
         context.warn(
             f"the times in {name} are used as numbers, which gives NULL; write "
             f"CAST({name} AS DATE) or CAST({name} AS TIMESTAMP)"

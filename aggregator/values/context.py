@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import reduce
+from typing import Final
 
 from aggregator.statement.access import MemberRead
 from aggregator.statement.ambiguities import Ambiguity
@@ -17,6 +18,9 @@ from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
 from alder_common.syntax.printing import to_sql
+
+UNNAMED: Final = "<expression>"
+"""Stands in a message for a value that is no column."""
 
 
 class Context:
