@@ -8,7 +8,7 @@ from alder.common_errors import conflict, unavailable
 from alder_log.appending import Payload, Submission
 from alder_log.history import Bounds, History
 from alder_log.place import PlacedBlock
-from alder_log.producers import Producer, Producers
+from alder_log.producers import Producer, Producers, truncation_key
 from alder_log.runs import close_run
 from alder_log.topics import Partition
 
@@ -58,6 +58,10 @@ class Group:
                 self.producers |= close_run(key, before, self._producer)
             self.producers[key] = producer.encode()
         return producer.ends_since(entry.sequence)
+
+    def add_truncation(self, topic_id: bytes, ends: Mapping[int, int]) -> None:
+        """Records that the group's statement deletes all rows before these offsets."""
+        self.producers[truncation_key(topic_id)] = Producer(self._now_us, ends=ends).encode()
 
     def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
         """Returns the blocks to write for this group.

@@ -21,6 +21,8 @@ PRODUCERS_MAX: Final = 100_000
 PAGES_MAX: Final = 32_768
 """The limit on the full pages of all producers (:mod:`alder_log.runs`), which take 1 KB each."""
 RANDOM_NAME: Final = r"[0-9a-f]{12}4[0-9a-f]{3}[89ab][0-9a-f]{15}"
+FILE_NAME: Final = r"file-[0-9a-f]{64}|ingest-.+-[0-9a-f]{16,}-[0-9]+"
+"""The names that uploads and ``alder ingest`` derive from a file's content."""
 _RANDOM_KEY: Final = re.compile(RANDOM_NAME.encode() + rb"(\xfe|\Z)")
 IDLE_US_MAX: Final = 7 * 24 * 3_600 * 1_000_000
 NAME_CHARACTERS_MAX: Final = 128
@@ -37,6 +39,7 @@ _CONNECTOR: Final = b"\xfd"
 """Precedes the name of a connector in a key. UTF-8 never contains this byte either."""
 _PAGE: Final = b"\xfc"
 """Follows a producer's key in the keys of its pages. It is not UTF-8 either."""
+_TRUNCATION: Final = b"\xfb"
 _TOPIC_ID_BYTES: Final = 16
 CONNECTOR_FORMAT: Final = 2
 """The format version of a connector's entry: the header, one partition's end, then the state."""
@@ -144,6 +147,14 @@ def page_key(key: bytes, number: int | None = None) -> bytes:
     return key + _PAGE + (b"" if number is None else b"%d" % number)
 
 
+def truncation_key(topic_id: bytes) -> bytes:
+    """The store key of the entry whose ``ends`` are the position of the topic's last TRUNCATE.
+
+    The entry expires like a producer, and so outlives the producers that ended before it.
+    """
+    return topic_id + _TRUNCATION
+
+
 def has_random_name(key: bytes) -> bool:
     """True for a producer that the client has named."""
     return bool(_RANDOM_KEY.match(key, _TOPIC_ID_BYTES))
@@ -170,6 +181,13 @@ class Producers:
         """Looks up a producer's progress. An unknown producer counts as having sent no records."""
         entry = self._entries.get(key) or self._pages.get(key)
         return Producer() if entry is None else Producer.decode(entry)
+
+    def is_truncated_file(self, topic_id: bytes, name: str, progress: Producer) -> bool:
+        """True if the producer has loaded a file, and TRUNCATE has deleted all of its rows."""
+        deleted = self.get(truncation_key(topic_id)).ends
+        return bool(progress.ends and re.fullmatch(FILE_NAME, name)) and all(
+            end <= deleted.get(partition, 0) for partition, end in progress.ends.items()
+        )
 
     def update(self, entries: Mapping[bytes, bytes | None]) -> None:
         """Updates producer entries in memory, after they were written to the store.

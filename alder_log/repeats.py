@@ -19,12 +19,12 @@ from alder.conversion.log_records import KEY, ORIGINAL_SIZE_BYTES, TYPES, VALUE,
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.records.erasures import ERASED
-from alder_log.producers import RANDOM_NAME, Producers
+from alder_log.producers import FILE_NAME, RANDOM_NAME, Producers
 from alder_log.reading import Reads
 from alder_log.runs import Run, find_runs
 from alder_log.topics import TopicSpec
 
-_UNIQUE_NAME: Final = re.compile(RANDOM_NAME + r"|file-[0-9a-f]{64}|ingest-.+-[0-9a-f]{16,}-[0-9]+")
+_UNIQUE_NAME: Final = re.compile(f"{RANDOM_NAME}|{FILE_NAME}")
 """Names that Alder generates for one sequence of records: a random UUID, or the hash of a file."""
 _HTTP_NAME: Final = re.compile(r"http-[0-9a-f]{64}")
 """The hash of a user and an Idempotency-Key."""

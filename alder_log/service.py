@@ -279,6 +279,10 @@ class EmbeddedLog:
         if request.connector:
             key = ownerless = connector_key(spec.key, request.producer)
         found = producers.get(key if key in producers else ownerless)
+        if producers.is_truncated_file(spec.key, request.producer, found):
+            # TRUNCATE itself does not reset the producer, because its load may still be running.
+            await self._change(self._writes.forget_own, key, ownerless)
+            found = producers.get(key)
         if request.forget and found.next_sequence:
             await self._change(self._writes.forget_own, key, ownerless)
         return log_pb2.ProducerResponse(

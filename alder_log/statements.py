@@ -5,7 +5,7 @@ then sends its records with what it has read. The log refuses them if another su
 committed since, or if an append has written one of their keys. All other appends count as later
 than the statement, so they never wait for it to finish.
 
-Nothing is stored. A topic's statement number is random after each start of the log, so that the
+A topic's statement number is not stored. It is random after each start of the log, so that the
 statements which began earlier are refused.
 """
 
@@ -86,6 +86,7 @@ class StatementCall:
     _parts_received: int = 0
     _parts_stored: int = 0
     _number: int = 0
+    _truncates: bool = False
 
     def __post_init__(self) -> None:
         self._read = self.first.statement
@@ -137,6 +138,7 @@ class StatementCall:
         batches = payloads(request, self.settings)
         self._waiting += [Submission(self._call, partition, payload) for payload in batches]
         self._parts_received += bool(batches)
+        self._truncates = request.statement.last and request.statement.truncates
 
     async def _commit(self) -> None:
         for _ in range(_ROUNDS_MAX):
@@ -154,6 +156,13 @@ class StatementCall:
         self.check_open(self.topic, self.first)
         group = self.writes.new_group()
         placed = [(entry.payload.records, group.add(entry)) for entry in self._waiting]
+        if self._truncates:
+            read_to = {one.partition: one.next_offset for one in self._read.read_to.positions}
+            deleted = {
+                one.number: min(read_to.get(one.number, 0), one.bounds.end)
+                for one in self.topic.partitions
+            }
+            group.add_truncation(self.topic.spec.key, deleted)
         await self.writes.write_group(group)
         group.publish()
         for records, ends in placed:

@@ -54,6 +54,8 @@ class Records:
     warnings: list[str] = field(default_factory=list)
     are_valid: bool = False
     """No tailer needs to try them."""
+    truncates: bool = False
+    """They delete all rows of the collection."""
     rows: list[int] = field(default_factory=list)
     """After :meth:`check`, the number of rows of each part."""
     keys: list[bytes] = field(default_factory=list)
@@ -224,6 +226,7 @@ async def commit(
         statement=_as_read(read),
     )
     header.statement.reservation = reservation
+    header.statement.truncates = records.truncates
     if read is None:
         records.keys.clear()
     else:

@@ -52,6 +52,8 @@ class Delete:
     result: ClassVar[Columns] = WRITTEN
     name: str
     sql: str
+    truncates: bool = False
+    """The statement has no WHERE."""
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after their deletion."""
@@ -70,7 +72,7 @@ class Delete:
         if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
         make = partial(_by_key if is_patched else _by_location, rows)
-        records = Records(make, are_valid=not is_patched)
+        records = Records(make, are_valid=not is_patched, truncates=self.truncates)
         if rows.num_rows and any(one.kind.is_database for one in collection.sources):
             records.warnings.append(
                 f"{collection.name} now differs from its PostgreSQL table; to undo that, run "
@@ -203,9 +205,10 @@ def parse(sql: str, first: Sequence[Token]) -> Delete | None:
             reader.expect("IDENTITY")
         reader.accept("CASCADE", "RESTRICT")
         reader.end()
-        return Delete(name, selection(reader, quote(name)))
+        return Delete(name, selection(reader, quote(name)), truncates=True)
     if verb != "DELETE":
         return None
     reader = reader_after(sql, "DELETE FROM", "DELETE FROM NAME [ALIAS] [WHERE ...]")
     name, table = table_of(reader)
-    return Delete(name, selection(reader, table))
+    has_where = reader.next is not None and reader.next.word == "WHERE"
+    return Delete(name, selection(reader, table), truncates=not has_where)

@@ -318,3 +318,30 @@ def test_users_cannot_read_or_change_the_state_of_a_connector() -> None:
     ):
         with pytest.raises(AlderError, match="only nodes"):
             RULES[call].check(user, "t", request)
+
+
+def test_a_truncate_resets_only_the_file_loads_that_have_stopped(tmp_path):
+    stopped, running = (f"ingest-0.3.0-{'a' * 16}-{number}" for number in (1, 2))
+    truncate = log_pb2.AppendRequest(topic="t", statement={"last": True, "truncates": True})
+    truncate.statement.read_to.positions.add(source="log", next_offset=6)
+
+    async def first(log):
+        await create(log)
+        for name in (stopped, running, "p"):
+            await append(log, sent(0, 2, name))
+        await append(log, truncate)
+        await append(log, sent(2, 3, running))
+
+    async def after_restart(log):
+        assert [await next_of(log, name) for name in (stopped, running, "p")] == [0, 3, 2]
+        assert await append(log, sent(0, 2, stopped)) == {0: 9}
+        assert await next_of(log, stopped) == 2
+
+    use(tmp_path, first)
+    use(tmp_path, after_restart)
+
+
+def test_a_truncate_needs_the_privilege_to_delete():
+    user = Identity("u", frozenset({Grant(Right.APPEND, "t")}))
+    with pytest.raises(AlderError, match="delete"):
+        RULES["Log.Append"].check(user, "t", log_pb2.AppendRequest(statement={"truncates": True}))

@@ -371,3 +371,20 @@ def test_the_page_refuses_a_large_file_and_a_folder_itself(sign_in, tmp_path):
     )
     drop(page, page.locator("main"), tmp_path)
     expect(page.get_by_role("dialog")).to_contain_text("This is a folder")
+
+
+@pytest.mark.parametrize("options", ["partitions = 3", "key = 'n', merge = true"])
+def test_files_load_again_after_a_truncate(server, http, options):
+    def reload_after(sql):
+        db.execute(sql)
+        for data in (b'{"n":1}', b'{"n":2}\n{"n":3}') * 2:
+            load(http, "reloaded", data)
+        sql = "SELECT list(n ORDER BY n) FROM reloaded"
+        return db.execute(sql, min_positions=db.log_end("reloaded")).fetchone()[0]
+
+    with server.connect() as db:
+        db.execute("DROP TABLE IF EXISTS reloaded")
+        assert reload_after(f"CREATE COLLECTION reloaded WITH ({options})") == [1, 2, 3]
+        assert reload_after("DELETE FROM reloaded r where n = 3") == [1, 2]
+        assert reload_after("TRUNCATE reloaded") == [1, 2, 3]
+        assert reload_after("DELETE FROM reloaded;") == [1, 2, 3]
