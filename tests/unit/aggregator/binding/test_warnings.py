@@ -26,7 +26,7 @@ def cluster():
         ("FROM c WHERE time BETWEEN '2018-02-05' AND '2018-02-05'", "epoch_ms(time)"),
         ("FROM c WHERE time IN ('2018-02-05', '2018-02-06')", "epoch_ms(time)"),
         ("FROM (SELECT time AS t FROM c) WHERE t > '2018-02-05'", "epoch_ms(t)"),
-        ("SELECT max(time) > '2018-02-05' FROM c", "epoch_ms(value)"),
+        ("SELECT max(time) > '2018-02-05' FROM c", "epoch_ms(<expression>)"),
         ("FROM c WHERE mixed > '2018-02-05'", "epoch_ms(mixed)"),
         ("FROM c WHERE time < 'recent'", "numbers in time are ordered against 'recent'"),
         ("FROM c WHERE ts < 'yesterday'", "times in ts are ordered against 'yesterday'"),
