@@ -1,5 +1,6 @@
 """Arrays of one dimension, and series."""
 
+from dataclasses import replace
 from typing import Final
 
 from aggregator.postgres import casts, printing
@@ -68,7 +69,13 @@ def _concatenated(call: Call, *values: Value) -> Value:
 @RULES.of("[](any, any)")
 def _element(call: Call, value: Value, index: Value) -> Value:
     if call.type_of(value) == "jsonb" and index.kind is Kind.NUMBER:
-        return call.sql("json_extract(a0, a1)", value, index)
+        schema = value.type.schema
+
+        def warn_if_unknown(key: str) -> None:
+            if warning := schema and schema.elements().warning(key):
+                call.context.warn(warning)
+
+        return replace(call.sql("json_extract(a0, a1)", value, index), member=warn_if_unknown)
     if index.kind is Kind.NUMBER and not (constant_of(index) or "").isdecimal():
         index = call.sql("greatest(a0, 0)", index)  # DuckDB counts negative ones from the end.
     return nested.element(call.context, value, index)

@@ -18,7 +18,15 @@ from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder_common.sql import text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cast, ColumnRef, Constant, Expression, Node, Subquery
+from alder_common.syntax.nodes import (
+    Cast,
+    ColumnRef,
+    Constant,
+    Expression,
+    Function,
+    Node,
+    Subquery,
+)
 
 _SHOWN_CHARACTERS_MAX: Final = 80
 _EXAMPLES: Final = {
@@ -61,8 +69,13 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
 
 
 def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
-    """Warns, and returns True, if a literal can't be read as a type that the values have."""
+    """Warns, and returns True, if a bound can't be read as a type that the values have."""
+    if date := _unquoted_date(bound.node):
+        context.warn(f"{date} is a subtraction; if you mean a date, write DATE '{date}'")
+        return True
     readable = _readable_as(bound)
+    if readable is None and bound.kind is Kind.NUMBER and not _tables_read(bound.node):
+        readable = {Kind.NUMBER}
     if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
         return False
     if value.type.sql == "DOUBLE" and bound.literal in {"Infinity", "-Infinity"}:
@@ -200,6 +213,17 @@ def _literal_text(node: Expression) -> str | None:
     if isinstance(node, Cast):
         return _literal_text(node.child)
     return node.text if isinstance(node, Constant) and node.kind != "NULL" else None
+
+
+def _unquoted_date(node: Expression) -> str:
+    """The date that a subtraction such as ``2026-03-01`` looks like; otherwise empty."""
+    match node:
+        case Function(
+            "-", [Function("-", [Constant(_, year), Constant(_, month)]), Constant(_, day)]
+        ):
+            text = f"{year}-{month:0>2}-{day:0>2}"
+            return text if text.startswith(("19", "20")) and text_times.key_of(text) else ""
+    return ""
 
 
 def _show(bound: Value) -> str:

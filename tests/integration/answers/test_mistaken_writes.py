@@ -68,6 +68,8 @@ def warnings_of(db, sql, parameters=()):
         ("? > ts", "20260101", "CAST(ts AS VARCHAR)"),
         ("ts > ?", "", "'', which is no time"),
         ("ts > ?", 1772323200, "1772323200, which is no time"),
+        ("ts > epoch(now()) - ?", 3600, "a computed value, which is no time"),
+        ("id > 2026-03-01 AND id > ?", 0, "DATE '2026-03-01'"),
         ("ts < ?::VARCHAR", "Jan 1 2020", "'Jan 1 2020'"),
         ("ts BETWEEN '2020-01-01' AND ?", "null", "'null'"),
         ("(ts, id) < (?, 3)", "soon", "'soon'"),
@@ -129,6 +131,7 @@ def test_a_row_that_matches_only_as_text_stops_a_write(db, events, condition):
         ("due > '2020-01-01'", 1),
         ("epoch < '1900000000' AND ms <> 'none' AND id <> '1'", 1),
         ("o.ts < ts", 1),
+        ("epoch > epoch(DATE '2026-03-01') - 60 AND id > 2026 - 2000 - 30", 1),
         ("due < '2030-01-01' AND id = 1", 1),
         ("due = '' OR due < '2030-01-01'", 2),
         ("TRY_CAST(due AS TIMESTAMP) < '2030-01-01'", 1),
@@ -156,6 +159,9 @@ def test_the_dialect_of_postgres_has_the_same_rule(server, events):
         for rest in ("ts < %s", "ts < %s::text", "o ->> 'ts' < %s", "ts < ANY (ARRAY[%s])"):
             with pytest.raises(psycopg.Error, match="nothing was changed"):
                 pg.execute(f"DELETE FROM {events} WHERE {rest}", ["Invalid Date"])
+        for rest in ("items[0].z IS NULL", "id > 2026-03-01"):
+            with pytest.raises(psycopg.Error, match="nothing was changed"):
+                pg.execute(f"DELETE FROM {events} WHERE {rest}")
         with pytest.raises(psycopg.Error, match="nothing was changed"):
             pg.execute(f"UPDATE {events} SET ms = ms / 2")
         for rest in ("ts::text < '2020'", "EXISTS (SELECT 1 FROM other WHERE ref = id + 5)"):
