@@ -16,17 +16,22 @@ from alder.common_errors import invalid
 from alder.errors import AlderError
 from alder_common.records import patch_modes
 from alder_server.gateways.http.elasticsearch.actions import Action
+from alder_server.gateways.http.elasticsearch.outcomes import Change
 from alder_server.gateways.intake.checks import Checks, parsed, value_at
 
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
 _PATCH: Final = "{"
+_UPDATE: Final = patch_modes.UPDATE.encode()
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
 )
 
 
 class Records:
-    """The records for one collection. ``items`` has the number of each record's item."""
+    """The records for one collection. ``items`` has the number of each record's item.
+
+    ``conditional`` has the items whose effect depends on whether their id has a document.
+    """
 
     def __init__(self, collection: Collection) -> None:
         self._collection = collection
@@ -36,6 +41,7 @@ class Records:
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
         self.items: list[int] = []
+        self.conditional: set[int] = set()
 
     def add(
         self, items: Sequence[int], actions: list[Action], sources: Sequence[bytes]
@@ -44,15 +50,20 @@ class Records:
         errors: dict[int, str] = {}
         owners, values = [], []
         generates_ids = self._key == ["_id"]
+        has_modes = self._key and self._collection.settings.merge
         for item, is_plain in zip(items, self._are_plain(items, sources), strict=True):
             action = actions[item]
             if action.id is None and generates_ids:
                 action = actions[item] = replace(action, id=secrets.token_urlsafe(15))
+            elif has_modes and action.kind == "create":
+                self.conditional.add(item)
             try:
                 is_keyed, source = self._key or action.id is not None, sources[item]
                 for value in self._keyed(action, source, is_plain) if is_keyed else (source,):
                     owners.append(item)
                     values.append(value)
+                if action.kind == "update" and values[-1].startswith(_UPDATE):  # No upsert.
+                    self.conditional.add(item)
             except ValueError as error:
                 errors[item] = str(error)
         documents = [at for at, item in enumerate(owners) if actions[item].kind != "delete"]
@@ -67,6 +78,17 @@ class Records:
             ]
         made = {problem: invalid(problem) for problem in set(errors.values())}
         return {item: made[problem] for item, problem in errors.items()}
+
+    def changes(self, actions: Sequence[Action], begin: int, end: int) -> list[Change]:
+        """These records with their ids. A key that is no string or integer is left out."""
+        changes = []
+        for item, value in zip(self.items[begin:end], self.values[begin:end], strict=True):
+            id_ = actions[item].id
+            if id_ is None:
+                id_ = value_at(parsed(value), self._key)
+            if type(id_) in (str, int):
+                changes.append(Change(item, str(id_), value))
+        return changes
 
     def _are_plain(self, items: Sequence[int], sources: Sequence[bytes]) -> list[bool]:
         """True for the documents that surely have neither key nor mode, and so need no parsing."""

@@ -8,6 +8,7 @@ from starlette.responses import Response
 from alder.errors import AlderError, Reason
 from alder_server.gateways.http.call import Call
 from alder_server.gateways.http.elasticsearch.actions import Action
+from alder_server.gateways.http.elasticsearch.outcomes import NoEffectError
 from alder_server.gateways.http.errors import OUTCOMES, error_headers, json_response
 from alder_server.gateways.intake.collections import for_shippers
 
@@ -35,12 +36,14 @@ async def reply(call: Call, value: object, status: int = 200, **headers: str) ->
     await call.respond(json_response(value, status, _HEADERS | headers))
 
 
-def item_of(action: Action, error: AlderError | None = None) -> dict[str, Any]:
-    """The result of one action."""
+def item_of(
+    action: Action, error: AlderError | None = None, is_repeat: bool = False
+) -> dict[str, Any]:
+    """The result of one action. A repeat creates a document that is already stored."""
     id_ = None if action.id is None else str(action.id)
     if error is not None:
         return {"_index": action.index_name, "_id": id_} | _failure(error)
-    status, result = _RESULTS[action.kind]
+    status, result = (200, "noop") if is_repeat else _RESULTS[action.kind]
     return {"_index": action.index_name, "_id": id_, "status": status, "result": result}
 
 
@@ -55,6 +58,8 @@ def error_response(error: AlderError, request: Request) -> Response:
 
 
 def _failure(error: AlderError) -> dict[str, Any]:
+    if isinstance(error, NoEffectError):
+        return {"status": error.status, "error": {"type": error.kind, "reason": error.message}}
     reason = for_shippers(error).reason
     # Shippers take 409 to mean that the document is already stored.
     status = 400 if reason is Reason.ALREADY_EXISTS else OUTCOMES[reason][0]

@@ -8,6 +8,8 @@ from typing import Final
 
 import orjson
 
+from alder.auth.model import Right
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import invalid, over_limit
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
@@ -19,6 +21,7 @@ from alder_server.gateways.http.elasticsearch.actions import (
     action_of,
     split,
 )
+from alder_server.gateways.http.elasticsearch.outcomes import find_ignored, read_digests
 from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
 from alder_server.gateways.intake import collections
@@ -27,6 +30,9 @@ from alder_server.ingest.event_times import SAMPLE_ROWS, choose_time_path
 
 INDEXES_MAX: Final = 256
 _NOT_VISIBLE: Final = '299 Alder "the documents are stored, but queries may not see them yet"'
+_NOT_CHECKED: Final = (
+    '299 Alder "the actions are stored, but a create or update may have no effect"'
+)
 
 
 async def bulk(call: Call) -> None:
@@ -56,7 +62,7 @@ async def single(kind: str, call: Call) -> None:
     headers = await write.run()
     if write.errors:
         raise write.errors[0]
-    item = item_of(write.actions[0])
+    item = item_of(write.actions[0], is_repeat=bool(write.repeats))
     await reply(call, item, item.pop("status"), **headers)
 
 
@@ -70,7 +76,9 @@ class _Write:
         self._size_bytes = size_bytes
         self._sources = sources
         self._positions: dict[str, PositionVector] = {}
+        self._warning = ""
         self.actions = actions
+        self.repeats: set[int] = set()
         self.errors: dict[int, AlderError] = {}
 
     async def run(self) -> dict[str, str]:
@@ -78,14 +86,14 @@ class _Write:
         waits = self._call.option("refresh", "false", "wait_for", "true", "") != "false"
         for name, items in (await sized_work(self._size_bytes, self._by_collection)).items():
             await self._store(name, items)
-        headers = {"alder-positions": vectors_text(self._positions)}
         try:
             for name, positions in self._positions.items() if waits else ():
                 await collections.wait_until_visible(self._call.backend, name, positions)
         except AlderError:
             # An error would make the client repeat a request that has succeeded.
-            headers["warning"] = _NOT_VISIBLE
-        return headers
+            self._warning = self._warning or _NOT_VISIBLE
+        headers = {"alder-positions": vectors_text(self._positions)}
+        return headers | {"warning": self._warning} if self._warning else headers
 
     def items(self) -> bytes:
         """The JSON array with the result of each item."""
@@ -94,8 +102,9 @@ class _Write:
             if action is not previous:
                 result, previous = {action.kind: item_of(action)}, action
             items.append(result)
-        for item, error in self.errors.items():
-            items[item] = {self.actions[item].kind: item_of(self.actions[item], error)}
+        for item in self.errors.keys() | self.repeats:
+            action = self.actions[item]
+            items[item] = {action.kind: item_of(action, self.errors.get(item), is_repeat=True)}
         return orjson.dumps(items)
 
     def _by_collection(self) -> dict[str, list[int]]:
@@ -136,9 +145,33 @@ class _Write:
             ):
                 end = await collections.append(backend, message)
                 self._positions[name] = end.merged(self._positions.get(name, end))
+                if records.conditional and not self._warning:
+                    await self._check(name, records, len(records.items) - len(unstored), count, end)
                 unstored = unstored[count:]
         except AlderError as error:
             # More clients retry a request than an item, and nothing is stored twice yet.
             if collections.is_temporary(error) and not self._positions:
                 raise
             self.errors |= dict.fromkeys(unstored, error)
+
+    async def _check(
+        self, name: str, records: Records, first: int, count: int, end: PositionVector
+    ) -> None:
+        """Reports the records without effect among those that one message stored before ``end``."""
+        work = partial(sized_work, self._size_bytes)
+        changes = await work(records.changes, self.actions, first, first + count)
+        ids = list({one.id for one in changes if one.item in records.conditional})
+        partition = LOG_SOURCE, 0
+        before = PositionVector({partition: end[partition] - count})
+        # Otherwise a caller who may only append could test guesses of a document's content.
+        compares = self._call.identity.may(Right.QUERY, name) and any(
+            self.actions[one].kind == "create" for one in records.conditional
+        )
+        try:
+            stored = await read_digests(self._call.backend, name, ids, before, compares)
+        except AlderError:
+            self._warning = _NOT_CHECKED  # The records are in the log, so they must not be retried.
+            return
+        errors, repeats = await work(find_ignored, changes, stored)
+        self.errors |= errors
+        self.repeats |= repeats

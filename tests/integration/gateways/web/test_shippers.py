@@ -37,6 +37,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.auth.settings import AuthSettings
 from alder.errors import AlderError, Reason
 from alder_server.gateways.http import otlp
+from alder_server.gateways.http.elasticsearch import outcomes
 from alder_server.gateways.http.elasticsearch.routes import HANDSHAKE, ROUTES
 from alder_server.gateways.intake import collections
 from alder_server.gateways.otlp.signals import LOGS
@@ -130,8 +131,8 @@ def fail_appends(monkeypatch, *reasons: Reason | None) -> None:
 
 
 @pytest.mark.smoke
-def test_the_example_of_the_manual_and_single_documents(http, rows) -> None:
-    names = {"URL": url(http), "TOKEN": http.token}
+def test_the_example_of_the_manual_and_single_documents(http, user, rows) -> None:
+    names = {"URL": url(http), "TOKEN": user("reader", "append define query").token}
     exec(example("from elasticsearch"), names)
     assert rows("shop_items", "*") == [("tea", 3)]
     with names["client"] as client:
@@ -140,8 +141,12 @@ def test_the_example_of_the_manual_and_single_documents(http, rows) -> None:
         assert client.indices.exists(index="single")
         generated = client.index(index="single", document={})["_id"]
         client.update(index="single", id=generated, doc={"n": 1})
-        for n in (2, 3):
-            client.create(index="single", id="a/é", document={"n": n})
+        for result in ("created", "noop"):
+            assert client.create(index="single", id="a/é", document={"n": 2})["result"] == result
+        with pytest.raises(elasticsearch.ConflictError, match="already exists"):
+            client.create(index="single", id="a/é", document={"n": 3})
+        with pytest.raises(elasticsearch.NotFoundError, match="doc_as_upsert"):
+            client.update(index="single", id="absent", doc={"n": 3})
         client.index(index="single", id="gone", document={"n": 4})
         client.delete(index="single", id="gone")
         assert rows("single", "n, _id") == [(1, generated), (2, "a/é")]
@@ -157,7 +162,7 @@ def test_bulk_helpers_leave_the_documents_of_a_model(
     server, admin, http, library, monkeypatch
 ) -> None:
     name, login = library.__name__, ("anyone", http.token)
-    chance, model, actions = random.Random(name), {}, []
+    chance, model, actions, ignored = random.Random(name), {}, [], []
     for n in range(volume.cases(4_800)):
         key, new = f"é{chance.randrange(n // 4 + 1)}", {chance.choice("abc"): n}
         old = model.get(key)
@@ -172,6 +177,8 @@ def test_bulk_helpers_leave_the_documents_of_a_model(
             ]
         )
         actions.append({"_op_type": kind, "_index": name, "_id": key, **body})
+        if model[key] == old and kind != "delete":
+            ignored.append((key, 409 if kind == "create" else 404))
     if library is elasticsearch:
         client = library.Elasticsearch(url(http), basic_auth=login)
     else:
@@ -179,7 +186,8 @@ def test_bulk_helpers_leave_the_documents_of_a_model(
     with closing(client):
         assert client.ping()
         assert client.info()["version"]["number"]
-        assert library.helpers.bulk(client, actions, refresh="wait_for") == (len(actions), [])
+        _, failed = library.helpers.bulk(client, actions, refresh="wait_for", raise_on_error=False)
+    assert [(one["_id"], one["status"]) for item in failed for one in item.values()] == ignored
     found = admin.execute(f"SELECT _id, _doc::VARCHAR FROM {name}").fetchall()
     expected = {key: {"_id": key, **one} for key, one in model.items() if one}
     assert {key: json.loads(text) for key, text in found} == expected
@@ -254,6 +262,36 @@ def test_ids_are_the_keys_of_an_existing_collection(http, rows, admin) -> None:
     )
     assert statuses(http("POST", "/own/_bulk", body)) == [201, 201, 201, 200, 400, 400, 400]
     assert rows("own", "id, n") == [(1, 2)]
+
+
+def test_a_create_that_stores_nothing_says_so(http, user, admin, rows, monkeypatch) -> None:
+    reader = user("comparer", "append query")
+    admin.execute("CREATE COLLECTION once WITH (key = 'id', merge = true, shards = 2)")
+    first = {"create": {"_id": 1}}, '{ "n": 1.50 }', {"create": {}}, {"id": "2", "n": 2}
+    other = {"create": {}}, {"id": 1}, {"create": {"_id": 2}}, {}, {"create": {"_id": 3}}, {}
+    monkeypatch.setattr(collections, "MESSAGE_BYTES", 100)
+    assert statuses(reader("POST", "/once/_bulk", lines(*first, *first))) == [201, 201, 200, 200]
+    body = lines(*first, *other)
+    assert statuses(reader("POST", "/once/_bulk", body)) == [200, 200, 409, 409, 201]
+    # Without the privilege to query, a caller learns nothing about the content.
+    assert statuses(http("POST", "/once/_bulk", body)) == [409] * 5
+    assert rows("once", "_id, n") == [("1", 1.5), ("2", 2), ("3", None)]
+
+
+def test_one_of_several_concurrent_creates_succeeds(http, rows) -> None:
+    assert http("PUT", "/winner").status == 200
+    with ThreadPoolExecutor(8) as pool:
+        got = list(pool.map(lambda n: http("PUT", "/winner/_create/a", {"n": n}).status, range(8)))
+    assert sorted(got) == [201, *[409] * 7]
+    assert rows("winner", "n") == [(got.index(201),)]
+
+
+def test_a_create_that_cannot_be_checked_warns(http, admin, monkeypatch) -> None:
+    assert "warning" not in http("PUT", "/behind/_create/a", {}).headers
+    admin.change_sources("behind", ["log"], paused=True)
+    monkeypatch.setattr(outcomes, "LOOKUP_TIMEOUT_S", 0.5)
+    eventually(lambda: "warning" in http("PUT", "/behind/_create/a", {}).headers, "a warning")
+    assert "warning" not in http("POST", "/behind/_doc?op_type=create", {}).headers
 
 
 def test_only_stored_items_are_acknowledged(http, rows, monkeypatch) -> None:
