@@ -6,7 +6,7 @@ the position before its own records, and replays these. Concurrent requests can'
 """
 
 import hashlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from alder.catalog.field_types import quote
@@ -44,7 +44,7 @@ class Change(NamedTuple):
 
 
 async def read_digests(
-    backend: Backend, name: str, ids: Sequence[str], position: PositionVector, compares: bool
+    backend: Backend, name: str, ids: list[str], position: PositionVector, compares: bool
 ) -> dict[str, str]:
     """Maps each id that had a document at ``position`` to the document's MD5 hash.
 

@@ -158,8 +158,8 @@ class _Write:
         self, name: str, records: Records, first: int, count: int, end: PositionVector
     ) -> None:
         """Reports the records without effect among those that one message stored before ``end``."""
-        work = partial(sized_work, self._size_bytes)
-        changes = await work(records.changes, self.actions, first, first + count)
+        size_bytes = self._size_bytes
+        changes = await sized_work(size_bytes, records.changes, self.actions, first, first + count)
         ids = list({one.id for one in changes if one.item in records.conditional})
         partition = LOG_SOURCE, 0
         before = PositionVector({partition: end[partition] - count})
@@ -172,6 +172,6 @@ class _Write:
         except AlderError:
             self._warning = _NOT_CHECKED  # The records are in the log, so they must not be retried.
             return
-        errors, repeats = await work(find_ignored, changes, stored)
+        errors, repeats = await sized_work(size_bytes, find_ignored, changes, stored)
         self.errors |= errors
         self.repeats |= repeats
