@@ -20,6 +20,7 @@ import json
 import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import compress, islice
 from typing import Final, TypeAlias
 
 import numpy as np
@@ -36,6 +37,13 @@ from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.rows.key_map import UNNUMBERED, Mask, distinct_keys
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
+PUSH_DOCUMENT_BYTES_MAX: Final = 32 << 20
+"""A push ends early once it has read and built so many bytes of documents.
+
+Each small patch of a large document makes a large row, so the size of the push is no bound.
+"""
+_READ_KEYS: Final = 8
+"""The number of documents in one read. Their size is unknown before, and may be 16 MiB each."""
 _SNAPSHOT: Final = struct.Struct(">?q")
 """May precede a stored document. No JSON text begins with the byte 0 or 1."""
 _NUMBER: Final = struct.Struct(">q")
@@ -47,6 +55,7 @@ NOT_UPDATED: Final = "the update can't be applied"
 REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE, NOT_UPDATED)
 """The prefixes of the reasons for which a patch is quarantined in its key's shard."""
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
+Read: TypeAlias = Callable[[Sequence[bytes]], list[bytes | None]]
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
 
 
@@ -56,13 +65,15 @@ class Patched:
 
     ``rows`` has the patched documents, or is None if all patches were quarantined. The attribute
     ``living`` has the updated document of each key. The shard stores these documents as the base
-    for later patches.
+    for later patches. ``end`` is set if the push ended early: it is the offset of the first record
+    that was not applied.
     """
 
     rows: PushedRows | None
     refused: pa.Table
     living: Mapping[bytes, bytes]
     overflow: bool
+    end: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +85,7 @@ class Patches:
     """
 
     documents: DocumentColumns
-    read: Callable[[Sequence[bytes]], list[bytes | None]]
+    read: Read
     versioned: bool
 
     def apply(self, stream: int, rows: PushedRows) -> Patched:
@@ -83,6 +94,11 @@ class Patches:
         patches = rows.table.column("_doc").combine_chunks()
         needs_base = np.zeros(len(keys), np.bool_)
         needs_base[owners[~self._replaces(patches)]] = True
+        is_patched, names = needs_base[owners], stored_names(stream, keys)
+        states = KeyDocuments(self.read, names, owners[is_patched])
+        patched, reasons, count = self._patched(rows, np.flatnonzero(is_patched), owners, states)
+        rows, end = first_rows(rows, count)
+        patches, owners, is_patched = patches[:count], owners[:count], is_patched[:count]
         # Every row is first taken for a replacement. Keys that need a base are corrected below.
         texts = pc.binary_replace_slice(patches.cast(pa.binary()), 0, len(REPLACE), "{")
         lasts = np.zeros(len(keys), np.int64)
@@ -90,25 +106,20 @@ class Patches:
         values = pc.binary_join_element_wise(
             KeyDocument(0).value(), texts.take(lasts).fill_null(b""), b""
         ).to_pylist()
-        names = stored_names(stream, keys)
-        reasons: dict[int, str] = {}
-        if based := np.flatnonzero(needs_base).tolist():
-            stored = self.read([names[key] for key in based])
-            states = dict(zip(based, map(KeyDocument.stored, stored), strict=True))
-            is_patched = needs_base[owners]
-            patched, reasons = self._patched(rows, np.flatnonzero(is_patched), owners, states)
+        if states:
             texts = pc.replace_with_mask(texts, pa.array(is_patched), patched)
             for key, state in states.items():
                 values[key] = state.value()
-        living = dict(zip(names, values, strict=True))
+        is_changed = np.bincount(owners, minlength=len(keys)).tolist()
+        living = dict(compress(zip(names, values, strict=True), is_changed))
         refused = _quarantined(rows, reasons)
         if len(reasons) == len(texts):
-            return Patched(None, refused, living, False)
+            return Patched(None, refused, living, False, end)
         if reasons:
             kept = np.delete(np.arange(len(texts)), list(reasons))
             rows, texts = rows.taken(kept), texts.take(kept)
         made, overflow = with_documents(rows, texts.cast(pa.string()), self.documents)
-        return Patched(made, refused, living, overflow)
+        return Patched(made, refused, living, overflow, end)
 
     def _replaces(self, patches: pa.Array) -> Mask:
         """The rows that replace or delete their key's document, whatever it is."""
@@ -121,9 +132,12 @@ class Patches:
         rows: PushedRows,
         chosen: NDArray[np.int64],
         owners: NDArray[np.int64],
-        states: Mapping[int, "KeyDocument"],
-    ) -> tuple[pa.Array, dict[int, str]]:
-        """Applies the chosen rows to ``states``. Returns their documents, and refusals by row."""
+        states: "KeyDocuments",
+    ) -> tuple[pa.Array, dict[int, str], int]:
+        """Applies the chosen rows to ``states``, as far as the limit allows.
+
+        Returns their documents, refusals by row, and the number of the first row that is left.
+        """
         texts: list[bytes | None] = []
         reasons: dict[int, str] = {}
         for row, key, patch, number in zip(
@@ -133,12 +147,22 @@ class Patches:
             rows.numbers[chosen].tolist(),
             strict=True,
         ):
+            if states.size_bytes > PUSH_DOCUMENT_BYTES_MAX and rows.begins_record(row):
+                return pa.array(texts, pa.binary()), reasons, row
             try:
-                texts.append(states[key].applied(patch, number, self.documents))
+                text = states[key].applied(patch, number, self.documents)
             except _RefusedError as error:
-                reasons[row] = str(error)
-                texts.append(None)
-        return pa.array(texts, pa.binary()), reasons
+                reasons[row], text = str(error), None
+            texts.append(text)
+            states.size_bytes += len(text or b"")
+        return pa.array(texts, pa.binary()), reasons, len(owners)
+
+
+def first_rows(rows: PushedRows, count: int) -> tuple[PushedRows, int | None]:
+    """The first rows of a push, and the offset of the next one; None if no row is left."""
+    if count == len(rows.places):
+        return rows, None
+    return rows.taken(np.arange(count)), int(rows.offsets[count])
 
 
 def name_prefix(stream: int) -> bytes:
@@ -253,6 +277,26 @@ class KeyDocument:
         text = document_text(document, limits)
         self.number, self.text, self._document = number, text, document
         return text
+
+
+class KeyDocuments(dict[int, KeyDocument]):
+    """The current documents of a push's keys, which are read when its rows first need them.
+
+    ``names`` has each key's name in the store, and ``owners`` the keys in the order of their use.
+    ``size_bytes`` counts the bytes read; callers add those of the documents that they build.
+    """
+
+    def __init__(self, read: Read, names: Sequence[bytes], owners: NDArray[np.int64]) -> None:
+        self._read, self._names = read, names
+        self._unread = iter(dict.fromkeys(owners.tolist()))
+        self.size_bytes = 0
+
+    def __missing__(self, key: int) -> KeyDocument:
+        keys = list(islice(self._unread, _READ_KEYS))
+        stored = self._read([self._names[one] for one in keys])
+        self.size_bytes += sum(map(len, filter(None, stored)))
+        self.update(zip(keys, map(KeyDocument.stored, stored), strict=True))
+        return self[key]
 
 
 def merged(target: Json, patch: Json) -> Json:

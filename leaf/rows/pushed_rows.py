@@ -96,6 +96,10 @@ class PushedRows:
         """
         return self.offsets << self.ordinal_bits
 
+    def begins_record(self, row: int) -> bool:
+        """True for the first document of a source record."""
+        return row == 0 or bool((self.places[row - 1] ^ self.places[row]) >> self.ordinal_bits)
+
     def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
         """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))

@@ -15,8 +15,9 @@ snapshot lacks its changes. So a change that is newer than the key's other chang
 version of the key's snapshot, and then wins because it is later in the log.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from math import inf
 from typing import Final
 
 import numpy as np
@@ -38,14 +39,18 @@ from alder_common.records.change_events import (
     UPDATE,
     Placeholders,
 )
+from leaf.rows import merge_patches
 from leaf.rows.duplicate_rows import have_no_key, with_numbered_keys
 from leaf.rows.key_map import UNNUMBERED, distinct_keys
 from leaf.rows.merge_patches import (
     NOT_UPDATED,
     Json,
     KeyDocument,
+    KeyDocuments,
     Patched,
+    Read,
     document_text,
+    first_rows,
     parsed_json,
     stored_names,
     with_documents,
@@ -76,10 +81,10 @@ class UnsentValues:
     """
 
     documents: DocumentColumns
-    read: Callable[[Sequence[bytes]], list[bytes | None]]
+    read: Read
     versioned: bool
 
-    def apply(self, stream: int, rows: PushedRows) -> Patched:
+    def apply(self, stream: int, rows: PushedRows, may_end_early: bool = True) -> Patched:
         """Fills in the omitted values in pushed documents, from each key's previous document.
 
         Raises AlderError(CORRUPT) if a stored previous document is damaged.
@@ -90,13 +95,13 @@ class UnsentValues:
         lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
         keys, owners = distinct_keys(rows.table.column("_key").combine_chunks())
         names = stored_names(stream, keys)
-        if lacks.true_count or self.versioned or rows.changes is not None:
-            states = list(map(KeyDocument.stored, self.read(names)))
-        else:
-            states = [KeyDocument() for _ in names]
+        states = KeyDocuments(self.read, names, owners)
+        if not (lacks.true_count or self.versioned or rows.changes is not None):
+            states.update((key, KeyDocument()) for key in range(len(names)))
+        size_bytes_max = merge_patches.PUSH_DOCUMENT_BYTES_MAX if may_end_early else inf
         completed: dict[int, bytes] = {}
         refusals: dict[int, tuple[str, bytes]] = {}
-        numbers = rows.numbers.copy()
+        numbers, count = rows.numbers.copy(), len(owners)
         for place, (key, number, is_part, document, change) in enumerate(
             zip(
                 owners.tolist(),
@@ -107,6 +112,9 @@ class UnsentValues:
                 strict=True,
             )
         ):
+            if states.size_bytes > size_bytes_max and rows.begins_record(place):
+                count = place
+                break
             state = states[key]
             if change == SNAPSHOT:
                 is_late = _is_outdated_snapshot(state, number)
@@ -129,21 +137,22 @@ class UnsentValues:
             elif is_part:
                 earlier = None if is_late else state.text
                 document = completed[place] = _completed(document, earlier, change, forms)
+            states.size_bytes += len(completed.get(place, b""))
             if not is_late:
                 _advance(state, number, change == SNAPSHOT)
                 state.text = document
-        rows = replace(rows, numbers=numbers)
-        living = {name: state.value() for name, state in zip(names, states, strict=True)}
+        rows, end = first_rows(replace(rows, numbers=numbers), count)
+        living = {names[key]: states[key].value() for key in np.unique(owners[:count]).tolist()}
         overflow = False
         if completed:
             rows, overflow = self._made(rows, np.array(list(completed)), list(completed.values()))
         if not refusals:
-            return Patched(rows, QUARANTINE_SCHEMA.empty_table(), living, overflow)
+            return Patched(rows, QUARANTINE_SCHEMA.empty_table(), living, overflow, end)
         reasons, values = zip(*refusals.values(), strict=True)
         columns = [rows.offsets[list(refusals)], reasons, values, list(map(len, values))]
         refused = pa.table(list(map(pa.array, columns)), schema=QUARANTINE_SCHEMA)
-        kept = np.setdiff1d(np.arange(len(documents)), list(refusals))
-        return Patched(rows.taken(kept) if len(kept) else None, refused, living, overflow)
+        kept = np.setdiff1d(np.arange(count), list(refusals))
+        return Patched(rows.taken(kept) if len(kept) else None, refused, living, overflow, end)
 
     def _updated(self, earlier: bytes | None, change: str) -> bytes:
         """Applies MongoDB's description of an update. Raises ValueError if that is impossible."""

@@ -106,7 +106,7 @@ class Settling:
         batch = replica.store.batch()
         if isinstance(self.patches, UnsentValues):
             taken = rows.taken(np.flatnonzero(np.isin(rows.places, late.places)))
-            made = self.patches.apply(stream, taken)
+            made = self.patches.apply(stream, taken, may_end_early=False)
             assert made.rows is not None
             batch.put_all(keyspace.LIVING, made.living)
             late = redrive_of(

@@ -202,6 +202,9 @@ class Shard:
     ) -> Decision:
         """Applies a push or rejects it.
 
+        If its patches make too many bytes, only its first records are applied. The decision then
+        has a position inside the push, from which the tailer sends the rest.
+
         ``epoch`` is the collection's epoch in the catalog. ``assignment`` identifies the catalog's
         current assignment of partitions to tailers.
 
@@ -227,6 +230,7 @@ class Shard:
                     Erasing(self._replica, RecordSet.union(erasures.values())).apply(until)
                 parsed, quarantined = without_erased(self.view, push, parsed, quarantined)
                 self._apply_accepted(push, parsed, deletions, quarantined, overflow)
+                decision = replace(decision, next_offset=self.view.positions[push.key])
         return decision
 
     def sync(self) -> None:
@@ -388,6 +392,14 @@ class Shard:
         overflow: bool,
     ) -> None:
         stream, record = self._writer.stream_after(push, self._collection.ordinal_bits)
+        rows, truncations = split_truncations(parsed)
+        made = self._patches.apply(stream, rows) if self._patches and rows else None
+        if made is not None and (end := made.end) is not None:
+            push = replace(push, to_offset=end)
+            record, bits = replace(record, next_offset=end), self._collection.ordinal_bits
+            truncations = tuple(one for one in truncations if one.place >> bits < end)
+            deletions = {at: one for at, one in deletions.items() if at[1] < end}
+            quarantined = quarantined.filter(quarantined["offset"].to_numpy() < end)
         state = applied(self._acceptance, push)
         streams = self.view.streams
         view = replace(
@@ -400,10 +412,7 @@ class Shard:
             self._writer.note_moved(stream)
         else:
             lookup = self._lookup if self.keyed else None
-            rows, truncations = split_truncations(parsed)
-            write_set = write_set_of(
-                view, record, push, rows, quarantined, overflow, lookup, self._patches
-            )
+            write_set = write_set_of(view, record, push, rows, quarantined, overflow, lookup, made)
             if self._collection.envelope:
                 records, store = self._writer.records, self._replica.store
                 write_set = with_truncations(write_set, rows, truncations, records, view, store)

@@ -17,13 +17,12 @@ from alder_common.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, StreamRecord
 from leaf.rows.digests import combined, digest_rows, origins, seeds_of
-from leaf.rows.merge_patches import Patches
+from leaf.rows.merge_patches import Patched
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import PushedRows, is_deletion, times_of, with_fields_of
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import pack_row_ids
 from leaf.rows.tombstones import TombstoneBlock
-from leaf.rows.unsent_values import UnsentValues
 from leaf.rows.upserts import Resolution, resolve, running_maximum
 from leaf.snapshot.mapped_rows import MappedRows
 from leaf.snapshot.memtable import TailBlock
@@ -136,20 +135,19 @@ def write_set_of(
     quarantined: pa.Table,
     overflow: bool,
     lookup: Lookup | None,
-    patches: Patches | UnsentValues | None = None,
+    made: Patched | None = None,
 ) -> WriteSet:
     """Computes the changes that an accepted push makes to a shard, without writing anything.
 
     ``record`` describes how far the shard will have read the pushed partition after the push. The
     log time in ``record`` is still the old one. The partition must be in ``view.streams``. If the
     collection has a key, the function ``lookup`` finds the latest row for each key. The argument
-    ``patches`` is needed if documents depend on earlier documents.
+    ``made`` replaces the rows if documents depend on earlier documents.
     """
     stream = view.streams.index(push.key)
     if push.first_seen:
         view = replace(view, schema=view.schema.with_first_seen(push.first_seen))
-    if patches is not None and parsed is not None:
-        made = patches.apply(stream, parsed)
+    if made is not None:
         refused = pa.concat_tables([quarantined, made.refused])
         overflow = overflow or made.overflow
         write_set = write_set_of(view, record, push, made.rows, refused, overflow, lookup)

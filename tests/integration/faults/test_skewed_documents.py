@@ -18,7 +18,9 @@ from log_scenario import message, stream
 from small_server import SETTINGS, User, patiently, running, submit
 
 from alder.v1 import catalog_pb2, query_pb2
+from leaf.rows import merge_patches
 from leaf.segment import builder
+from tailer.rows.patched_documents import MergedDocuments
 
 ROWS = 2_000
 LEAF = replace(SETTINGS.leaf, seal_rows=ROWS + 1, seal_bytes=1 << 30, seal_rows_min=ROWS + 1)
@@ -108,6 +110,47 @@ def test_every_stage_needs_memory_in_proportion_to_the_bytes(tmp_path, caplog, s
 
     asyncio.run(main())
     assert [one.message for one in caplog.records if one.levelname == "ERROR"] == []
+
+
+@pytest.mark.parametrize("kind", ["merge = true", "envelope = 'debezium', version = 'source.lsn'"])
+@pytest.mark.parametrize("keys", [1, 100])
+def test_small_changes_of_large_documents_need_bounded_memory(tmp_path, monkeypatch, kind, keys):
+    def record(n, **fields):
+        row = {"id": n % keys, "n": n, **fields}
+        if "merge" in kind:
+            return text_of(row)
+        row.setdefault("text", "__debezium_unavailable_value")
+        return text_of({"op": "u", "after": row, "source": {"lsn": n + 1}})
+
+    async def append(server, records, total):
+        async def are_visible():
+            return (await server.rows("SELECT max(n) FROM t"))[0] == [(total - 1,)]
+
+        await server.parts.log.append(stream(message(*records)))
+        await patiently(are_visible)
+
+    async def main():
+        settings = replace(SETTINGS, leaf=replace(SETTINGS.leaf, merge_factor=0))
+        async with running(tmp_path, settings=settings) as server:
+            await server.rows(f"CREATE COLLECTION t WITH (key = 'id', shards = 1, {kind})")
+            await append(server, [record(n, text="x" * size) for n in range(keys)], keys)
+            built.clear()
+            changes = [record(n) for n in range(keys, 200)]
+            await append(server, [*changes[:50], "broken", *changes[50:]], 200)
+            rows, _ = await server.rows("SELECT n, strlen(text) FROM t ORDER BY n")
+            assert rows == [(n, size) for n in range(200 - keys, 200)]
+            status = await server.aggregator.status(query_pb2.StatusRequest())
+            assert status.leaves[0].shards[0].quarantined == 1
+
+    def columns(self, documents, *rest):
+        built.append(documents.nbytes)
+        return decode(self, documents, *rest)
+
+    size, built, decode = 20_000, [], MergedDocuments.columns
+    monkeypatch.setattr(MergedDocuments, "columns", columns)
+    monkeypatch.setattr(merge_patches, "PUSH_DOCUMENT_BYTES_MAX", 20 * size)
+    asyncio.run(main())
+    assert max(built) < 22 * size < sum(built) / 4
 
 
 @pytest.mark.parametrize("failure", [MemoryError, BrokenExecutor])

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import pyarrow as pa
@@ -23,10 +24,10 @@ from alder.catalog.model import (
     Shard,
 )
 from alder.catalog.positions import PartitionKey, PositionVector
-from alder.v1 import leaf_pb2
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.query.shard_read import visibility_of
 from leaf.remote.reading import ObjectStorage
+from leaf.rows import merge_patches
 from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
@@ -190,6 +191,19 @@ def completed(earlier: Document, document: Document) -> Document:
     }
 
 
+def push_all(replica, stream, prepared, shard):
+    """Sends a range until the replica has all of it. Two of three ranges end early, as if large."""
+    begin, end = prepared.range.begin, prepared.range.end
+    with mock.patch.object(merge_patches, "PUSH_DOCUMENT_BYTES_MAX", (1 << 30, 0, 500)[end % 3]):
+        while begin < end:
+            part = prepared.rows(shard, begin)
+            header = PushHeader(1, 1, *stream, "t", begin, end)
+            answer = replica.apply(header, 1, part.rows, part.quarantine, prepared.overflow)
+            assert answer.accepted
+            assert begin < answer.next_offset == replica.view.positions[stream] <= end
+            begin = answer.next_offset
+
+
 class Fed:
     """A replica that is fed a log through the tailer's code, in arbitrary batches."""
 
@@ -221,11 +235,7 @@ class Fed:
             pa.array([record.key.encode() for record in records], pa.binary()),
         )
         for rows in self._builders[stream].build(raw):
-            part = prepare(rows, WHOLE).parts[0]
-            span = rows.range
-            header = PushHeader(1, 1, *stream, "t", span.begin, span.end)
-            answer = self.shard.apply(header, 1, part.rows, part.quarantined, rows.overflow)
-            assert answer.status == leaf_pb2.APPLY_STATUS_APPLIED
+            push_all(self.shard, stream, prepare(rows, WHOLE), 0)
         return True
 
     def shake(self, chance: random.Random) -> None:

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 import volume
+from keyed_model import push_all
 from leaf_model import content
 from shard_model import seal_now, shard_at
 
@@ -66,13 +67,13 @@ class Feed:
         raw = RawBatch(begin, begin + len(records), values, offsets, offsets, keys)
         (rows,) = self._builders[partition].build(raw)
         header = PushHeader(1, 1, "log", partition, "t", raw.begin, raw.end)
-        return header, prepare(rows, self._map).parts.values()
+        return header, prepare(rows, self._map)
 
     def push(self, *records, partition=0):
         begin = self.shards[0].view.positions["log", partition]
-        header, parts = self.prepared(records, partition, begin)
-        for shard, part in zip(self.shards, parts, strict=True):
-            assert shard.apply(header, 1, part.rows, part.quarantined, False).accepted
+        header, prepared = self.prepared(records, partition, begin)
+        for number, shard in enumerate(self.shards):
+            push_all(shard, header.key, prepared, number)
         return self
 
     def reopen(self):
@@ -274,7 +275,8 @@ def test_a_truncation_outlasts_a_restart_but_spares_a_later_snapshot(feed):
 def test_a_row_before_a_truncation_is_not_redriven(feed):
     fed = feed().push({}, event("t"), {})
     for offset, expected in ((0, [0]), (2, [])):
-        header, (part,) = fed.prepared([event("c", {"id": offset})], 0, offset)
+        header, prepared = fed.prepared([event("c", {"id": offset})], 0, offset)
+        part = prepared.parts[0]
         assert list(fed.shards[0].redrive(header, 1, part.rows, [offset], b"", False)) == expected
     assert fed.documents() == [{"id": 2}]
 
