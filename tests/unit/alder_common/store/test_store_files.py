@@ -5,7 +5,7 @@ import random
 import resource
 import shutil
 import tempfile
-from contextlib import closing
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -275,7 +275,8 @@ def test_damage_is_found_in_tables_that_are_opened_on_first_use(writer):
     keys = [name for name, _ in writer.store.scan("a")]
     path = writer.root / "copy"
     writer.store.checkpoint(path)
-    with closing(Store(path, {"other": FamilyOptions(), **FAMILIES})) as store:
+    store = Store(path, {"other": FamilyOptions(), **FAMILIES})
+    try:
         for table in path.glob("*.sst"):
             size = table.stat().st_size
             table.unlink()
@@ -288,6 +289,10 @@ def test_damage_is_found_in_tables_that_are_opened_on_first_use(writer):
             with pytest.raises(AlderError) as raised:
                 read()
             assert raised.value.reason is Reason.CORRUPT
+    finally:
+        # Closing reports the damage too, if a compaction has met it meanwhile.
+        with suppress(AlderError):
+            store.close()
 
 
 @pytest.mark.parametrize("harm", [Path.unlink, lambda table: os.truncate(table, 10)])
