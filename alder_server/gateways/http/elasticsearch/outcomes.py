@@ -6,10 +6,12 @@ the position before its own records, and replays these. Concurrent requests can'
 """
 
 import hashlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
+from itertools import accumulate, groupby
 from typing import Final, NamedTuple
 
 from alder.catalog.field_types import quote
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
 from alder.conversion import arrow_ipc, parameters
 from alder.errors import AlderError, Reason
@@ -19,8 +21,8 @@ from alder_server.gateways.backend import Backend
 
 LOOKUP_TIMEOUT_S: Final = 5.0
 """Short, because shippers must be able to go on while indexing is behind."""
-_IDS_MAX: Final = 5_000
-"""The number of ids in one query."""
+_QUERY_CHARACTERS: Final = 1 << 17
+"""Keeps the ids of one query below the limit on the size of a statement."""
 _UNKNOWN_CONTENT: Final = ""
 _CREATE: Final = patch_modes.CREATE.encode()
 _REPLACE: Final = patch_modes.REPLACE.encode()
@@ -36,27 +38,41 @@ class NoEffectError(AlderError):
 
 
 class Change(NamedTuple):
-    """A log record, with its document's id and the number of its item in the request."""
+    """A log record, with its document's id and the number of its item in the request.
+
+    The record of a deletion is empty.
+    """
 
     item: int
     id: str
     record: bytes
 
 
+class Outcome(NamedTuple):
+    """The expected effect of some changes."""
+
+    errors: dict[int, AlderError]
+    """By the number of the item."""
+    repeats: set[int]
+    """The items that create a document that is already stored."""
+    ids: Collection[str]
+    """The ids that have a document afterwards."""
+
+
 async def read_digests(
-    backend: Backend, name: str, ids: list[str], position: PositionVector, compares: bool
+    backend: Backend, name: str, ids: Collection[str], offset: int, compares: bool
 ) -> dict[str, str]:
-    """Maps each id that had a document at ``position`` to the document's MD5 hash.
+    """Maps each id that had a document before ``offset`` to the document's MD5 hash.
 
     The query needs no privilege. Unless ``compares`` is true, it reveals only which ids exist.
     """
     digest = "md5(_doc::VARCHAR)" if compares else f"'{_UNKNOWN_CONTENT}'"
     sql = f"SELECT _id, {digest} FROM {quote(name)} WHERE _id = ANY (?)"
     service, digests = backend.unguarded_query or backend.query, dict[str, str]()
-    for begin in range(0, len(ids), _IDS_MAX):
-        request = query_pb2.ExecuteRequest(
-            sql=sql, parameters=parameters.to_proto([ids[begin : begin + _IDS_MAX]])
-        )
+    position = PositionVector({(LOG_SOURCE, 0): offset})
+    ends = accumulate(len(one) + 8 for one in ids)
+    for _, batch in groupby(ids, lambda _: next(ends) // _QUERY_CHARACTERS):
+        request = query_pb2.ExecuteRequest(sql=sql, parameters=parameters.to_proto([list(batch)]))
         request.as_of.add(collection=name, positions=position.to_proto())
         pieces = [one.arrow async for one in service.execute(request, LOOKUP_TIMEOUT_S)]
         rows = arrow_ipc.join_chunks(pieces)
@@ -64,13 +80,8 @@ async def read_digests(
     return digests
 
 
-def find_ignored(
-    changes: Iterable[Change], stored: Mapping[str, str]
-) -> tuple[dict[int, AlderError], set[int]]:
-    """Replays changes on the result of :func:`read_digests`.
-
-    Returns the errors by item, and the items that create a document that is already stored.
-    """
+def replay(changes: Iterable[Change], stored: Mapping[str, str]) -> Outcome:
+    """Applies changes to the result of :func:`read_digests`."""
     documents: dict[str, str | bytes] = dict(stored)
     errors, repeats, applied = dict[int, AlderError](), set[int](), set[int]()
     for item, id_, record in changes:
@@ -89,7 +100,8 @@ def find_ignored(
         else:
             documents.pop(id_, None)
     # An upsert is an update and a create, of which exactly one applies.
-    return {item: errors[item] for item in errors.keys() - applied}, repeats - applied
+    errors = {item: errors[item] for item in errors.keys() - applied}
+    return Outcome(errors, repeats - applied, documents.keys())
 
 
 def _digest(document: str | bytes) -> str:

@@ -3,7 +3,7 @@
 import json
 import secrets
 from collections.abc import Sequence
-from itertools import compress
+from itertools import compress, islice
 from typing import Final
 
 import orjson
@@ -11,6 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.common_errors import invalid
 from alder.errors import AlderError
@@ -21,6 +22,8 @@ from alder_server.gateways.intake.checks import Checks, parsed, value_at
 
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
 _PATCH: Final = "{"
+_DELETED: Final = (True, "true", "1")
+"""The values at the path of ``--deleted`` that make a document a deletion. True also equals 1."""
 _UPDATE: Final = patch_modes.UPDATE.encode()
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
@@ -79,15 +82,16 @@ class Records:
         made = {problem: invalid(problem) for problem in set(errors.values())}
         return {item: made[problem] for item, problem in errors.items()}
 
-    def changes(self, actions: Sequence[Action], begin: int, end: int) -> list[Change]:
+    def changes(self, actions: Sequence[Action], first: int, count: int) -> list[Change]:
         """These records with their ids. A key that is no string or integer is left out."""
-        changes = []
-        for item, value in zip(self.items[begin:end], self.values[begin:end], strict=True):
+        changes, deleted_path = [], self._collection.settings.deleted_path
+        for item, value in islice(zip(self.items, self.values, strict=True), first, first + count):
             id_ = actions[item].id
             if id_ is None:
                 id_ = value_at(parsed(value), self._key)
+            flag = value and deleted_path and value_at(parsed(value), paths.split(deleted_path))
             if type(id_) in (str, int):
-                changes.append(Change(item, str(id_), value))
+                changes.append(Change(item, str(id_), b"" if flag in _DELETED else value))
         return changes
 
     def _are_plain(self, items: Sequence[int], sources: Sequence[bytes]) -> list[bool]:

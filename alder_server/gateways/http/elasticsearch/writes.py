@@ -9,7 +9,7 @@ from typing import Final
 import orjson
 
 from alder.auth.model import Right
-from alder.catalog.model import LOG_SOURCE
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import invalid, over_limit
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
@@ -21,7 +21,7 @@ from alder_server.gateways.http.elasticsearch.actions import (
     action_of,
     split,
 )
-from alder_server.gateways.http.elasticsearch.outcomes import find_ignored, read_digests
+from alder_server.gateways.http.elasticsearch.outcomes import Change, read_digests, replay
 from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
 from alder_server.gateways.intake import collections
@@ -30,6 +30,10 @@ from alder_server.ingest.event_times import SAMPLE_ROWS, choose_time_path
 
 INDEXES_MAX: Final = 256
 _NOT_VISIBLE: Final = '299 Alder "the documents are stored, but queries may not see them yet"'
+_OUTDATED: Final = (
+    '299 Alder "a create or update met an expired document or a higher version, so its result is '
+    'wrong; replace the document by index"'
+)
 _NOT_CHECKED: Final = (
     '299 Alder "the actions are stored, but a create or update may have no effect"'
 )
@@ -145,8 +149,10 @@ class _Write:
             ):
                 end = await collections.append(backend, message)
                 self._positions[name] = end.merged(self._positions.get(name, end))
-                if records.conditional and not self._warning:
-                    await self._check(name, records, len(records.items) - len(unstored), count, end)
+                if records.conditional and self._warning != _NOT_CHECKED:
+                    first, last = len(records.items) - len(unstored), end[LOG_SOURCE, 0]
+                    changes = await sized_work(size_bytes, records.changes, actions, first, count)
+                    await self._check(collection, records, changes, range(last - count, last))
                 unstored = unstored[count:]
         except AlderError as error:
             # More clients retry a request than an item, and nothing is stored twice yet.
@@ -155,23 +161,25 @@ class _Write:
             self.errors |= dict.fromkeys(unstored, error)
 
     async def _check(
-        self, name: str, records: Records, first: int, count: int, end: PositionVector
+        self, collection: Collection, records: Records, changes: list[Change], offsets: range
     ) -> None:
-        """Reports the records without effect among those that one message stored before ``end``."""
-        size_bytes = self._size_bytes
-        changes = await sized_work(size_bytes, records.changes, self.actions, first, first + count)
-        ids = list({one.id for one in changes if one.item in records.conditional})
-        partition = LOG_SOURCE, 0
-        before = PositionVector({partition: end[partition] - count})
+        """Reports the changes without effect. ``offsets`` are those of their records."""
+        ids = {one.id for one in changes if one.item in records.conditional}
         # Otherwise a caller who may only append could test guesses of a document's content.
-        compares = self._call.identity.may(Right.QUERY, name) and any(
+        compares = self._call.identity.may(Right.QUERY, collection.name) and any(
             self.actions[one].kind == "create" for one in records.conditional
         )
+        read = partial(read_digests, self._call.backend, collection.name, ids)
         try:
-            stored = await read_digests(self._call.backend, name, ids, before, compares)
+            stored = await read(offsets.start, compares)
+            outcome = await sized_work(self._size_bytes, replay, changes, stored)
+            self.errors |= outcome.errors
+            self.repeats |= outcome.repeats
+            # Queries don't see the version of a deleted document, nor an expired document.
+            has_hidden_state = collection.settings.version_path or collection.settings.retain_us
+            if has_hidden_state and set(await read(offsets.stop, False)) != ids.intersection(
+                outcome.ids
+            ):
+                self._warning = _OUTDATED
         except AlderError:
             self._warning = _NOT_CHECKED  # The records are in the log, so they must not be retried.
-            return
-        errors, repeats = await sized_work(size_bytes, find_ignored, changes, stored)
-        self.errors |= errors
-        self.repeats |= repeats

@@ -278,6 +278,30 @@ def test_a_create_that_stores_nothing_says_so(http, user, admin, rows, monkeypat
     assert rows("once", "_id, n") == [("1", 1.5), ("2", 2), ("3", None)]
 
 
+def test_many_long_ids_are_all_looked_up(http) -> None:
+    body = "".join(lines({"update": {"_id": f"{n:'>500}"}}, {"doc": {}}) for n in range(2_500))
+    assert statuses(http("POST", "/long/_bulk", body)) == [404] * 2_500
+
+
+def test_results_follow_deletion_flags_and_warn_of_hidden_documents(http, admin, rows) -> None:
+    options = "key = 'id', merge = true, deleted = 'gone', version = 'v', time = 'at'"
+    admin.execute(f"CREATE COLLECTION hidden WITH ({options}, retain = '1 day')")
+
+    def send(*actions):
+        body = "".join(lines({kind: {"_id": key}}, document) for kind, key, document in actions)
+        answer = http("POST", "/hidden/_bulk", body)
+        return statuses(answer), "warning" in answer.headers
+
+    deletion = "update", 1, {"doc": {"v": 5, "gone": True}}
+    assert send(("create", 1, {"v": 1}), deletion, ("create", 1, {"v": 5})) == (
+        [201, 200, 201],
+        False,
+    )
+    assert send(deletion, ("index", 2, {"v": 1, "at": "2020-01-01"})) == ([200, 201], False)
+    assert send(("create", 1, {"v": 2})) == send(("create", 2, {"v": 2})) == ([201], True)
+    assert rows("hidden") == [(0,)]
+
+
 def test_one_of_several_concurrent_creates_succeeds(http, rows) -> None:
     assert http("PUT", "/winner").status == 200
     with ThreadPoolExecutor(8) as pool:
