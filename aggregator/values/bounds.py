@@ -47,16 +47,23 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
         for pair in zip(*members, strict=False):
             comparison = check_order(context, comparison, *pair)
         return comparison
+    if left.type.element and right.type.element:
+        left, right = (Value(one.node, one.type.extracted) for one in (left, right))
+        if not warn_of_mismatch(context, left, right):
+            warn_of_mismatch(context, right, left)
+        return comparison
     is_mirrored = _readable_as(left) is not None or not _tables_read(left.node)
     value, bound = (right, left) if is_mirrored else (left, right)
     if value.type.is_stated_text or (value.type.column and value.type.column.labels):
         return comparison
-    if warn_of_mismatch(context, value, bound) or not context.is_write:
+    if warn_of_mismatch(context, value, bound):
         return comparison
     tables = _tables_read(value.node)
-    if not tables or _tables_read(bound.node) - tables:  # A guard would slow down a join.
+    if _tables_read(bound.node) - tables:  # A guard would slow down a join.
+        _warn_of_fields(context, value, bound)
+        _warn_of_fields(context, bound, value)
         return comparison
-    if not (tests := _mismatch_tests(context, value, bound)):
+    if not (context.is_write and tables and (tests := _mismatch_tests(context, value, bound))):
         return comparison
     name = context.label(value) or UNNAMED
     message = (
@@ -129,6 +136,22 @@ def warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> bool:
             "seconds"
         )
     return bool(time)
+
+
+def _warn_of_fields(context: Context, value: Value, bound: Value) -> None:
+    """Warns if one field has times, and the other is known to have only other strings."""
+    origins = bound.type.origins
+    is_stored = bool(origins) and all(isinstance(one, tuple) for one in origins)
+    is_stated = value.type.is_stated_text or bound.type.is_stated_text
+    if bound.kind is not Kind.TEXT or is_stated or not is_stored:
+        return
+    has_times = text_times.has_times
+    if has_times(context.stored_spellings(value)) and not has_times(context.spellings(origins)):
+        name, other = (context.label(one) or UNNAMED for one in (value, bound))
+        context.warn(
+            f"the times in {name} are ordered against {other}, which has no times; to order "
+            f"strings, write CAST({name} AS VARCHAR)"
+        )
 
 
 def _readable_as(bound: Value) -> set[Kind] | None:

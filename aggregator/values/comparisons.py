@@ -56,6 +56,12 @@ def compare_checked(context: Context, operator: str, left: Value, right: Value) 
     return made if is_equality(operator) else check_order(context, made, left, right)
 
 
+def compare_any(context: Context, operator: str, value: Value, others: Sequence[Value]) -> Value:
+    """``value operator ANY (others)``, with the rules and checks of single comparisons."""
+    tests = [compare_checked(context, operator, value, one) for one in others]
+    return Value(tree.disjunction(tests), types.BOOLEAN)
+
+
 def compare_values(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:

@@ -22,6 +22,7 @@ from aggregator.values import (
     types,
     wide_numbers,
 )
+from aggregator.values.bounds import warn_of_mismatch
 from aggregator.values.calls import Call, Rules, by_signature, finish_call, unless_null
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
@@ -246,6 +247,10 @@ def _interpolates(context: Context, call: Call) -> Value:
 
 @_RULES.register("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
+    first, *others = call.arguments
+    for other in others:
+        warn_of_mismatch(context, first, other)
+        warn_of_mismatch(context, other, first)
     values = _unless_numbers(call.arguments)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
     if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):

@@ -118,7 +118,8 @@ def element(context: Context, value: Value, index: Value) -> Value:
         index = map_key(context, value, index)
     else:
         index = coercions.to(context, index, types.BIGINT)
-    if _may_be_string(value):
+    # A guard takes the value for a list, so that an UPDATE keeps any other value.
+    if _may_be_string(value) and context.guarded_coercions is None:
         document = coercions.json(value)
         context.measure(document)
         return Value(

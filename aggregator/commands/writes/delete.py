@@ -78,6 +78,11 @@ class Delete:
                 f"{collection.name} now differs from its PostgreSQL table; to undo that, run "
                 f"`alder source {collection.name} copy`"
             )
+        if rows.num_rows and self.truncates and collection.settings.version_path:
+            records.warnings.append(
+                f"the keys of {collection.name} keep their versions, so documents with lower "
+                "versions will be ignored; to load older data, use CREATE OR REPLACE TABLE"
+            )
         await records.check(run, server, collection, with_keys=is_patched)
         return await commit(run, server, collection, records)
 

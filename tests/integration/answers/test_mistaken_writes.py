@@ -74,6 +74,9 @@ def warnings_of(db, sql, parameters=()):
         ("ts BETWEEN '2020-01-01' AND ?", "null", "'null'"),
         ("(ts, id) < (?, 3)", "soon", "'soon'"),
         ("ts < ANY (?)", ["soon"], "no time"),
+        ("[ts] < [?]", "soon", "no time"),
+        ("greatest(ts, ?) IS NOT NULL", "soon", "'soon'"),
+        ("EXISTS (FROM other WHERE cutoff > ts AND ref = ?)", 1, "which has no times"),
         ("ts < (SELECT ?)", "soon", "no time"),
         ("coalesce(ts, due) < ?", "soon", "'soon'"),
         ("items[1].ts < ?", "soon", "'soon'"),
@@ -154,17 +157,33 @@ def test_a_corrected_row_no_longer_stops_a_write(db):
     assert db.execute(f"DELETE FROM {name} WHERE due < '2030-01-01'").fetchone()[0] == 50
 
 
+def test_a_truncate_warns_that_versions_remain(db):
+    name = create(db, EVENTS, "key = 'name', version = 'id'")
+    assert "keep their versions" in warnings_of(db, f"TRUNCATE {name}")
+    assert not warnings_of(db, f"TRUNCATE {create(db, EVENTS)}")
+
+
 def test_the_dialect_of_postgres_has_the_same_rule(server, events):
     with connected(server.pg_port, dbname="alder_pg") as pg:
         for rest in ("ts < %s", "ts < %s::text", "o ->> 'ts' < %s", "ts < ANY (ARRAY[%s])"):
             with pytest.raises(psycopg.Error, match="nothing was changed"):
                 pg.execute(f"DELETE FROM {events} WHERE {rest}", ["Invalid Date"])
-        for rest in ("items[0].z IS NULL", "id > 2026-03-01"):
+        for rest in (
+            "items[0].z IS NULL",
+            "id > 2026-03-01",
+            "ts < ANY ('{soon}')",
+            "ts < ALL ('{2030-01-01,soon}'::text[])",
+            "id <> ALL (ARRAY['none'])",
+        ):
             with pytest.raises(psycopg.Error, match="nothing was changed"):
                 pg.execute(f"DELETE FROM {events} WHERE {rest}")
         with pytest.raises(psycopg.Error, match="nothing was changed"):
             pg.execute(f"UPDATE {events} SET ms = ms / 2")
-        for rest in ("ts::text < '2020'", "EXISTS (SELECT 1 FROM other WHERE ref = id + 5)"):
+        for rest in (
+            "ts::text < '2020'",
+            "ts < ANY ('{2026-02-01T01:00:00+02:00}')",
+            "EXISTS (SELECT 1 FROM other WHERE ref = id + 5)",
+        ):
             assert pg.execute(f"DELETE FROM {events} WHERE {rest}").rowcount == 0
 
 
@@ -180,6 +199,7 @@ def test_the_dialect_of_postgres_has_the_same_rule(server, events):
         ("name = NOT ms WHERE id = 2", '"timeout"'),
         ("name = {'twice': [ms * 2]}", '"timeout"'),
         ("tags = list_append(tags, 'c')", '"b" in tags'),
+        ("tags = tags[1]", '"b" in tags'),
         ("o.ts = o.ts - 1", '"2026-01-31"'),
         ("items = list_transform(items, lambda i: i.ts * 2)", '"2026-01-31"'),
         ("name = (SELECT cutoff + 1 FROM other)", '"Invalid Date"'),
