@@ -42,8 +42,8 @@ PUSH_DOCUMENT_BYTES_MAX: Final = 32 << 20
 
 Each small patch of a large document makes a large row, so the size of the push is no bound.
 """
-_READ_KEYS: Final = 8
-"""The number of documents in one read. Their size is unknown before, and may be 16 MiB each."""
+_READ_KEYS_MAX: Final = 32
+"""Reads start with one document and double up to this number, because each may have 16 MiB."""
 _SNAPSHOT: Final = struct.Struct(">?q")
 """May precede a stored document. No JSON text begins with the byte 0 or 1."""
 _NUMBER: Final = struct.Struct(">q")
@@ -292,7 +292,7 @@ class KeyDocuments(dict[int, KeyDocument]):
         self.size_bytes = 0
 
     def __missing__(self, key: int) -> KeyDocument:
-        keys = list(islice(self._unread, _READ_KEYS))
+        keys = list(islice(self._unread, min(len(self) + 1, _READ_KEYS_MAX)))
         stored = self._read([self._names[one] for one in keys])
         self.size_bytes += sum(map(len, filter(None, stored)))
         self.update(zip(keys, map(KeyDocument.stored, stored), strict=True))

@@ -137,12 +137,16 @@ class UnsentValues:
             elif is_part:
                 earlier = None if is_late else state.text
                 document = completed[place] = _completed(document, earlier, change, forms)
-            states.size_bytes += len(completed.get(place, b""))
+            if place in completed:
+                states.size_bytes += len(completed[place])
             if not is_late:
                 _advance(state, number, change == SNAPSHOT)
                 state.text = document
         rows, end = first_rows(replace(rows, numbers=numbers), count)
-        living = {names[key]: states[key].value() for key in np.unique(owners[:count]).tolist()}
+        living = {
+            names[key]: states[key].value()
+            for key in np.flatnonzero(np.bincount(owners[:count])).tolist()
+        }
         overflow = False
         if completed:
             rows, overflow = self._made(rows, np.array(list(completed)), list(completed.values()))
