@@ -17,7 +17,7 @@ from pathlib import Path
 
 from deployment import ManagedProcess
 from jvm import free_port
-from waiting import eventually
+from waiting import WAIT_S_MAX, eventually
 
 from alder import connect
 from alder.client import Connection, Token
@@ -136,6 +136,6 @@ def read_answers(folder: Path) -> dict[str, object]:
 def check_indexes(connection: Connection) -> None:
     """Asserts that every index finds the same rows as a scan."""
     for collection in connection.collections():
-        rows = connection.execute(f"CHECK INDEX {collection.name}").fetchall()
+        rows = connection.execute(f"CHECK INDEX {collection.name}", timeout_s=WAIT_S_MAX).fetchall()
         assert rows, collection.name
-        assert [row for row in rows if row[4] != "equal"] == [], collection.name
+        assert [row for row in rows if row[4] != "equal"] == [], (collection.name, rows)

@@ -23,7 +23,7 @@ from release_folder import (
     serving,
     unpack,
 )
-from waiting import eventually
+from waiting import WAIT_S_MAX, eventually
 
 from alder_common.backup.pins import listed_pins, read_pin
 from alder_common.backup.store import BackupStore
@@ -39,6 +39,8 @@ LEGACY = sorted(
 
 def with_storage(folder, root):
     settings = (folder / CONFIG).read_text().replace("[leaf]\n", "[leaf]\ndisk_bytes = 1\n")
+    # Checking hundreds of fields without a disk cache takes half a minute on an idle machine.
+    settings = settings.replace("check_time_s_max = 60.0", f"check_time_s_max = {WAIT_S_MAX}")
     (root / CONFIG).write_text(f'storage = "{root}/store"\n{settings}')
     return root / CONFIG
 
