@@ -7,10 +7,11 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from aggregator.execution.model import lost_rows_warning
 from aggregator.execution.queries import Queries
 from aggregator.execution.staleness import lag_of
 from aggregator.statement.names import Names
-from alder.auth.model import Right
+from alder.auth.model import ALL, Right
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import unavailable
@@ -33,6 +34,10 @@ Described = (
 T = TypeVar("T", bound=Described)
 _REMOVED_RECORDS: Final = re.compile(r"[^;]* were removed [^;]* before they were read")
 """The start of a tailer's error about records that a log or topic no longer has."""
+_UNSAVED: Final = (
+    "only the leaves have object storage, so it can't restore the catalog or the log, and the log "
+    "stays on the disk; give the controller the same `storage`, or take backups"
+)
 _COPY_ADVICE: Final = (
     "skip no records, because another replica has their rows and the leaf copies that replica by "
     "itself; if `alder shards` shows no progress, see the leaf's log"
@@ -166,6 +171,9 @@ async def status(
     }
     warnings = {(one.log_topic, end.warning) for one, end in zip(collections, ends, strict=True)}
     warnings |= {(one.log_topic, _snapshot_warning(one)) for one in collections}
+    warnings |= {(one.log_topic, lost_rows_warning(one)) for one in collections}
+    if controller.controller_id and not controller.HasField("saved"):
+        warnings |= {(ALL, _UNSAVED) for one in described if one.HasField("storage")}
     for tailer in working:
         warnings |= {
             (w.collection, f"{w.collection}/{w.part}: {w.message}") for w in tailer.warnings
@@ -187,6 +195,7 @@ async def status(
         warnings=sorted(
             {text for name, text in warnings if text and IDENTITY.get().may(Right.OPERATE, name)}
         ),
+        saved=controller.saved if controller.HasField("saved") else None,
         machines=_machines(own, [controller, *described, *working]),
     )
 
@@ -305,7 +314,10 @@ def _lags(
     ends = {key: entry.end_offset for key, entry in reports.items()}
     for bounds in log_ends.partitions:
         ends[LOG_SOURCE, bounds.partition] = bounds.end_offset
-    begins = {(LOG_SOURCE, one.partition): one.begin_offset for one in log_ends.partitions}
+    begins = {
+        (LOG_SOURCE, one.partition): max(one.begin_offset, one.local_offset)
+        for one in log_ends.partitions
+    }
     known = {
         (source.name, entry.partition)
         for source in collection.sources

@@ -118,7 +118,7 @@ class NodeConfig:
       in ``data``.
     - ``log``: the Kafka brokers that store appended records; by default the controller stores them.
     - ``checkpoints``: where leaves store checkpoints, from which new replicas start.
-    - ``storage``: like ``checkpoints``, and leaves also move their old segments there.
+    - ``storage``: like ``checkpoints``, and it also takes old segments, the log and the catalog.
     - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
     - ``auth``, ``tls``: authentication and encryption.
     - ``memory_bytes``: the memory budget of a leaf or an aggregator; 0 for the default.

@@ -134,6 +134,12 @@ def decode(topic: str, key: bytes, value: bytes) -> Block:
     return Block(first_offset, records, first_timestamp_us, payload, version == LOG_FORMAT)
 
 
+def header_of(value: bytes) -> tuple[int, int]:
+    """The number of records and the first timestamp of a block that is known to be intact."""
+    _, records, first_timestamp_us = _HEADER.unpack_from(value)
+    return records, first_timestamp_us
+
+
 def corrupt(topic: str, partition: int, offset: int, why: str) -> AlderError:
     """Builds the CORRUPT error for a damaged or missing block at this offset."""
     return AlderError(

@@ -18,7 +18,8 @@ from alder_log.storage import LogStorage
 from alder_log.topics import Partition
 from alder_log.trimming.starts import Exclusively
 
-_PADDING_RECORDS_MAX: Final = 32
+PADDING_RECORDS_MAX: Final = 32
+"""Releases up to 0.2.0 padded a block with the first bytes of the next one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +36,7 @@ class Eraser:
         for topic in [*self.topics.by_name.values()]:
             for partition in topic.partitions if str(topic.spec.topic_id) == topic_id else ():
                 left = records.get(partition.number, np.empty(0, np.int64))
-                while len(left := left[left.searchsorted(partition.bounds.begin) :]):
+                while len(left := left[left.searchsorted(_first_on_disk(partition)) :]):
                     left = left[await self._erase_block(partition, left) :]
         self.newest.clear()
         steps = await self.disk.read(lambda store: cast(LogStorage, store).purge())
@@ -49,8 +50,7 @@ class Eraser:
             return 1  # The log has lost this record.
         own = offsets[: offsets.searchsorted(block.end_offset)]
         await self._rewrite(partition, block, own)
-        # Releases up to 0.2.0 padded a block with the first bytes of the next one.
-        is_padding = block.first_offset and first - block.first_offset < _PADDING_RECORDS_MAX
+        is_padding = block.first_offset and first - block.first_offset < PADDING_RECORDS_MAX
         if is_padding and (previous := await self._block_at(partition, block.first_offset - 1)):
             await self._rewrite(partition, previous, own[:0])
         return len(own)
@@ -61,17 +61,22 @@ class Eraser:
 
     async def _rewrite(self, partition: Partition, block: Block, offsets: Offsets) -> None:
         key = block_key(partition.topic.spec.key, partition.number, block.first_offset)
-        value = await self.disk.read(lambda _: _without(key, block, offsets))
+        value = await self.disk.read(lambda _: without(key, block, offsets))
 
         async def write() -> None:
             # Trimming or a drop may have removed the block meanwhile.
-            if value and not partition.topic.deleted and partition.bounds.begin < block.end_offset:
+            is_gone = partition.topic.deleted or _first_on_disk(partition) >= block.end_offset
+            if value and not is_gone:
                 await self.disk.write(lambda store: cast(LogStorage, store).put_block(key, value))
 
         await self.change(write)
 
 
-def _without(key: bytes, block: Block, offsets: Offsets) -> bytes | None:
+def _first_on_disk(partition: Partition) -> int:
+    return max(partition.bounds.begin, partition.local_begin)
+
+
+def without(key: bytes, block: Block, offsets: Offsets) -> bytes | None:
     """Encodes a block with these records erased; None if that changes nothing."""
     table = arrow_ipc.from_bytes(block.payload)
     if len(offsets):

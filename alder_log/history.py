@@ -110,7 +110,7 @@ class History:
 
     def with_lost(self, lost: Bounds) -> "History":
         """Returns a copy of the history with one more range of lost offsets."""
-        return replace(self, lost=(*self.lost, lost))
+        return replace(self, lost=tuple(sorted((*self.lost, lost))))
 
     def before(self, end: int) -> "History":
         """Returns a copy of the history that covers only the offsets before ``end``."""

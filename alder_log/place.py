@@ -9,6 +9,7 @@ from typing import NamedTuple, Protocol
 import pyarrow as pa
 
 from alder.errors import AlderError
+from alder.v1.storage_pb2 import LogObject
 from alder_log.appending import Payload
 from alder_log.block import Block, payload_of
 from alder_log.history import Bounds, History
@@ -62,6 +63,18 @@ class ReadRange(NamedTuple):
     types: bool
 
 
+class Archived(NamedTuple):
+    """The objects of a partition in object storage. The disk lacks all before ``local_begin``."""
+
+    local_begin: int = 0
+    objects: Sequence[LogObject] = ()
+
+    @property
+    def end(self) -> int:
+        """The offset up to which the records need no disk."""
+        return max(self.local_begin, self.objects[-1].end if self.objects else 0)
+
+
 class StoredTopic(NamedTuple):
     """A topic as read from storage, with the offset range and the history of each partition."""
 
@@ -70,6 +83,8 @@ class StoredTopic(NamedTuple):
     histories: Sequence[History]
     expired: Sequence[int] = ()
     """For each partition, the offset before which all rows have expired; empty if not tracked."""
+    archived: Sequence[Archived] = ()
+    """For each partition; empty if not tracked."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -182,6 +182,10 @@ class Producers:
         entry = self._entries.get(key) or self._pages.get(key)
         return Producer() if entry is None else Producer.decode(entry)
 
+    def copy(self) -> list[Mapping[bytes, bytes]]:
+        """All entries as of now, for another thread to read."""
+        return [dict(self._entries), dict(self._pages)]
+
     def is_truncated_file(self, topic_id: bytes, name: str, progress: Producer) -> bool:
         """True if the producer has loaded a file, and TRUNCATE has deleted all of its rows."""
         deleted = self.get(truncation_key(topic_id)).ends

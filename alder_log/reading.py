@@ -2,17 +2,21 @@
 
 import asyncio
 import time
-from typing import Final
+from functools import partial
+from typing import Final, cast
 
-from alder.common_errors import invalid
+from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.messages.log_read import Read
+from alder_log.archive.reader import ArchiveReader, object_at
+from alder_log.block import Block, block_key, decode
 from alder_log.disk import LogDisk
 from alder_log.history import UNKNOWN, Bounds
 from alder_log.newest_blocks import NewestBlocks
 from alder_log.place import ReadRange
 from alder_log.registry import Topics
+from alder_log.storage import LogStorage
 from alder_log.topics import Partition
 
 READ_BYTES_MAX: Final = 32 << 20
@@ -26,7 +30,10 @@ _ANSWER_MARGIN_S: Final = 0.05
 class Reads:
     """The read path of the log. Use it from one event loop."""
 
-    def __init__(self, topics: Topics, disk: LogDisk, newest: NewestBlocks) -> None:
+    def __init__(
+        self, topics: Topics, disk: LogDisk, newest: NewestBlocks, archive: ArchiveReader | None
+    ) -> None:
+        self._archive = archive
         self._topics = topics
         self._disk = disk
         self._newest = newest
@@ -47,6 +54,7 @@ class Reads:
             raise invalid("offset, size_bytes_max and wait_ms must not be negative")
         partition = self._topics.get(request.topic, request.topic_id).partition(request.partition)
         self._check(partition, request)
+        partition.read_until = max(partition.read_until, request.offset)
         wait_s = min(request.wait_ms / 1000, WAIT_S_MAX)
         if timeout_s is not None:
             wait_s = min(wait_s, timeout_s - _ANSWER_MARGIN_S)
@@ -72,9 +80,19 @@ class Reads:
         spec, number, bounds = partition.topic.spec, partition.number, partition.bounds
 
         async def first_in(part: Bounds) -> int:
-            return await self._disk.read(
-                lambda storage: storage.first_after(spec, number, part, moment_us)
-            )
+            begin = min(max(part.begin, partition.local_begin), part.end)
+            if part.begin < begin:
+                archive = self._archived()
+                search = partial(archive.first_after, partition.objects, moment_us)
+                if (found := await archive.run(search)) is not None and found < begin:
+                    return max(found, part.begin)
+            local = spec, number, Bounds(begin, part.end), moment_us
+            try:
+                return await self._disk.read(lambda storage: storage.first_after(*local))
+            except AlderError:
+                if partition.local_begin <= begin:
+                    raise
+            return await first_in(part)  # The records have left the disk meanwhile.
 
         for stretch in partition.history.stretches(bounds):
             if (found := await first_in(stretch)) < stretch.end:
@@ -88,6 +106,24 @@ class Reads:
             )
         return found
 
+    async def block_at(self, partition: Partition, offset: int) -> Block | None:
+        """The last block that begins at or before an offset, in a log that is not in Kafka."""
+        asked = partition.topic.spec, partition.number, offset
+        block = await self._disk.read(lambda store: cast(LogStorage, store).block_at(*asked))
+        offset = min(offset, partition.local_begin - 1)
+        if block or not (one := object_at(partition.objects, offset)):
+            return block
+        archive, (spec, number, _) = self._archived(), asked
+        first, value = await archive.run(
+            lambda: next(archive.blocks(one, min(offset, one.end - 1)))
+        )
+        return decode(spec.name, block_key(spec.key, number, first), value)
+
+    def _archived(self) -> ArchiveReader:
+        if self._archive is None:
+            raise unavailable("these records are in object storage; start the server with it")
+        return self._archive
+
     async def _records(
         self, partition: Partition, request: log_pb2.ReadRequest, end: int
     ) -> memoryview:
@@ -97,11 +133,19 @@ class Reads:
         )
         if newest := self._newest.read(asked):
             return newest
+        is_local = request.offset >= partition.local_begin
+        one = None if is_local else object_at(partition.objects, request.offset)
         try:
+            if one:
+                return await self._archived().run(partial(self._archived().read, one, asked))
             return await self._disk.read(lambda storage: storage.read(asked))
         except AlderError as error:
-            # Records that were deleted meanwhile must not be reported as damaged.
+            # Records that were deleted or moved meanwhile must not be reported as damaged.
             self._check(partition, request)
+            if request.offset < partition.local_begin and one is not object_at(
+                partition.objects, request.offset
+            ):
+                return await self._records(partition, request, end)
             if error.reason is Reason.CORRUPT:
                 partition.topic.damage = error
             self.found_expired |= error.reason is Reason.OUT_OF_RANGE

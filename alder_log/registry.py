@@ -40,7 +40,7 @@ class Topics:
         """
         before = {topic.spec: topic for topic in self.by_name.values()}
         self.by_name = {}
-        for spec, bounds, histories, expired in stored:
+        for spec, bounds, histories, expired, archived in stored:
             topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
             # A statement whose write failed may be in the store.
             topic.statement_number = new_statement_number()
@@ -48,6 +48,8 @@ class Topics:
                 partition.history = histories[partition.number]
                 partition.expired = expired[partition.number] if expired else 0
                 partition.sent_end = 0
+                if archived:
+                    partition.local_begin, partition.objects = archived[partition.number]
                 partition.move(bounds[partition.number])
         for topic in before.values():
             topic.deleted = True

@@ -15,6 +15,7 @@ from typing import Final, TypeVar, TypeVarTuple
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2
+from alder.v1.storage_pb2 import LogObject, SavedLog
 from alder_common.interfaces.health import LOG_PART, problem_of
 from alder_common.messages.log_read import message_of
 from alder_common.rpc.caller import IDENTITY
@@ -23,6 +24,7 @@ from alder_common.tasks.supervisor import keep_running
 from alder_common.telemetry import metrics
 from alder_common.telemetry.latency import LATENCIES, Timed
 from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, payloads, token_of
+from alder_log.archive.reader import ArchiveReader
 from alder_log.budget import ByteBudget
 from alder_log.committer import GroupCommitter
 from alder_log.disk import LogDisk
@@ -64,12 +66,15 @@ class EmbeddedLog:
         clock_us: Callable[[], int],
         settings: LogSettings | None = None,
         new_id: Callable[[], uuid.UUID] = uuid.uuid4,
+        archive: ArchiveReader | None = None,
     ) -> None:
         """Creates a log in ``place``, which is a local directory or another storage backend.
 
-        ``clock_us`` returns the current time in microseconds since 1970 UTC.
+        ``clock_us`` returns the current time in microseconds since 1970 UTC. ``archive`` reads the
+        records that are in object storage.
         """
         self.topics = Topics()
+        self.archive = archive
         self.is_copy = False
         """True if the log's files may be a copy, such as a restored backup.
 
@@ -81,14 +86,19 @@ class EmbeddedLog:
         self._directory = place if isinstance(place, Path) else None
         self._disk = LogDisk(self._place, self.settings)
         newest = NewestBlocks()
-        self.reads = Reads(self.topics, self._disk, newest)
+        self.reads = Reads(self.topics, self._disk, newest, archive)
+        self.on_reader, self.on_writer = self._disk.read, self._disk.write
+        self.before_delete: Callable[[Topic], Awaitable[None]] | None = None
+        """Called with a topic that is about to be deleted."""
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
         self.starts = (
-            None if self._place.is_shared else Starts(self._disk, self.reads, self._change)
+            None if self._place.is_shared else Starts(self._disk, self.reads, self.exclusively)
         )
         """Moves the start of partitions; None if the backend removes old records by itself."""
         self.eraser = (
-            None if self._place.is_shared else Eraser(self.topics, self._disk, newest, self._change)
+            None
+            if self._place.is_shared
+            else Eraser(self.topics, self._disk, newest, self.exclusively)
         )
         """None if the backend can't change records."""
         self._exclusive = asyncio.Lock()
@@ -169,7 +179,7 @@ class EmbeddedLog:
         if request.retention_ms < 0:
             raise invalid("the retention must not be negative; 0 keeps records forever")
         spec = TopicSpec(request.topic, self._new_id(), request.partitions, request.retention_ms)
-        topic = await self._change(self._writes.create, spec)
+        topic = await self.exclusively(self._writes.create, spec)
         return log_pb2.CreateTopicResponse(
             topic_id=str(topic.spec.topic_id), partitions=topic.spec.partitions
         )
@@ -180,7 +190,9 @@ class EmbeddedLog:
         """Removes a topic and its records, if it exists, and wakes the readers that wait for it."""
         self.topics.check_open()
         topic = self.topics.by_name.get(request.topic)
-        await self._change(self._writes.delete, request.topic)
+        if topic and self.before_delete:
+            await self.before_delete(topic)
+        await self.exclusively(self._writes.delete, request.topic)
         if topic and self.starts:
             self.starts.note_deleted(topic)
         return log_pb2.DeleteTopicResponse()
@@ -188,7 +200,7 @@ class EmbeddedLog:
     async def replace_topic(self, name: str, staged: Topic) -> None:
         """Deletes a topic, if it exists, and gives its name to a staged topic."""
         await self.delete_topic(log_pb2.DeleteTopicRequest(topic=name))
-        await self._change(self._writes.rename, staged, name)
+        await self.exclusively(self._writes.rename, staged, name)
 
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
@@ -258,6 +270,7 @@ class EmbeddedLog:
                 end_offset=bounds.end,
                 generation=max(history.last_generation, 0),
                 expired_offset=partition.expired,
+                local_offset=partition.local_begin,
                 held_by=partition.held_by if self.starts else "Kafka applies its own retention",
             )
             for lost in history.lost:
@@ -281,10 +294,10 @@ class EmbeddedLog:
         found = producers.get(key if key in producers else ownerless)
         if producers.is_truncated_file(spec.key, request.producer, found):
             # TRUNCATE itself does not reset the producer, because its load may still be running.
-            await self._change(self._writes.forget_own, key, ownerless)
+            await self.exclusively(self._writes.forget_own, key, ownerless)
             found = producers.get(key)
         if request.forget and found.next_sequence:
-            await self._change(self._writes.forget_own, key, ownerless)
+            await self.exclusively(self._writes.forget_own, key, ownerless)
         return log_pb2.ProducerResponse(
             next_sequence=found.next_sequence,
             token=token_of(found.ends),
@@ -292,13 +305,40 @@ class EmbeddedLog:
             connector_state=found.state,
         )
 
-    async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Copies the log to a new directory. Returns each topic's offset ranges by partition."""
-        return await self._change(self._writes.checkpoint, target)
+    async def checkpoint(self, target: Path) -> tuple[dict[str, list[Bounds]], list[LogObject]]:
+        """Copies the log to a new directory; see :meth:`Writes.checkpoint`."""
+        return await self.exclusively(self._writes.checkpoint, target)
+
+    async def state_of(self, topic: Topic) -> SavedLog:
+        """Describes a topic at one time, without its objects."""
+        async with self._exclusive:
+            self.check_writable()
+            saved, entries = SavedLog(time_us=self.now_us()), self._writes.producers.copy()
+            for one in topic.partitions:
+                saved.partitions.add(end=one.bounds.end, history=one.history.encode())
+
+        def add_producers() -> None:
+            for key, entry in (pair for some in entries for pair in some.items()):
+                if key.startswith(topic_key):
+                    saved.producer_keys.append(key)
+                    saved.producer_entries.append(entry)
+
+        topic_key = topic.spec.key
+        await asyncio.to_thread(add_producers)
+        return saved
+
+    def now_us(self) -> int:
+        """The time of the log, which never goes back."""
+        return self._writes.now_us()
+
+    def check_writable(self) -> None:
+        """Raises AlderError while the state in memory may differ from that on the disk."""
+        if self._disk.failure is not None:
+            raise self._disk.failure.with_traceback(None)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
         """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost."""
-        await self._change(self._writes.skip_to, spec, ends)
+        await self.exclusively(self._writes.skip_to, spec, ends)
 
     async def confirm(self) -> None:
         """Marks the log's files as validated, so that they no longer count as a restored copy.
@@ -306,17 +346,17 @@ class EmbeddedLog:
         Call it after checking that no shard is ahead of the log.
         """
         if self.is_copy:
-            await self._change(lambda: self._disk.write(lambda store: store.confirm()))
+            await self.exclusively(lambda: self._disk.write(lambda store: store.confirm()))
             self.is_copy = False
 
     async def truncate_expired(self) -> None:
         """Removes records that are past their topic's retention, and forgets idle producers."""
-        await self._change(self._writes.forget_idle)
+        await self.exclusively(self._writes.forget_idle)
         for topic in list(self.topics.by_name.values()):
             may_expire = topic.spec.retention_ms or self._place.is_shared
             for partition in topic.partitions if may_expire else ():
                 until = await self._writes.expired_until(partition)
-                await self._change(self._writes.truncate, partition, until)
+                await self.exclusively(self._writes.truncate, partition, until)
 
     async def _append(
         self, requests: AsyncIterator[log_pb2.AppendRequest]
@@ -328,12 +368,18 @@ class EmbeddedLog:
             self.topics.check_open()
             if topic is None:
                 if request.statement.HasField("reserve_s"):
-                    await self._change(self._reserve, request)
+                    await self.exclusively(self._reserve, request)
                     break
                 staged_id = request.topic_id if request.statement.reservation else ""
                 topic = self.topics.get(request.topic, staged_id)
                 if request.HasField("statement"):
-                    log = self.settings, self.reads, self._writes, self._change, self._check_open
+                    log = (
+                        self.settings,
+                        self.reads,
+                        self._writes,
+                        self.exclusively,
+                        self._check_open,
+                    )
                     return await StatementCall(topic, request, *log).run(aiter(requests))
             elif request.topic not in ("", topic.spec.name):
                 raise invalid(
@@ -413,7 +459,7 @@ class EmbeddedLog:
             earlier = producers.get(ownerless)
             repeats = Repeats(self.reads, producers, spec, request.producer, ownerless)
             await repeats.check_ownerless(request.sequence, joined([one.table for one in batches]))
-            await self._change(self._writes.adopt, key, earlier)
+            await self.exclusively(self._writes.adopt, key, earlier)
         return key
 
     def _refusal(self, name: str) -> AlderError | None:
@@ -425,7 +471,7 @@ class EmbeddedLog:
         )
         return None if error is None else problem_of(name, LOG_PART, error)
 
-    async def _change(
+    async def exclusively(
         self, work: Callable[[*_Arguments], Awaitable[_Result]], *given: *_Arguments
     ) -> _Result:
         """Runs ``work`` under the write lock.
@@ -453,7 +499,7 @@ class EmbeddedLog:
             if self._disk.failure is not None:
                 # Reopening needs disk space, and a store that stays open can still be read.
                 if self._disk.shortage is None:
-                    await self._change(self._writes.recover)
+                    await self.exclusively(self._writes.recover)
             elif self.reads.found_expired or time.monotonic() >= due_s:
                 due_s, self.reads.found_expired = time.monotonic() + RETENTION_CHECK_S, False
                 try:

@@ -7,13 +7,14 @@ metadata that belongs to them are written in one batch.
 import os
 import shutil
 import struct
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from alder.conversion import arrow_ipc
+from alder.v1.storage_pb2 import LogObject
 from alder_common.store.failures import FIRST_FILE, gone
 from alder_common.store.options import FamilyOptions
 from alder_common.store.purging import purge
@@ -21,7 +22,7 @@ from alder_common.store.rocksdb import Batch, Store, prefix_end
 from alder_log import block as blocks
 from alder_log.block import block_key, corrupt, partition_prefix
 from alder_log.history import Bounds, History
-from alder_log.place import PlacedBlock, ReadRange, Recovered, Storage, StoredTopic
+from alder_log.place import Archived, PlacedBlock, ReadRange, Recovered, Storage, StoredTopic
 from alder_log.records import read_blocks
 from alder_log.topics import TopicSpec
 
@@ -34,6 +35,8 @@ FAMILIES: Final = {
 _TOPIC: Final = b"topic/"
 _BEGIN: Final = b"begin/"
 _EXPIRED: Final = b"expired/"
+_LOCAL: Final = b"local/"
+_OBJECT: Final = b"object/"
 _HISTORY: Final = b"history/"
 _PRODUCER: Final = b"producer/"
 _CONFIRMED: Final = b"confirmed"
@@ -78,19 +81,24 @@ class LogStorage:
         topics = []
         known = _entries(self._store, _HISTORY)
         for spec in topics_in(self._store):
-            bounds, histories = [], []
+            bounds, histories, archived = [], [], archived_in(self._store, spec)
             for partition in range(spec.partitions):
                 stored = known.get(partition_prefix(spec.key, partition))
                 histories.append(History() if stored is None else History.decode(stored))
                 begin = begin_in(self._store, spec, partition)
-                end = max([begin, *(lost.end for lost in histories[-1].lost)])
+                end = max(
+                    [begin, archived[partition].end, *(lost.end for lost in histories[-1].lost)]
+                )
                 last = self._store.last(BLOCKS, partition_prefix(spec.key, partition))
                 if last is not None:
                     block = blocks.decode(spec.name, *last)
                     end = max(end, block.end_offset)
                     next_timestamp_us = max(next_timestamp_us, block.end_timestamp_us)
+                for one in archived[partition].objects[-1:]:
+                    next_timestamp_us = max(next_timestamp_us, one.end_us)
                 bounds.append(Bounds(begin, end))
-            topics.append(StoredTopic(spec, bounds, histories, expired_in(self._store, spec)))
+            expired = expired_in(self._store, spec)
+            topics.append(StoredTopic(spec, bounds, histories, expired, archived))
         is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
         return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
 
@@ -187,6 +195,41 @@ class LogStorage:
         batch.put(_META, _EXPIRED + partition_prefix(topic.key, partition), _INT64.pack(expired))
         self._store.write(batch, sync=True)
 
+    @contextmanager
+    def checked_blocks(
+        self, topic: TopicSpec, partition: int, bounds: Bounds
+    ) -> Iterator[Iterator[tuple[int, bytes]]]:
+        """Yields the first offset and the value of each block. Raises AlderError(CORRUPT)."""
+        begin, end = (block_key(topic.key, partition, one) for one in bounds)
+        with closing(self._store.scan(BLOCKS, begin, end)) as found:
+            yield (
+                (blocks.decode(topic.name, key, value).first_offset, value) for key, value in found
+            )
+
+    def list_objects(
+        self,
+        prefix: bytes,
+        old: Iterable[LogObject],
+        new: Iterable[LogObject],
+        history: History | None = None,
+    ) -> None:
+        """Changes the list of a partition's objects, and with that perhaps its history."""
+        batch = self._store.batch()
+        for one in old:
+            batch.delete(_META, _OBJECT + prefix + _INT64.pack(one.begin))
+        for one in new:
+            batch.put(_META, _OBJECT + prefix + _INT64.pack(one.begin), one.SerializeToString())
+        if history:
+            batch.put(_META, _HISTORY + prefix, history.encode())
+        self._store.write(batch, sync=True)
+
+    def evict(self, prefix: bytes, until: int) -> None:
+        """Removes a partition's blocks before a block boundary. Object storage must have them."""
+        batch = self._store.batch()
+        batch.put(_META, _LOCAL + prefix, _INT64.pack(until))
+        batch.delete_range(BLOCKS, prefix, prefix + _INT64.pack(until))
+        self._store.write(batch, sync=True)
+
     def reclaim(self, removed: Mapping[bytes, int]) -> None:
         """Frees disk space. Any thread may call this.
 
@@ -249,6 +292,8 @@ class LogStorage:
             batch.delete(_META, _BEGIN + prefix)
             batch.delete(_META, _EXPIRED + prefix)
             batch.delete(_META, _HISTORY + prefix)
+            batch.delete(_META, _LOCAL + prefix)
+            batch.delete_range(_META, _OBJECT + prefix, _OBJECT + prefix + b"\xff")
             batch.delete_range(BLOCKS, prefix, partition_prefix(topic.key, partition + 1))
         self._store.write(batch, sync=True)
 
@@ -334,6 +379,18 @@ def expired_in(store: Store, topic: TopicSpec) -> list[int]:
     """Loads the offset of each partition before which all rows have expired."""
     prefixes = (partition_prefix(topic.key, number) for number in range(topic.partitions))
     return [_offset(store, _EXPIRED + prefix) for prefix in prefixes]
+
+
+def archived_in(store: Store, topic: TopicSpec) -> list[Archived]:
+    """Loads what each partition has in object storage."""
+    prefixes = (partition_prefix(topic.key, number) for number in range(topic.partitions))
+    return [
+        Archived(
+            _offset(store, _LOCAL + prefix),
+            list(map(LogObject.FromString, _entries(store, _OBJECT + prefix).values())),
+        )
+        for prefix in prefixes
+    ]
 
 
 def producers_in(store: Store) -> dict[bytes, bytes]:

@@ -8,11 +8,13 @@ import asyncio
 import json
 import secrets
 import uuid
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from alder.common_errors import corrupt, invalid
 from alder.errors import AlderError
+from alder.v1.storage_pb2 import LogObject
 from alder_common.tasks.signal import Signal
 from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
@@ -75,12 +77,23 @@ class Partition:
         """Why the last round of trimming did not remove more."""
         self.sent_end = 0
         """The end offset of the last write sent to the store, even if its outcome is unknown."""
+        self.objects: Sequence[LogObject] = ()
+        """Its records in object storage, ascending. The sequence is replaced, never changed."""
+        self.local_begin = 0
+        """Earlier records are only in object storage."""
+        self.read_until = 0
+        """The highest offset that a reader has asked for."""
         self._changed = Signal()
 
     @property
     def key(self) -> bytes:
         """The prefix of the partition's keys in the store."""
         return partition_prefix(self.topic.spec.key, self.number)
+
+    @property
+    def saved_end(self) -> int:
+        """The offset up to which no record is only on the disk."""
+        return max(self.bounds.begin, self.local_begin, self.objects[-1].end if self.objects else 0)
 
     def move(self, bounds: Bounds) -> None:
         """Sets the begin and end offsets, and wakes the waiting readers."""

@@ -12,6 +12,7 @@ from typing import Final
 from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.states.health import State
+from alder.v1.storage_pb2 import LogObject
 from alder_common.telemetry.latency import LATENCIES, Timed
 from alder_common.telemetry.metrics import APPENDED_BYTES, APPENDED_RECORDS
 from alder_log.committer import Timestamps
@@ -67,6 +68,10 @@ class Writes:
         See :meth:`Timestamps.advance_past` for the result.
         """
         return self._timestamps.advance_past(moment_us)
+
+    def now_us(self) -> int:
+        """A time after that of all records so far, and not after that of any later one."""
+        return self._timestamps.take(0)
 
     def clock_problem(self) -> AlderError | None:
         """Returns an error if the log's timestamps are at least a minute ahead of the clock.
@@ -170,14 +175,18 @@ class Writes:
             partition.history = history
             partition.move(Bounds(partition.bounds.begin, end))
 
-    async def checkpoint(self, target: Path) -> dict[str, list[Bounds]]:
-        """Copies the log to a new directory. Returns each topic's offset ranges by partition."""
+    async def checkpoint(self, target: Path) -> tuple[dict[str, list[Bounds]], list[LogObject]]:
+        """Copies the log to a new directory.
+
+        Returns each topic's offset ranges by partition, and all objects that the copy lists.
+        """
         if self._disk.failure is not None:
             raise self._disk.failure.with_traceback(None)
         # Run it as a read, so that a failed copy does not stop appends.
         await self._disk.read(lambda store: store.checkpoint(target))
         topics = self._topics.by_name.items()
-        return {name: [one.bounds for one in topic.partitions] for name, topic in topics}
+        bounds = {name: [one.bounds for one in topic.partitions] for name, topic in topics}
+        return bounds, [at for _, topic in topics for one in topic.partitions for at in one.objects]
 
     async def forget(self, producers: Sequence[bytes]) -> None:
         """Deletes the stored progress of these producers."""

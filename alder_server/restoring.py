@@ -1,69 +1,176 @@
-"""Restores a backup: downloads its files and prepares the log, catalog and shards for startup."""
+"""Restores a backup or restore points, and prepares the log, catalog and shards for startup."""
 
 import asyncio
 import secrets
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.identity import ServerIdentity, new_server_name
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, SourcePartition
+from alder.common_errors import invalid
 from alder.errors import AlderError
 from alder.states.jobs import Job, JobState, Step
-from alder.v1.backup_pb2 import BackupManifest
-from alder_common.backup.manifest import CATALOG, CATALOG_FILE, LOG
+from alder.v1.backup_pb2 import BackupManifest, CheckpointPart
+from alder_common.backup.claims import claimed
+from alder_common.backup.manifest import CATALOG, CATALOG_FILE, LOG, chunks_of, objects_of
+from alder_common.backup.ownership import Ownership
 from alder_common.backup.plan import Plan, plan_of
-from alder_common.backup.segment_copies import restore_segments, storage_for
+from alder_common.backup.segment_copies import restore_objects, storage_for
 from alder_common.backup.staging import staged
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import Tell, download
-from alder_log.offline import rewriting
+from alder_log.archive.reader import ArchiveReader
+from alder_log.offline import from_archive, rewriting
+from alder_log.storage import LogStorage
+from alder_server.saving.composing import Composed, Composer
+from alder_server.saving.contents import shard_folders
 from controller.alerts.edits import restarted
-from controller.changes import Change, PutCollection, PutJob, PutNode
+from controller.changes import CatalogState, Change, PutCollection, PutIdentity, PutJob, PutNode
 from controller.store import CatalogStore
 from leaf.node import restored
 
 
-def restore(
-    store: BackupStore,
-    wanted: str | None,
-    data: Path,
-    only: Sequence[str],
-    to: Mapping[str, PositionVector],
-    as_of_backup: bool,
-    tell: Tell,
-    storage: str = "",
-) -> Plan:
-    """Restores a backup into the data directory ``data``.
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What to restore.
 
-    ``wanted`` is the backup's id, or None for the newest backup. ``storage`` is the object storage
-    of the restored server, if it needs one. Raises AlderError and OSError.
+    ``backup_id`` names a backup. ``at_us`` and ``server`` choose among restore points. With none of
+    them, the newest state is restored. ``storage`` is the object storage of the restored server.
     """
-    backup_id = store.find(wanted)
-    plan = plan_of(store.manifest(backup_id), only, to, _before(store, backup_id))
-    target = storage_for(plan.parts, store, storage)
-    with staged(data, plan) as built:
+
+    backup_id: str | None = None
+    at_us: int | None = None
+    server: str = ""
+    only: Sequence[str] = ()
+    to: Mapping[str, PositionVector] = field(default_factory=dict)
+    as_of_backup: bool = False
+    storage: str = ""
+
+
+class Restored(NamedTuple):
+    """``original`` is the server whose restore points were used; empty for a backup."""
+
+    plan: Plan
+    original: str
+    notes: Sequence[str]
+
+
+def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Restored:
+    """Restores a server into the data directory ``data``. Raises AlderError and OSError."""
+    plan_for, composed = _chosen(store, request)
+    plan, notes = plan_for(request.only), composed.notes if composed else []
+    target = storage_for(plan.parts, store, request.storage)
+    # Without its log, a catalog goes on as the server that it was.
+    is_new = {CATALOG, LOG} <= {*plan.owners}
+    identity = ServerIdentity(new_server_name(), True, target is not None) if is_new else None
+    with staged(data, plan) as built, closing(ArchiveReader(store)) as archive:
         asyncio.run(
             download(plan.parts, lambda one: asyncio.to_thread(store.chunk, one), built, tell)
         )
         if LOG in plan.owners:
+            if composed:
+                from_archive.create(built / LOG, composed.logs)
             for topic, ends in plan.cut.items():
-                rewriting.cut(built / LOG, topic, ends)
+                rewriting.cut(built / LOG, topic, ends, archive)
+            if target is None and any(objects_of(plan.parts)):
+                from_archive.fetch_all(built / LOG, archive)
         if CATALOG in plan.owners:
-            _prepare_catalog(built / CATALOG_FILE, plan)
+            with closing(CatalogStore(built / CATALOG_FILE)) as catalog:
+                if composed:
+                    catalog.fill(composed.catalog)
+                snapshot = _prepare_catalog(catalog, plan, identity)
         # A log in Kafka is not part of the backup, and may have newer records.
-        _prepare_shards(built, plan, (plan.whole and LOG in plan.owners) or as_of_backup, tell)
+        is_complete = (plan.whole and LOG in plan.owners) or request.as_of_backup
+        _prepare_shards(built, plan, is_complete, tell)
         if target is not None:
-            asyncio.run(restore_segments(plan.parts, store, target, built, tell))
-    return plan
+            name = identity.name if identity else ""
+            pinning = restore_objects(plan.parts, store, target, built, tell, name, bool(composed))
+            if lost := asyncio.run(pinning):
+                notes.append(f"the store has lost {len(lost)} objects; see `alder storage give-up`")
+            if identity:
+                Ownership(target, built, "", "").advance(name)
+                if target.url == store.url:
+                    asyncio.run(_hand_over(store, snapshot, plan_for(()).parts, tell))
+    return Restored(plan, plan.backup.run if composed else "", notes)
 
 
-def _before(store: BackupStore, backup_id: str) -> Iterator[BackupManifest]:
-    """Yields the readable backups that are older than ``backup_id``, newest first."""
+def fork(store: BackupStore, data: Path) -> str:
+    """Gives a stopped server a new name, as a restore would, and returns it. Raises AlderError."""
+    if not ((data / CATALOG_FILE).exists() and (data / LOG).is_dir()):
+        raise invalid(f"{data} must contain both {LOG} and {CATALOG_FILE}; is it the right one?")
+    identity = ServerIdentity(new_server_name(), True, True)
+    # The log's lock shows whether the server still runs.
+    with closing(LogStorage(data / LOG)), closing(CatalogStore(data / CATALOG_FILE)) as catalog:
+        state = catalog.load()
+        renamed = (
+            PutCollection(replace(one, restore_id=secrets.randbits(62)))
+            for one in state.snapshot.collections.values()
+        )
+        catalog.commit(state, [*_without_addresses(state), *renamed, PutIdentity(identity)])
+        Ownership(store, data, "", "").advance(identity.name)
+    return identity.name
+
+
+def _chosen(
+    store: BackupStore, request: Request
+) -> tuple[Callable[[Sequence[str]], Plan], Composed | None]:
+    """Returns a function that plans the restore of some parts, and the points if they are used."""
+    composer = None if request.backup_id else Composer(store)
+    if composer and (request.at_us or request.server or composer.has_points):
+        composed = composer.compose(request.at_us, request.server)
+        manifest, to = composed.manifest, {**composed.to, **request.to}
+        newest = next(_before(store, None), BackupManifest())
+        # A backup is newer only if it came between the last round of saving and a crash.
+        if request.at_us or request.server or newest.created_us <= manifest.created_us:
+            if newest.backup_id:
+                composed.notes.append(f"to restore the newest backup, add --id {newest.backup_id}")
+            earlier = partial(composer.earlier, composed, request.to)
+            return lambda only: plan_of(manifest, only, to, earlier()), composed
+    backup = store.manifest(backup_id := store.find(request.backup_id))
+    return lambda only: plan_of(backup, only, request.to, _before(store, backup_id)), None
+
+
+async def _hand_over(
+    store: BackupStore, snapshot: Snapshot, parts: Sequence[CheckpointPart], tell: Tell
+) -> None:
+    """Makes the restored shards the first checkpoints of the new server.
+
+    So it can be restored in turn, and a leaf that was not restored fetches its shards by itself.
+    """
+    by_directory = {part.directory.partition("/")[2]: part for part in parts if part.topic}
+    found = {}
+    for one in snapshot.collections.values():
+        for folder, shard in shard_folders(snapshot, [one]):
+            directory = f"{one.collection_id}-{one.log_topic}/{shard.shard}"
+            if part := by_directory.get(directory):
+                found[folder] = BackupManifest(
+                    backup_id=store.next_id(folder),
+                    revision=snapshot.revision,
+                    server=snapshot.identity.name,
+                    parts=[part],
+                )
+                found[folder].parts[0].directory = directory
+
+    def complete() -> None:
+        for folder, manifest in found.items():
+            store.put_manifest(manifest, folder)
+
+    shards = list(by_directory.values())
+    names = [one.sha256 for one in (*chunks_of(shards), *objects_of(shards))]
+    async with claimed(store.objects, names, complete, tell):
+        await asyncio.to_thread(store.recovered_but, objects_of(shards))
+
+
+def _before(store: BackupStore, backup_id: str | None) -> Iterator[BackupManifest]:
+    """Yields the readable backups that are older than ``backup_id``, or all, newest first."""
     ids = store.ids()
-    for earlier in reversed(ids[: ids.index(backup_id)]):
+    for earlier in reversed(ids[: ids.index(backup_id)] if backup_id else ids):
         with suppress(AlderError):
             yield store.manifest(earlier)
 
@@ -82,25 +189,29 @@ def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> 
             restored.wait_for_positions(path, plan.ends[part.topic])
 
 
-def _prepare_catalog(path: Path, plan: Plan) -> None:
-    with closing(CatalogStore(path)) as catalog:
-        state = catalog.load()
-        # The original nodes may still be running, and a restored copy must not send rows to them.
-        # Clearing the addresses is safe because every heartbeat registers them again.
-        changes: list[Change] = [
-            PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()
-        ]
-        changes += [
-            PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()
-        ]
-        changes += [
-            PutJob(_cancelled(job, plan.backup.created_us))
-            for job in state.jobs.values()
-            if not job.has_ended
-        ]
-        # The restored log may end before the position of an alert.
-        changes += [restarted(alert, state) for alert in state.alerts.values()]
-        catalog.commit(state, changes)
+def _prepare_catalog(
+    catalog: CatalogStore, plan: Plan, identity: ServerIdentity | None
+) -> Snapshot:
+    state = catalog.load()
+    changes = _without_addresses(state)
+    changes += [PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()]
+    changes += [
+        PutJob(_cancelled(job, plan.backup.created_us))
+        for job in state.jobs.values()
+        if not job.has_ended
+    ]
+    # The restored log may end before the position of an alert.
+    changes += [restarted(alert, state) for alert in state.alerts.values()]
+    changes.append(PutIdentity(identity or state.snapshot.identity))
+    return catalog.commit(state, changes).snapshot
+
+
+def _without_addresses(state: CatalogState) -> list[Change]:
+    """The original nodes may still run, and a copy must not send rows to them.
+
+    Clearing the addresses is safe because every heartbeat registers them again.
+    """
+    return [PutNode(replace(node, address="")) for node in state.snapshot.nodes.values()]
 
 
 def _restored(collection: Collection, plan: Plan) -> Collection:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
+from alder.catalog.identity import ServerIdentity
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.states.jobs import Job
 from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2
@@ -91,6 +92,13 @@ class PutAccess:
 
 
 @dataclass(frozen=True, slots=True)
+class PutIdentity:
+    """Sets the name of the server in stores."""
+
+    identity: ServerIdentity
+
+
+@dataclass(frozen=True, slots=True)
 class PutAlert:
     """Adds an alert, or replaces the one with the same name."""
 
@@ -126,6 +134,7 @@ Change = (
     | RemoveDefinition
     | NewOrigin
     | PutAccess
+    | PutIdentity
     | PutAlert
     | RemoveAlert
     | PurgeJournal
@@ -153,7 +162,7 @@ class CatalogState:
         definitions = dict(self.snapshot.definitions)
         next_collection_id = self.next_collection_id
         origins, access = self.snapshot.origins, self.snapshot.access
-        jobs, auto_balance = dict(self.jobs), self.auto_balance
+        jobs, auto_balance, identity = dict(self.jobs), self.auto_balance, self.snapshot.identity
         for change in changes:
             match change:
                 case PutCollection(collection):
@@ -179,6 +188,8 @@ class CatalogState:
                     origins = origins.with_next(next_collection_id, origin)
                 case PutAccess():
                     access = change.access
+                case PutIdentity():
+                    identity = change.identity
                 case PutAlert(alert):
                     alerts[alert.name] = alert
                 case RemoveAlert(name):
@@ -192,6 +203,7 @@ class CatalogState:
             definitions,
             origins=origins,
             access=access,
+            identity=identity,
         )
         assignment = self.snapshot.assignment
         if _tailers(snapshot) != _tailers(self.snapshot):

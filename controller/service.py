@@ -7,9 +7,8 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
 
-from alder.catalog.model import (
-    Node,
-)
+from alder.catalog.identity import ServerIdentity
+from alder.catalog.model import Node
 from alder.v1 import catalog_pb2, common_pb2
 from alder_common.cluster.source_history import SourceHistory
 from alder_common.interfaces.log_validator import LogValidator
@@ -18,10 +17,12 @@ from alder_common.tasks.supervisor import Supervisor
 from controller.access.service import Access
 from controller.alerts.service import AlertRequests
 from controller.catalog import Catalog, Store
+from controller.changes import CatalogState, PutIdentity
 from controller.collections.service import CollectionRequests
 from controller.duplicates import Duplicates
 from controller.jobs.erasures import EraseLog, ErasureJobs
 from controller.jobs.service import Cluster
+from controller.jobs.storage import Storage
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
 from controller.nodes import announced, other_holder
@@ -52,6 +53,23 @@ class Controller(CollectionRequests, AlertRequests):
         self._revisions_in_use: dict[str, int] = {}
         self.checkpoint = self._catalog.checkpoint
         self.access = Access(self._catalog)
+        self.storage: Storage | None = None
+        """Set it before :meth:`cluster` and :meth:`erasure_jobs` are called."""
+
+    @property
+    def state(self) -> CatalogState:
+        """The newest state of the catalog."""
+        return self._catalog.state
+
+    @property
+    def grace_us(self) -> int:
+        """How long object storage keeps what was deleted; 0 without it."""
+        return round(self._settings.deletion_grace_s * 1e6) if self.storage else 0
+
+    async def set_identity(self, identity: ServerIdentity) -> None:
+        """Stores the server's name, unless it is unchanged. Raises AlderError."""
+        if identity != self.snapshot.identity:
+            await self._catalog.change(lambda _: [PutIdentity(identity)])
 
     async def guard_log(self, guard: LogValidator) -> None:
         """Starts ``guard``, which compares the log with the shards to detect a log rollback.
@@ -75,14 +93,16 @@ class Controller(CollectionRequests, AlertRequests):
         """
         history = SourceHistory(self._log, reach)
         survey = Survey(directory, history, self._revisions_in_use, self._monotonic_s)
-        return Cluster(self._catalog, survey, self._settings.placement, self._problems)
+        return Cluster(
+            self._catalog, survey, self._settings.placement, self._problems, self.storage
+        )
 
     def _problems(self) -> list[common_pb2.Problem]:
         return [*self._duplicates.problems(), *self.alert_problems(), *self.erasure_problems()]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
         """Creates the runner of erasures. Start and close it like ``cluster``."""
-        return ErasureJobs(self._catalog, cluster.survey, self._log, erase_log)
+        return ErasureJobs(self._catalog, cluster.survey, self._log, erase_log, self.storage)
 
     def aggregators_have(self, revision: int) -> bool:
         """True if all live aggregators use at least this catalog revision (as last reported)."""

@@ -40,4 +40,5 @@ class ControllerSettings:
     files_max: int = 100_000
     nodes_max: int = 10_000
     snapshot_bytes_max: int = 48 << 20
+    deletion_grace_s: float = 7 * 86_400.0
     placement: PlacementSettings = PlacementSettings()

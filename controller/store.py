@@ -22,8 +22,10 @@ from google.protobuf.message import DecodeError, Message
 
 from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
+from alder.catalog.identity import ServerIdentity
 from alder.catalog.model import Collection, Node, Snapshot
 from alder.catalog.origins import Origins
+from alder.catalog.proto_fields import from_message, to_message
 from alder.common_errors import conflict, corrupt, unavailable, unsupported
 from alder.states.jobs import Job
 from alder.v1 import access_pb2, alert_pb2, catalog_pb2, cluster_pb2
@@ -38,6 +40,7 @@ from controller.changes import (
     PutAutoBalance,
     PutCollection,
     PutDefinition,
+    PutIdentity,
     PutJob,
     PutNode,
     RemoveAlert,
@@ -47,11 +50,12 @@ from controller.changes import (
     RemoveNode,
 )
 
-CATALOG_FORMAT: Final = 5
+CATALOG_FORMAT: Final = 6
 """The format version of the catalog file, stored as SQLite's ``user_version``.
 
 Opening an older file upgrades it. Version 0 lacks the checksum, versions up to 2 lack the job
-tables, versions up to 3 lack the table of users, roles and tokens, and those up to 4 lack alerts.
+tables, versions up to 3 lack the table of users, roles and tokens, those up to 4 lack alerts, and
+those up to 5 the server's identity.
 """
 FIRST_REVISION: Final = 1
 """The revision of a new catalog.
@@ -79,6 +83,9 @@ CREATE TABLE IF NOT EXISTS auto_balance (
 CREATE TABLE IF NOT EXISTS access (
     one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
 ) STRICT;
+CREATE TABLE IF NOT EXISTS identity (
+    one INTEGER PRIMARY KEY CHECK (one = 1), message BLOB NOT NULL
+) STRICT;
 CREATE TABLE IF NOT EXISTS origins (
     first_collection_id INTEGER PRIMARY KEY, origin INTEGER NOT NULL
 ) STRICT;
@@ -97,6 +104,7 @@ _KEYS: Final = {
     "jobs": "job_id",
     "auto_balance": "one",
     "access": "one",
+    "identity": "one",
     "origins": "first_collection_id",
 }
 """The tables that the checksum covers, each with the name of its primary key column."""
@@ -150,9 +158,11 @@ class CatalogStore:
             access = AccessList()
             for (message,) in self._connection.execute("SELECT message FROM access"):
                 access = AccessList(access_pb2.AccessList.FromString(message))
-        snapshot = Snapshot(
-            revision, collections, nodes, definitions, origins=origins, access=access
-        )
+            identity = ServerIdentity()
+            for (message,) in self._connection.execute("SELECT message FROM identity"):
+                stored = catalog_pb2.ServerIdentity.FromString(message)
+                identity = from_message(ServerIdentity, stored)
+        snapshot = Snapshot(revision, collections, nodes, definitions, 0, origins, access, identity)
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance, alerts)
 
     def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:
@@ -184,6 +194,7 @@ class CatalogStore:
             *map(PutAlert, state.alerts.values()),
             PutAutoBalance(state.auto_balance),
             PutAccess(state.snapshot.access),
+            PutIdentity(state.snapshot.identity),
             NewOrigin(state.snapshot.origins.of(state.next_collection_id)),
         ]
         with self._translated(), self._transaction("IMMEDIATE"):
@@ -223,7 +234,7 @@ class CatalogStore:
     def _prepare(self) -> None:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
-        if version not in (0, 2, 3, 4, CATALOG_FORMAT):
+        if version not in (0, 2, 3, 4, 5, CATALOG_FORMAT):
             raise unsupported(
                 f"{self._path} is stored in format {version}, but this version reads formats up "
                 f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}"
@@ -346,6 +357,9 @@ def _rows(change: Change, following: CatalogState) -> list[tuple[str, str | int,
             return [("auto_balance", 1, (auto_balance.SerializeToString(),))]
         case PutAccess(access):
             return [("access", 1, (access.message.SerializeToString(),))]
+        case PutIdentity(identity):
+            message = to_message(catalog_pb2.ServerIdentity, identity)
+            return [("identity", 1, (message.SerializeToString(),))]
         case PutDefinition(definition):
             return [("definitions", definition.name, (definition.to_proto().SerializeToString(),))]
         case RemoveDefinition(name):

@@ -17,6 +17,7 @@ from pathlib import Path
 from alder.common_errors import invalid, unavailable
 from alder.v1 import common_pb2, erasure_pb2, leaf_pb2, quarantine_pb2
 from alder_common.backup.checkpoints import Checkpoints
+from alder_common.backup.ownership import forgotten_option
 from alder_common.backup.shard_checkpoints import ShardCheckpoints
 from alder_common.cluster.source_history import History, WholeHistory
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
@@ -55,6 +56,7 @@ from leaf.node.repair import Repair
 from leaf.node.scrubber import Scrubber
 from leaf.node.threads import uninterrupted
 from leaf.node.tier.disk_limit import within_limit
+from leaf.node.tier.owner import has_used_storage
 from leaf.node.tier.service import Tier
 from leaf.node.view_partials import ViewPartialsBuilder
 from leaf.node.warmup import warm_up
@@ -83,6 +85,7 @@ class Leaf:
         peers: Peers | None = None,
         checkpoints: str = "",
         storage: str = "",
+        fail: Callable[[Exception], None] = lambda _: None,
     ) -> None:
         """Creates the components of a leaf, without starting them.
 
@@ -95,6 +98,7 @@ class Leaf:
         - ``peers`` finds the leaves from which replicas are copied.
         - ``checkpoints`` is the directory or bucket for regular checkpoints.
         - ``storage`` is the same, and also takes the old segments.
+        - ``fail`` ends the process, if another copy of the directory has taken the store.
         """
         settings, self._objects = settings or LeafSettings(), None
         if storage:
@@ -102,6 +106,8 @@ class Leaf:
                 raise invalid("`storage` also keeps the checkpoints; remove `checkpoints`")
             settings, checkpoints = within_limit(settings), storage
             self._objects = ObjectStorage.at(storage, directory, settings.fetch_timeout_s)
+        elif has_used_storage(directory):
+            raise forgotten_option(directory)
         else:
             settings = replace(settings, disk_bytes=0)
         history = history or WholeHistory()
@@ -139,6 +145,7 @@ class Leaf:
                 settings,
                 self._readiness.changed,
                 self._suspect,
+                fail,
             )
         )
         self._create_copier(history, documents, peers)
@@ -252,6 +259,8 @@ class Leaf:
     async def start(self) -> None:
         """Opens the shards that the catalog assigns to this leaf, and starts background tasks."""
         self._directory.mkdir(parents=True, exist_ok=True)
+        if self._tier:
+            await self._tier.claim(self._follower.snapshot)
         remove_leftovers(self._directory)
         self._tools.engine.remove_leftovers()
         await self._staging.remove_leftovers()

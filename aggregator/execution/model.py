@@ -225,6 +225,7 @@ class Answered:
         """
         plan, at = self.prepared.plan, self.prepared.at
         found = [*plan.warnings, *copy_warnings(at.collections, at.positions, at.states)]
+        found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
         if not at.earlier:
             return found
         reads = (read for read in plan.reads if read.collection in at.earlier)
@@ -310,4 +311,15 @@ def _collection_read(
         ],
         coverage=share_of(collection),
         lag_us=None if lag_us is None else round(lag_us),
+    )
+
+
+def lost_rows_warning(collection: Collection) -> str:
+    """Says that an operator has given up segments of a collection; empty if none was."""
+    if not collection.lost_objects:
+        return ""
+    name = collection.log_topic
+    return (
+        f"rows of {name} are missing, because object storage has lost them; `alder rebuild {name}` "
+        "reads again what its sources still have"
     )

@@ -15,6 +15,7 @@ from typing import Final
 from alder.auth.access_list import AccessList
 from alder.catalog.definitions import Definition
 from alder.catalog.erasures import Erasure
+from alder.catalog.identity import ServerIdentity
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
 from alder.catalog.proto_fields import from_message, to_message
@@ -171,6 +172,7 @@ class Collection:
     - ``backup_stores``: where backups of the collection were written.
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
     - ``table``: the copy of a database table that it holds, if any.
+    - ``lost_objects``: segments that object storage has lost, and that an operator has given up.
     """
 
     name: str
@@ -197,6 +199,7 @@ class Collection:
     backed_up_us: int = 0
     table: TableCopy | None = None
     initial_ends: tuple[int, ...] = ()
+    lost_objects: tuple[str, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -214,6 +217,7 @@ class Collection:
             verdicts=tuple(map(Verdict.from_proto, message.verdicts)),
             erasures=tuple(map(Erasure.from_proto, message.erasures)),
             initial_ends=tuple(message.initial_ends),
+            lost_objects=tuple(message.lost_objects),
             backup_stores=tuple(message.backup_stores),
             table=TableCopy.from_proto(message.table) if message.HasField("table") else None,
         )
@@ -366,6 +370,7 @@ class Snapshot:
     assignment: int = 0
     origins: Origins = field(default_factory=Origins)
     access: AccessList = field(default_factory=AccessList, repr=False)
+    identity: ServerIdentity = field(default_factory=ServerIdentity)
 
     @classmethod
     def from_proto(
@@ -382,6 +387,7 @@ class Snapshot:
             message.assignment,
             Origins({entry.first_collection_id: entry.origin for entry in message.origins}),
             AccessList.copy_of(message.access),
+            from_message(ServerIdentity, message.identity),
         )
 
     def to_proto(self) -> catalog_pb2.CatalogSnapshot:
@@ -399,6 +405,9 @@ class Snapshot:
                 catalog_pb2.Origin(first_collection_id=first, origin=origin)
                 for first, origin in self.origins.by_first_id.items()
             ],
+            identity=to_message(catalog_pb2.ServerIdentity, self.identity)
+            if self.identity.name
+            else None,
         )
 
     def live_nodes(self, role: catalog_pb2.NodeRole) -> list[Node]:

@@ -30,6 +30,11 @@ class Origins:
         first = max((first for first in self.by_first_id if first <= collection_id), default=0)
         return self.by_first_id.get(first, 0)
 
+    @property
+    def newest(self) -> int:
+        """The random number of the controller's current run."""
+        return self.by_first_id.get(max(self.by_first_id, default=0), 0)
+
     def contradict(self, other: "Origins", collection_id: int) -> bool:
         """True if the same collection id refers to different collections in the two catalogs.
 

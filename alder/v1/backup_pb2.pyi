@@ -118,12 +118,14 @@ class CheckpointFile(_message.Message):
     def __init__(self, name: _Optional[str] = ..., chunks: _Optional[_Iterable[_Union[FileChunk, _Mapping]]] = ...) -> None: ...
 
 class FileChunk(_message.Message):
-    __slots__ = ("sha256", "size_bytes")
+    __slots__ = ("sha256", "size_bytes", "folder")
     SHA256_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FOLDER_FIELD_NUMBER: _ClassVar[int]
     sha256: str
     size_bytes: int
-    def __init__(self, sha256: _Optional[str] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+    folder: str
+    def __init__(self, sha256: _Optional[str] = ..., size_bytes: _Optional[int] = ..., folder: _Optional[str] = ...) -> None: ...
 
 class ReadChunkRequest(_message.Message):
     __slots__ = ("node_id", "checkpoint_id", "sha256", "offset")
@@ -144,7 +146,7 @@ class ReadChunkResponse(_message.Message):
     def __init__(self, data: _Optional[bytes] = ...) -> None: ...
 
 class BackupManifest(_message.Message):
-    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes", "revision", "content", "purged_until")
+    __slots__ = ("backup_id", "created_us", "run", "topics", "parts", "added_bytes", "revision", "content", "purged_until", "server")
     class TopicsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -161,6 +163,7 @@ class BackupManifest(_message.Message):
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CONTENT_FIELD_NUMBER: _ClassVar[int]
     PURGED_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
     backup_id: str
     created_us: int
     run: str
@@ -170,4 +173,5 @@ class BackupManifest(_message.Message):
     revision: int
     content: str
     purged_until: int
-    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ..., revision: _Optional[int] = ..., content: _Optional[str] = ..., purged_until: _Optional[int] = ...) -> None: ...
+    server: str
+    def __init__(self, backup_id: _Optional[str] = ..., created_us: _Optional[int] = ..., run: _Optional[str] = ..., topics: _Optional[_Mapping[str, CheckpointTopic]] = ..., parts: _Optional[_Iterable[_Union[CheckpointPart, _Mapping]]] = ..., added_bytes: _Optional[int] = ..., revision: _Optional[int] = ..., content: _Optional[str] = ..., purged_until: _Optional[int] = ..., server: _Optional[str] = ...) -> None: ...

@@ -85,6 +85,24 @@ NODE_CHANGE_UNSPECIFIED: NodeChange
 NODE_CHANGE_UNDRAIN: NodeChange
 NODE_CHANGE_REMOVE: NodeChange
 
+class GiveUpObjectsRequest(_message.Message):
+    __slots__ = ("collection", "dry_run")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    dry_run: bool
+    def __init__(self, collection: _Optional[str] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+
+class GiveUpObjectsResponse(_message.Message):
+    __slots__ = ("segments", "rows", "records")
+    SEGMENTS_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    segments: int
+    rows: int
+    records: int
+    def __init__(self, segments: _Optional[int] = ..., rows: _Optional[int] = ..., records: _Optional[int] = ...) -> None: ...
+
 class DescribeClusterRequest(_message.Message):
     __slots__ = ("only_problems", "with_machine")
     ONLY_PROBLEMS_FIELD_NUMBER: _ClassVar[int]
@@ -94,7 +112,7 @@ class DescribeClusterRequest(_message.Message):
     def __init__(self, only_problems: _Optional[bool] = ..., with_machine: _Optional[bool] = ...) -> None: ...
 
 class DescribeClusterResponse(_message.Message):
-    __slots__ = ("catalog", "leaves", "auto_balance", "problems", "controller_id", "machine")
+    __slots__ = ("catalog", "leaves", "auto_balance", "problems", "controller_id", "saved", "machine")
     class LeavesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -107,14 +125,16 @@ class DescribeClusterResponse(_message.Message):
     AUTO_BALANCE_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     CONTROLLER_ID_FIELD_NUMBER: _ClassVar[int]
+    SAVED_FIELD_NUMBER: _ClassVar[int]
     MACHINE_FIELD_NUMBER: _ClassVar[int]
     catalog: _catalog_pb2.CatalogSnapshot
     leaves: _containers.MessageMap[str, _leaf_pb2.ReplicasResponse]
     auto_balance: AutoBalance
     problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
     controller_id: str
+    saved: _common_pb2.SavedState
     machine: _common_pb2.Machine
-    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Mapping[str, _leaf_pb2.ReplicasResponse]] = ..., auto_balance: _Optional[_Union[AutoBalance, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., controller_id: _Optional[str] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...
+    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Mapping[str, _leaf_pb2.ReplicasResponse]] = ..., auto_balance: _Optional[_Union[AutoBalance, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., controller_id: _Optional[str] = ..., saved: _Optional[_Union[_common_pb2.SavedState, _Mapping]] = ..., machine: _Optional[_Union[_common_pb2.Machine, _Mapping]] = ...) -> None: ...
 
 class PlanJobRequest(_message.Message):
     __slots__ = ("kind", "collection", "shards", "from_leaves", "to_leaf", "by", "min_serving", "max_concurrent")

@@ -145,3 +145,17 @@ class Machine(_message.Message):
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
     loop_failures: _containers.RepeatedCompositeFieldContainer[LoopFailure]
     def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., loop_failures: _Optional[_Iterable[_Union[LoopFailure, _Mapping]]] = ...) -> None: ...
+
+class SavedState(_message.Message):
+    __slots__ = ("url", "server", "unsaved_records", "unsaved_s", "other_servers")
+    URL_FIELD_NUMBER: _ClassVar[int]
+    SERVER_FIELD_NUMBER: _ClassVar[int]
+    UNSAVED_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    UNSAVED_S_FIELD_NUMBER: _ClassVar[int]
+    OTHER_SERVERS_FIELD_NUMBER: _ClassVar[int]
+    url: str
+    server: str
+    unsaved_records: int
+    unsaved_s: float
+    other_servers: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, url: _Optional[str] = ..., server: _Optional[str] = ..., unsaved_records: _Optional[int] = ..., unsaved_s: _Optional[float] = ..., other_servers: _Optional[_Iterable[str]] = ...) -> None: ...

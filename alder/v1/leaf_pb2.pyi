@@ -714,23 +714,25 @@ class KeepPartialsResponse(_message.Message):
     def __init__(self, segments_ready: _Optional[int] = ..., segments_total: _Optional[int] = ...) -> None: ...
 
 class ReplicasRequest(_message.Message):
-    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms", "with_fragments", "with_log_needs")
+    __slots__ = ("revision", "collection_id", "with_digests", "wait_ms", "with_fragments", "with_log_needs", "with_lost_objects")
     REVISION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     WITH_DIGESTS_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     WITH_FRAGMENTS_FIELD_NUMBER: _ClassVar[int]
     WITH_LOG_NEEDS_FIELD_NUMBER: _ClassVar[int]
+    WITH_LOST_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     revision: int
     collection_id: int
     with_digests: bool
     wait_ms: int
     with_fragments: bool
     with_log_needs: bool
-    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ..., with_log_needs: _Optional[bool] = ...) -> None: ...
+    with_lost_objects: bool
+    def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ..., with_log_needs: _Optional[bool] = ..., with_lost_objects: _Optional[bool] = ...) -> None: ...
 
 class ReplicaReport(_message.Message):
-    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until", "storage_bytes")
+    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until", "storage_bytes", "lacks_objects")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -746,6 +748,7 @@ class ReplicaReport(_message.Message):
     ERASED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     PURGED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     STORAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    LACKS_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
     shard: int
     open: bool
@@ -761,7 +764,8 @@ class ReplicaReport(_message.Message):
     erased_until: int
     purged_until: int
     storage_bytes: int
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ..., storage_bytes: _Optional[int] = ...) -> None: ...
+    lacks_objects: bool
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., lacks_objects: _Optional[bool] = ...) -> None: ...
 
 class LogNeeds(_message.Message):
     __slots__ = ("synced", "unexpired", "checkpointed")
@@ -786,7 +790,14 @@ class PushDigest(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., from_offset: _Optional[int] = ..., added: _Optional[bytes] = ...) -> None: ...
 
 class ReplicasResponse(_message.Message):
-    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes", "fragments", "restarting", "unused_replicas", "storage_copies", "has_storage")
+    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes", "fragments", "restarting", "unused_replicas", "storage_copies", "has_storage", "lost_objects")
+    class LostObjectsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
     DISK_FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     DISK_TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
@@ -795,6 +806,7 @@ class ReplicasResponse(_message.Message):
     UNUSED_REPLICAS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_COPIES_FIELD_NUMBER: _ClassVar[int]
     HAS_STORAGE_FIELD_NUMBER: _ClassVar[int]
+    LOST_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaReport]
     disk_free_bytes: int
     disk_total_bytes: int
@@ -803,4 +815,5 @@ class ReplicasResponse(_message.Message):
     unused_replicas: _containers.RepeatedScalarFieldContainer[str]
     storage_copies: _containers.RepeatedScalarFieldContainer[str]
     has_storage: bool
-    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ..., restarting: _Optional[bool] = ..., unused_replicas: _Optional[_Iterable[str]] = ..., storage_copies: _Optional[_Iterable[str]] = ..., has_storage: _Optional[bool] = ...) -> None: ...
+    lost_objects: _containers.ScalarMap[str, int]
+    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ..., restarting: _Optional[bool] = ..., unused_replicas: _Optional[_Iterable[str]] = ..., storage_copies: _Optional[_Iterable[str]] = ..., has_storage: _Optional[bool] = ..., lost_objects: _Optional[_Mapping[str, int]] = ...) -> None: ...

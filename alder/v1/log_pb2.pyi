@@ -132,7 +132,7 @@ class OffsetsRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ..., hold_ms: _Optional[int] = ...) -> None: ...
 
 class PartitionOffsets(_message.Message):
-    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation", "expired_offset", "held_by")
+    __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation", "expired_offset", "held_by", "local_offset")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
@@ -141,6 +141,7 @@ class PartitionOffsets(_message.Message):
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_OFFSET_FIELD_NUMBER: _ClassVar[int]
     HELD_BY_FIELD_NUMBER: _ClassVar[int]
+    LOCAL_OFFSET_FIELD_NUMBER: _ClassVar[int]
     partition: int
     begin_offset: int
     end_offset: int
@@ -149,7 +150,8 @@ class PartitionOffsets(_message.Message):
     generation: int
     expired_offset: int
     held_by: str
-    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., generation: _Optional[int] = ..., expired_offset: _Optional[int] = ..., held_by: _Optional[str] = ...) -> None: ...
+    local_offset: int
+    def __init__(self, partition: _Optional[int] = ..., begin_offset: _Optional[int] = ..., end_offset: _Optional[int] = ..., at_offset: _Optional[int] = ..., lost: _Optional[_Iterable[_Union[LostRange, _Mapping]]] = ..., generation: _Optional[int] = ..., expired_offset: _Optional[int] = ..., held_by: _Optional[str] = ..., local_offset: _Optional[int] = ...) -> None: ...
 
 class LostRange(_message.Message):
     __slots__ = ("begin", "end")

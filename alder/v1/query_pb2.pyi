@@ -374,13 +374,14 @@ class ControllerState(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., leader: _Optional[bool] = ...) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "controllers", "problems", "warnings", "machines")
+    __slots__ = ("catalog", "leaves", "tailers", "lags", "unreachable", "controllers", "saved", "problems", "warnings", "machines")
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     LEAVES_FIELD_NUMBER: _ClassVar[int]
     TAILERS_FIELD_NUMBER: _ClassVar[int]
     LAGS_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_FIELD_NUMBER: _ClassVar[int]
     CONTROLLERS_FIELD_NUMBER: _ClassVar[int]
+    SAVED_FIELD_NUMBER: _ClassVar[int]
     PROBLEMS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     MACHINES_FIELD_NUMBER: _ClassVar[int]
@@ -390,7 +391,8 @@ class StatusResponse(_message.Message):
     lags: _containers.RepeatedCompositeFieldContainer[SourceLag]
     unreachable: _containers.RepeatedScalarFieldContainer[str]
     controllers: _containers.RepeatedCompositeFieldContainer[ControllerState]
+    saved: _common_pb2.SavedState
     problems: _containers.RepeatedCompositeFieldContainer[_common_pb2.Problem]
     warnings: _containers.RepeatedScalarFieldContainer[str]
     machines: _containers.RepeatedCompositeFieldContainer[_common_pb2.Machine]
-    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ..., controllers: _Optional[_Iterable[_Union[ControllerState, _Mapping]]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., machines: _Optional[_Iterable[_Union[_common_pb2.Machine, _Mapping]]] = ...) -> None: ...
+    def __init__(self, catalog: _Optional[_Union[_catalog_pb2.CatalogSnapshot, _Mapping]] = ..., leaves: _Optional[_Iterable[_Union[_leaf_pb2.DescribeLeafResponse, _Mapping]]] = ..., tailers: _Optional[_Iterable[_Union[_tailer_pb2.DescribeTailerResponse, _Mapping]]] = ..., lags: _Optional[_Iterable[_Union[SourceLag, _Mapping]]] = ..., unreachable: _Optional[_Iterable[str]] = ..., controllers: _Optional[_Iterable[_Union[ControllerState, _Mapping]]] = ..., saved: _Optional[_Union[_common_pb2.SavedState, _Mapping]] = ..., problems: _Optional[_Iterable[_Union[_common_pb2.Problem, _Mapping]]] = ..., warnings: _Optional[_Iterable[str]] = ..., machines: _Optional[_Iterable[_Union[_common_pb2.Machine, _Mapping]]] = ...) -> None: ...

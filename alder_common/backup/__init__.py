@@ -10,6 +10,8 @@ A checkpoint is a point-in-time copy of a node's files. The modules are:
   store. These are called regular checkpoints.
 - `pruning`, `claims`: leaves remove old regular checkpoints.
 - `pins`: replicas protect their segments in object storage from pruning.
+- `ownership`: only one copy of a data directory writes to object storage.
+- `points`, `point_choice`, `encoding`: restore points, from which that store restores a server.
 - `segment_copies`: backups and restores copy such segments to another store.
 - `expiry`: the prune command removes old backups.
 - `pieces`: a leaf streams a checkpoint directly to another leaf.

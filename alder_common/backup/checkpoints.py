@@ -52,7 +52,7 @@ It returns the value for ``sound_in`` (see ``backup.proto``), or "" if it can't 
 data is intact.
 """
 ReadSegment = Callable[[str, int, int], bytes]
-"""A blocking callback that reads a byte range of a segment in object storage."""
+"""A blocking callback that reads a byte range of one of the node's objects in object storage."""
 _Hashes = dict[str, list[tuple[str, int]]]
 """The SHA-256 and size of each chunk, by the file's name, inode, size and mtime."""
 

@@ -88,7 +88,9 @@ class Backup:
         before, begun_s = await self.catalog(), time.monotonic()
         try:
             held = await self._hold_shards(stack, before)
-            request = HoldCheckpointRequest(node_id=CONTROLLER, backup_store=self.store.url)
+            request = HoldCheckpointRequest(
+                node_id=CONTROLLER, backup_store=self.store.url, knows_objects=True
+            )
             held.append(await self._hold(stack, request))
         except AlderError:
             if _placement(await self.catalog()) != _placement(before):

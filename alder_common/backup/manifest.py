@@ -13,8 +13,9 @@ from alder.common_errors import corrupt, unsupported
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk
 from alder_common.backup.checkpoints import CHECKPOINTS
 
-BACKUP_FORMAT: Final = 2
-"""The newest format version, for a manifest that names segments in object storage."""
+BACKUP_FORMAT: Final = 3
+"""The newest format version, for a manifest that names objects of the log."""
+_WITH_SEGMENTS: Final = 2
 BASE_VERSION: Final = 1
 LOG: Final = "log"
 CATALOG: Final = "catalog"
@@ -29,7 +30,8 @@ SHA256: Final = re.compile(r"[0-9a-f]{64}")
 def encode(manifest: BackupManifest) -> bytes:
     """Serializes a manifest for the backup store."""
     content = json_format.MessageToDict(manifest, preserving_proto_field_name=True)
-    version = BACKUP_FORMAT if any(objects_of(manifest.parts)) else BASE_VERSION
+    folders = {one.folder for one in objects_of(manifest.parts)}
+    version = BACKUP_FORMAT if any(folders) else _WITH_SEGMENTS if folders else BASE_VERSION
     return orjson.dumps({"format": version, "sha256": _checksum(content), "backup": content})
 
 
@@ -100,3 +102,5 @@ def _check_names(manifest: BackupManifest) -> None:
     for chunk in (*chunks_of(manifest.parts), *objects_of(manifest.parts)):
         if not SHA256.fullmatch(chunk.sha256):
             raise ValueError(f"{chunk.sha256!r} is not a valid chunk name")
+        if chunk.folder not in ("", LOG):
+            raise ValueError(f"{chunk.folder!r} is not a folder of objects")

@@ -1,21 +1,35 @@
 """Object storage for backups, in a directory or an S3-compatible store. All calls block."""
 
 import errno
+import fcntl
 import os
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 import obstore
-from obstore.exceptions import BaseError
+from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
+from obstore.store import S3Store
 
-from alder.common_errors import invalid
-from alder_common.s3.access import as_unavailable, demands_checksum, open_s3
+from alder.common_errors import invalid, unavailable
+from alder_common.s3 import aws
+from alder_common.s3.access import as_unavailable, demands_checksum, lacks_conditions, open_s3
+
+if TYPE_CHECKING:
+    from obstore import PutMode
 
 UNFINISHED: Final = ".unfinished"
+UPLOAD_BYTES_PER_S_MIN: Final = 32 << 10
+_TIMEOUT_S: Final = 30.0
+_PIECE_BYTES: Final = 32 << 10
+Progress = Callable[[], None]
+
+
+def _ignore() -> None:
+    """For readers that don't watch the progress."""
 
 
 class Listed(NamedTuple):
@@ -23,6 +37,13 @@ class Listed(NamedTuple):
 
     size_bytes: int
     written_s: float
+
+
+class Versioned(NamedTuple):
+    """The content of an object, and what tells it from earlier contents."""
+
+    data: bytes
+    version: str
 
 
 class Objects(Protocol):
@@ -50,12 +71,27 @@ class Objects(Protocol):
         """Reads an object. Raises FileNotFoundError if it does not exist."""
         ...
 
-    def get_range(self, key: str, begin: int, end: int) -> bytes:
-        """Reads a part of an object. Raises FileNotFoundError if the object does not exist."""
+    def get_range(self, key: str, begin: int, end: int, progress: Progress = _ignore) -> bytes:
+        """Reads a part of an object. Raises FileNotFoundError if the object does not exist.
+
+        It may take any time, as long as bytes arrive. ``progress`` is called when they do.
+        """
         ...
 
     def put(self, key: str, data: bytes | memoryview) -> None:
         """Stores an object durably and atomically."""
+        ...
+
+    def move(self, key: str, target: str) -> None:
+        """Renames an object, if it exists. After a failure it may have both names."""
+        ...
+
+    def versioned(self, key: str) -> Versioned | None:
+        """Reads an object for :meth:`swap`; None if it does not exist."""
+        ...
+
+    def swap(self, key: str, before: Versioned | None, data: bytes) -> bool:
+        """Stores an object unless it has changed since it was read. Returns False if it has."""
         ...
 
     def unfinished(self, folder: str) -> list[str]:
@@ -66,7 +102,7 @@ class Objects(Protocol):
 def objects_at(location: str, retries: int, timeout_s: float = 0.0) -> Objects:
     """Opens the object store at a location, which is a directory or ``s3://bucket/prefix``.
 
-    ``timeout_s`` replaces the default time limit of a request, 30 seconds. Raises
+    A request fails after ``timeout_s`` without progress, by default 30 seconds. Raises
     AlderError(INVALID_ARGUMENT) for any other location.
     """
     scheme, is_url, rest = location.partition("://")
@@ -121,7 +157,7 @@ class DirectoryObjects:
     def get(self, key: str) -> bytes:
         return (self._root / key).read_bytes()
 
-    def get_range(self, key: str, begin: int, end: int) -> bytes:
+    def get_range(self, key: str, begin: int, end: int, progress: Progress = _ignore) -> bytes:
         with (self._root / key).open("rb", buffering=0) as file:
             return os.pread(file.fileno(), end - begin, begin)
 
@@ -141,6 +177,26 @@ class DirectoryObjects:
             raise OSError(error.errno, error.strerror, str(path.parent)) from error
         sync(path.parent)
 
+    def move(self, key: str, target: str) -> None:
+        make_directory((path := self._root / target).parent)
+        with suppress(FileNotFoundError):
+            (self._root / key).replace(path)
+            sync(path.parent)
+
+    def versioned(self, key: str) -> Versioned | None:
+        with suppress(FileNotFoundError):
+            return Versioned(self.get(key), "")
+        return None
+
+    def swap(self, key: str, before: Versioned | None, data: bytes) -> bool:
+        make_directory((path := self._root / key).parent)
+        # NFS locks only files that are open for writing.
+        with path.with_name(f"{path.name}.lock").open("ab") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)
+            if is_unchanged := self.versioned(key) == before:
+                self.put(key, data)
+        return is_unchanged
+
 
 class S3Objects:
     """Stores objects below a prefix in an S3 bucket."""
@@ -148,9 +204,11 @@ class S3Objects:
     def __init__(self, bucket: str, prefix: str, retries: int, timeout_s: float = 0.0) -> None:
         self.keeps_versions = False
         self._url = f"s3://{bucket}"
-        self._open = partial(open_s3, bucket, prefix, retries, timeout_s=timeout_s)
-        with as_unavailable(self._url, OSError):
-            self._store = self._open()
+        self._open = partial(open_s3, bucket, prefix, retries)
+        self._timeout_s = timeout_s or _TIMEOUT_S
+        self._clients: dict[float, S3Store] = {}
+        self._keys_version = aws.files_version()
+        self._client()
 
     def listing(self, folder: str) -> dict[str, Listed]:
         with self._errors():
@@ -158,26 +216,32 @@ class S3Objects:
                 found["path"].removeprefix(f"{folder}/"): Listed(
                     found["size"], found["last_modified"].timestamp()
                 )
-                for page in obstore.list(self._store, folder)
+                for page in obstore.list(self._client(), folder)
                 for found in page
             }
 
     def size(self, key: str) -> int | None:
         with suppress(FileNotFoundError), self._errors():
-            return obstore.head(self._store, key)["size"]
+            return obstore.head(self._client(), key)["size"]
         return None
 
     def delete(self, key: str) -> None:
         with suppress(FileNotFoundError), self._errors():
-            obstore.delete(self._store, key)
+            obstore.delete(self._client(), key)
 
     def get(self, key: str) -> bytes:
         with self._errors():
-            return bytes(obstore.get(self._store, key).bytes())
+            return bytes(obstore.get(self._client(), key).bytes())
 
-    def get_range(self, key: str, begin: int, end: int) -> bytes:
+    def get_range(self, key: str, begin: int, end: int, progress: Progress = _ignore) -> bytes:
+        pieces = []
         with self._errors():
-            return bytes(obstore.get_range(self._store, key, start=begin, end=end))
+            found = obstore.get(self._client(), key, options={"range": (begin, end)})
+            progress()
+            for piece in found.stream(_PIECE_BYTES):
+                pieces.append(piece)
+                progress()
+        return b"".join(pieces)
 
     def unfinished(self, folder: str) -> list[str]:
         """Always empty: an object is written in one request, which leaves nothing if it fails."""
@@ -185,17 +249,60 @@ class S3Objects:
 
     def put(self, key: str, data: bytes | memoryview) -> None:
         with self._errors():
+            self._put(key, data, "overwrite")
+
+    def move(self, key: str, target: str) -> None:
+        with suppress(FileNotFoundError), self._errors():
+            obstore.copy(self._client(), key, target)
+            # S3 can answer a copy that fails later with the status 200.
+            if self.size(target) is None:
+                raise unavailable(f"{self._url} has failed to copy {key}")
+            obstore.delete(self._client(), key)
+
+    def versioned(self, key: str) -> Versioned | None:
+        with suppress(FileNotFoundError), self._errors():
+            found = obstore.get(self._client(), key)
+            version = found.meta["e_tag"] or ""
+            return Versioned(bytes(found.bytes()), version)
+        return None
+
+    def swap(self, key: str, before: Versioned | None, data: bytes) -> bool:
+        with self._errors(), suppress(AlreadyExistsError, PreconditionError):
             try:
-                stored = obstore.put(self._store, key, data, use_multipart=False)
+                self._put(key, data, {"e_tag": before.version} if before else "create")
             except BaseError as error:
-                if not demands_checksum(error):
+                if not lacks_conditions(error):
                     raise
-                self._store = self._open(checksums=True)
-                stored = obstore.put(self._store, key, data, use_multipart=False)
-        self.keeps_versions = stored["version"] not in (None, "null")
+                self._put(key, data, "overwrite")
+            return True
+        return False
+
+    def _put(self, key: str, data: bytes | memoryview, mode: "PutMode") -> None:
+        # An upload shows no progress until it ends, so it gets the time for a very slow link.
+        # A time limit belongs to a client, so uploads of similar sizes share one.
+        extra_s = 4 ** ((len(data) // UPLOAD_BYTES_PER_S_MIN).bit_length() // 2 + 1)
+        extra_s *= len(data) >= UPLOAD_BYTES_PER_S_MIN
+        try:
+            stored = obstore.put(self._client(extra_s), key, data, mode=mode, use_multipart=False)
+        except BaseError as error:
+            if not demands_checksum(error):
+                raise
+            self._open, self._clients = partial(self._open, checksums=True), {}
+            stored = obstore.put(self._client(extra_s), key, data, mode=mode, use_multipart=False)
+        # While versioning is suspended, new objects get the version "null" and old versions stay.
+        self.keeps_versions |= stored["version"] is not None
+
+    def _client(self, extra_s: float = 0.0) -> S3Store:
+        if (client := self._clients.get(extra_s)) is None:
+            with as_unavailable(self._url, OSError):
+                client = self._clients[extra_s] = self._open(silence_s=self._timeout_s + extra_s)
+        return client
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
+        # A client keeps its keys for minutes, even if they have expired.
+        if (version := aws.files_version()) != self._keys_version:
+            self._keys_version, self._clients = version, {}
         try:
             with as_unavailable(self._url):
                 yield

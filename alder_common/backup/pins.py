@@ -1,4 +1,4 @@
-"""Pins: the lists of the segments that replicas need in object storage. All calls block.
+"""Pins: the lists of the objects that replicas and topics need. All calls block.
 
 A pruner deletes no segment that any pin lists. A pin never changes and never expires. To change its
 list, a replica writes a new pin and then deletes the older ones, so a delayed write can only
@@ -18,7 +18,10 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote, unquote
 
-from alder.common_errors import corrupt, unavailable, unsupported
+from alder.catalog.model import Collection as CatalogEntry
+from alder.catalog.model import Snapshot
+from alder.common_errors import corrupt, unsupported
+from alder.errors import AlderError, Reason
 from alder_common.backup.claims import DELETIONS, Notice
 from alder_common.backup.store import BackupStore
 
@@ -28,7 +31,16 @@ RESTORED: Final = f"{PINS}/restored"
 """The folder for the pins of replicas that were restored, and have not written their own yet."""
 RESTORED_PIN_FILE: Final = "RESTORED_PIN"
 """The file in a restored replica's directory that has the key of that pin."""
+OWNERS: Final = "pinned"
+"""A folder of a leaf, with an empty file for each collection that it has written pins for."""
+OF_LOGS: Final = f"{PINS}/log"
+"""The folder for the pins of topics, by server and topic id."""
+_OTHER_KEY: Final = re.compile(rf"({RESTORED}|{OF_LOGS}/[0-9a-f]+/[\w-]+)/[0-9a-f]+")
 _KEY: Final = re.compile(rf"{PINS}/(\d+)_(\d+)_(\d+)/(\d+)_([0-9a-zA-Z_.+-]+)/(\d+)-[0-9a-f]+")
+
+
+class BeingPruned(AlderError):
+    """A pruner may be deleting an object of a new pin."""
 
 
 class Owner(NamedTuple):
@@ -51,9 +63,8 @@ class Holder(NamedTuple):
 
     def new_key(self, revision: int) -> str:
         """A key for a new pin. ``revision`` is one in which the catalog has the replica."""
-        # Stores differ in how they treat a percent sign or a tilde in a key.
-        leaf = quote(self.leaf, safe="").replace("~", "%7E").replace("%", "+")
-        return f"{PINS}/{self.owner}/{self.shard}_{leaf}/{revision}-{secrets.token_hex(8)}"
+        folder = f"{PINS}/{self.owner}/{self.shard}_{key_part(self.leaf)}"
+        return f"{folder}/{revision}-{secrets.token_hex(8)}"
 
 
 class Pin(NamedTuple):
@@ -62,6 +73,17 @@ class Pin(NamedTuple):
     key: str
     holder: Holder
     revision: int
+
+
+def owner_of(snapshot: Snapshot, collection: CatalogEntry) -> Owner:
+    """The name of a collection in pins."""
+    number = collection.collection_id
+    return Owner(snapshot.origins.of(number), number, collection.restore_id)
+
+
+def key_part(name: str) -> str:
+    """Escapes a name for a key. Stores differ in how they treat a percent sign or a tilde."""
+    return quote(name, safe="").replace("~", "%7E").replace("%", "+")
 
 
 def listed_pins(store: BackupStore) -> list[Pin]:
@@ -78,26 +100,32 @@ def listed_pins(store: BackupStore) -> list[Pin]:
 def write_pin(store: BackupStore, key: str, segments: Collection[str]) -> None:
     """Protects those of the segments that exist now or are stored later.
 
-    Raises AlderError(UNAVAILABLE) while a pruner may be deleting one of them, and OSError.
+    Raises BeingPruned, and the errors of the store.
     """
     content = "\n".join(sorted(segments)).encode()
     store.objects.put(key, b"%d %s\n%s" % (PIN_FORMAT, _checksum(content), content))
     notice = Notice(store.objects, DELETIONS, segments)
     if notice.contested(DELETIONS, lambda: _written_s(store, key)):
         store.objects.delete(key)
-        raise unavailable(f"{store.location} is being pruned; this is retried automatically")
+        message = f"{store.location} is being pruned; this is retried automatically"
+        raise BeingPruned(Reason.UNAVAILABLE, message)
 
 
 def read_pin(store: BackupStore, key: str) -> frozenset[str]:
-    """The segments of a pin. Raises FileNotFoundError, AlderError(CORRUPT, UNSUPPORTED)."""
+    """The segments of a pin; none for a stray file, such as .DS_Store.
+
+    Raises FileNotFoundError, AlderError(CORRUPT, UNSUPPORTED).
+    """
     header, _, content = store.objects.get(key).partition(b"\n")
     version, _, checksum = header.partition(b" ")
     if version.isdigit() and int(version) > PIN_FORMAT:
         raise unsupported(f"can't prune: a newer version of Alder wrote {store.location}/{key}")
     if checksum != _checksum(content):
+        if not (_KEY.fullmatch(key) or _OTHER_KEY.fullmatch(key)):
+            return frozenset()
         raise corrupt(
             f"can't prune: {store.location}/{key} is damaged, so its segments are unknown; "
-            "restart the leaf that it names, which then replaces it"
+            "restart the node that it names, which then replaces it"
         )
     return frozenset(content.decode().split())
 

@@ -1,8 +1,11 @@
 """Removes obsolete periodic checkpoints of shards, and unused chunks and segments, from a store.
 
-Backups are removed only on request; see :mod:`alder_common.backup.expiry`.
+Backups are removed only on request; see :mod:`alder_common.backup.expiry`. Restore points are
+removed by the server that wrote them. A segment that only they need moves to ``deleted/``, so that
+``segments/`` has what is in use, and the size of ``deleted/`` is what the grace period costs.
 """
 
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -11,14 +14,23 @@ from typing import Final, NamedTuple
 
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.shards import ReplicaState
-from alder.common_errors import corrupt
+from alder.common_errors import corrupt, ignoring
 from alder.errors import AlderError, Reason
 from alder_common.backup.claims import CLAIMS, DELETIONS, VALID_S, Notice
 from alder_common.backup.manifest import SHA256, chunks_of, objects_of
 from alder_common.backup.objects import UNFINISHED
 from alder_common.backup.pins import PINS, read_pin
+from alder_common.backup.points import Point, listed_points, names_in, read_point
 from alder_common.backup.shard_checkpoints import SHARDS, ShardName
-from alder_common.backup.store import CHUNKS, MANIFESTS, SEGMENTS, BackupStore, ids_of
+from alder_common.backup.store import (
+    CHUNKS,
+    DELETED,
+    LOG_OBJECTS,
+    MANIFESTS,
+    SEGMENTS,
+    BackupStore,
+    ids_of,
+)
 
 KEPT: Final = 2
 """Checkpoints kept per shard. The second newest is the fallback if the newest is damaged."""
@@ -32,6 +44,19 @@ It is well below the lifetime of the deletion notice, so the notice can't expire
 class _Summary(NamedTuple):
     revision: int = 0
     chunks: frozenset[str] = frozenset()
+    server: str = ""
+
+
+class _Needed(NamedTuple):
+    """The names in pins and manifests, and those in restore points."""
+
+    in_use: set[str]
+    restorable: set[str]
+
+    def keeps(self, folder: str, name: str) -> bool:
+        """True if an object stays where it is."""
+        name = _hash_in(name)
+        return name in self.in_use or (folder != SEGMENTS and name in self.restorable)
 
 
 def outdated(
@@ -62,6 +87,7 @@ class Pruner:
         self._known: Mapping[str, Mapping[str, _Summary]] = {}
         """Manifest summaries by folder and id. Manifests never change, so each is read once."""
         self._pins: Mapping[str, frozenset[str]] = {}
+        self._points: Mapping[Point, tuple[str, ...]] = {}
 
     def prune(self, snapshot: Snapshot) -> None:
         """Runs one round of pruning. Blocks, and raises AlderError and OSError."""
@@ -69,9 +95,11 @@ class Pruner:
         for folder, stored in self._manifests().items():
             if stored and (name := ShardName.parse(folder)):
                 revisions = [one.revision for one in stored.values()]
-                count = outdated(snapshot, collections.get(name.collection_id), name, revisions)
-                for one in list(stored)[:count]:
-                    self._store.delete_manifest(one, folder)
+                collection = collections.get(name.collection_id)
+                for one in list(stored)[: outdated(snapshot, collection, name, revisions)]:
+                    # A restored copy has the collection ids of its original.
+                    if collection or snapshot.identity.wrote(stored[one].server):
+                        self._store.delete_manifest(one, folder)
         self._delete_unused()
 
     def delete_all_unused(self, tell: Callable[[str], None]) -> int:
@@ -83,40 +111,64 @@ class Pruner:
         return freed_bytes
 
     def _delete_unused(self) -> list[int]:
-        """Deletes unused chunks and segments for a limited time. Returns the size of each."""
-        objects, segments = self._store.objects, self._store.segment_sizes()
-        sizes = {(CHUNKS, name): size for name, size in self._store.chunk_sizes().items()}
-        for name in objects.unfinished(SEGMENTS):
-            if _hash_in(name) in segments:
-                objects.delete(f"{SEGMENTS}/{name}")
-            else:
-                sizes[SEGMENTS, name] = 0
-        sizes |= {(SEGMENTS, name): size for name, size in segments.items()}
-        stored = {*filter(SHA256.fullmatch, (_hash_in(name) for _, name in sizes))}
-        with_pins = any(folder == SEGMENTS for folder, _ in sizes)
-        deleted: list[int] = []
-        if not (unused := stored - self._in_use(with_pins)):
+        """Deletes unused objects for a limited time. Returns the size of each."""
+        objects, sizes, deleted = self._store.objects, self._stored(), list[int]()
+        needed = self._needed()
+        if not (unused := [one for one in sizes if not needed.keeps(*one)]):
             return deleted
-        notice = Notice(objects, DELETIONS, unused)
+        notice = Notice(objects, DELETIONS, (_hash_in(name) for _, name in unused))
         until_s = time.monotonic() + DELETING_S_MAX
         notice.post()
         try:
             # Claims first: a writer withdraws its claim after it has stored its manifest.
-            unclaimed = notice.chunks - notice.contested(CLAIMS)
-            doomed = unclaimed - self._in_use(with_pins)
-            for folder, name in (one for one in sizes if _hash_in(one[1]) in doomed):
+            claimed, needed = notice.contested(CLAIMS), self._needed()
+            for folder, name in unused:
                 if time.monotonic() > until_s or self.stopping.is_set():
                     break
-                objects.delete(f"{folder}/{name}")
-                deleted.append(sizes[folder, name])
+                if _hash_in(name) in claimed or needed.keeps(folder, name):
+                    continue
+                if name in needed.restorable:
+                    objects.move(f"{folder}/{name}", f"{DELETED}/{name}")
+                    deleted.append(0)
+                else:
+                    objects.delete(f"{folder}/{name}")
+                    deleted.append(sizes[folder, name])
         finally:
             notice.withdraw()
         return deleted
 
-    def _in_use(self, with_pins: bool) -> set[str]:
+    def _stored(self) -> dict[tuple[str, str], int]:
+        """The size of each object that a pruner may delete, by its folder and name."""
+        objects, sizes = self._store.objects, dict[tuple[str, str], int]()
+        for folder in (CHUNKS, SEGMENTS, DELETED, LOG_OBJECTS):
+            listed = objects.listing(folder)
+            sizes |= {(folder, name): one.size_bytes for name, one in listed.items()}
+            for name in objects.unfinished(folder):
+                if _hash_in(name) in listed:
+                    objects.delete(f"{folder}/{name}")
+                else:
+                    sizes[folder, name] = 0
+        return {one: size for one, size in sizes.items() if SHA256.fullmatch(_hash_in(one[1]))}
+
+    def _needed(self) -> _Needed:
         folders = self._manifests().values()
         listed = {name for stored in folders for one in stored.values() for name in one.chunks}
-        return listed.union(*self._pinned()) if with_pins else listed
+        # Pins before points: a pin is replaced only after the point that takes over from it.
+        return _Needed(listed.union(*self._pinned()), set().union(*self._restorable()))
+
+    def _restorable(self) -> Iterable[tuple[str, ...]]:
+        """The names in each restore point. A damaged point can't be restored anyway."""
+        found = {}
+        for one in listed_points(self._store):
+            with suppress(FileNotFoundError), ignoring(Reason.CORRUPT):
+                # Successive points have mostly the same names, which then share their memory.
+                found[one] = (
+                    self._points[one]
+                    if one in self._points
+                    else tuple(map(sys.intern, names_in(read_point(self._store, one))))
+                )
+        self._points = found
+        return found.values()
 
     def _pinned(self) -> Iterable[frozenset[str]]:
         """The segments of each pin. Raises AlderError for a pin that can't be read."""
@@ -158,7 +210,7 @@ class Pruner:
                 "intact copy, or delete it"
             ) from error
         listed = *chunks_of(found.parts), *objects_of(found.parts)
-        return _Summary(found.revision, frozenset(one.sha256 for one in listed))
+        return _Summary(found.revision, frozenset(one.sha256 for one in listed), found.server)
 
 
 def _hash_in(name: str) -> str:

@@ -9,7 +9,6 @@ import hashlib
 import secrets
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
@@ -27,6 +26,7 @@ from alder_common.backup.manifest import chunks_of
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import AT_ONCE, Tell, download, move_all
 from alder_common.interfaces.checkpoints import CheckpointClient
+from alder_common.tasks.daemon_threads import DaemonThreads
 
 SHARDS: Final = "shards"
 SAMPLED_CHUNKS: Final = 32
@@ -80,14 +80,14 @@ class ShardCheckpoints:
         self._leaf = leaf or secrets.token_hex(8)
         # The leaf has its own retry loop, and many retries here would delay its shutdown.
         self.store = BackupStore(location, retries=1)
-        self._threads = ThreadPoolExecutor(AT_ONCE, "checkpoint-store")
+        self._threads = DaemonThreads(AT_ONCE, "checkpoint-store")
         self._sampled_until: dict[ShardName, str] = {}
         """The last chunk of each shard's previous sample. Samples rotate in hash order."""
         self._incomplete: set[ShardName] = set()
         """Shards that have lost a chunk. All their chunks are checked until an upload succeeds."""
 
     def close(self) -> None:
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._threads.shutdown()
 
     async def run(self, call: Callable[[], T]) -> T:
         """Runs a blocking call to the store on one of this client's threads."""
@@ -152,6 +152,7 @@ class ShardCheckpoints:
         revision: int,
         content: str,
         purged_until: int = 0,
+        server: str = "",
     ) -> None:
         """Takes a checkpoint of a shard on a leaf, and uploads the chunks that the store lacks.
 
@@ -163,6 +164,7 @@ class ShardCheckpoints:
             revision=revision,
             content=content,
             purged_until=purged_until,
+            server=server,
         )
         request = HoldCheckpointRequest(knows_objects=True)
         request.shards.add(collection_id=name.collection_id, shard=name.shard, complete=True)

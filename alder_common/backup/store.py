@@ -1,6 +1,7 @@
 """The backup store: ``chunks/SHA256`` for content, ``manifests/ID.json`` for each backup.
 
-``segments/SHA256`` are whole segments, for servers that keep old segments in object storage.
+A server with object storage also has old segments in ``segments/SHA256``, and its log in
+``log/SHA256``.
 
 Backups share chunks. A backup's manifest is written after its chunks, and the backup counts as
 existing only from then on. Several commands may use a store concurrently. All calls block.
@@ -12,21 +13,23 @@ import os
 import re
 import secrets
 from collections.abc import Iterable
-from functools import cached_property
 from typing import IO, Final
 
 from alder.common_errors import corrupt, invalid
 from alder.v1.backup_pb2 import BackupManifest, FileChunk
 from alder_common.backup import manifest
 from alder_common.backup.checkpoints import chunk_of
-from alder_common.backup.objects import Objects, objects_at
+from alder_common.backup.objects import objects_at
 
 CHUNKS: Final = "chunks"
 MANIFESTS: Final = "manifests"
 SEGMENTS: Final = "segments"
 """A folder of its own, because releases up to 0.2 would prune whatever only a pin protects."""
-UPLOAD_S_MAX: Final = 900.0
-"""The time limit for uploading a segment, which may have a gigabyte."""
+MARKER: Final = "STORAGE"
+"""An object that every leaf writes, to notice a store that is no longer mounted."""
+LOG_OBJECTS: Final = "log"
+DELETED: Final = "deleted"
+"""The folder for segments that only restore points need."""
 _MANIFEST_NAME: Final = re.compile(r"(\d+-[0-9a-f]+)\.json")
 
 
@@ -37,7 +40,6 @@ class BackupStore:
         self.location = location.rstrip("/")
         self.url = self.location if "://" in location else os.path.abspath(location)
         self.objects = objects_at(location, retries, timeout_s)
-        self._retries = retries
 
     def ids(self, folder: str = MANIFESTS) -> list[str]:
         """Returns the ids of the manifests in ``folder``, oldest first.
@@ -88,19 +90,22 @@ class BackupStore:
         """Returns the size of each stored segment, keyed by its name."""
         return {name: one.size_bytes for name, one in self.objects.listing(SEGMENTS).items()}
 
-    def lacking(self, segments: Iterable[FileChunk]) -> list[FileChunk]:
-        """Returns those of the segments that are not stored. Makes no request for none."""
-        wanted = {one.sha256: one for one in segments}
-        sizes = self.segment_sizes() if wanted else {}
-        return [one for name, one in wanted.items() if sizes.get(name) != one.size_bytes]
+    def lacking(self, objects: Iterable[FileChunk]) -> list[FileChunk]:
+        """Returns those of the segments and log objects that are not stored."""
+        wanted = {key_of(one): one for one in objects}
+        for folder in {key.partition("/")[0] for key in wanted}:
+            for name, listed in self.objects.listing(folder).items():
+                if (one := wanted.get(f"{folder}/{name}")) and one.size_bytes == listed.size_bytes:
+                    del wanted[key_of(one)]
+        return list(wanted.values())
 
-    def put_segment(self, name: str, content: memoryview) -> None:
-        """Uploads a segment in one request, so that a failure leaves no parts behind."""
-        self._for_uploads.put(f"{SEGMENTS}/{name}", content)
-
-    @cached_property
-    def _for_uploads(self) -> Objects:
-        return objects_at(self.location, self._retries, UPLOAD_S_MAX)
+    def recovered_but(self, objects: Iterable[FileChunk]) -> list[FileChunk]:
+        """Brings back those of the pinned objects that were deleted. Returns the lost ones."""
+        absent = self.lacking(objects)
+        deleted = self.objects.listing(DELETED) if absent else {}
+        for one in (one for one in absent if one.sha256 in deleted):
+            self.objects.move(f"{DELETED}/{one.sha256}", key_of(one))
+        return self.lacking(absent) if deleted else absent
 
     def delete_manifest(self, backup_id: str, folder: str) -> None:
         """Deletes the manifest of a backup or a regular checkpoint. Its chunks are kept."""
@@ -127,6 +132,11 @@ class BackupStore:
 
     def put_chunk(self, chunk: FileChunk, data: bytes) -> None:
         self.objects.put(f"{CHUNKS}/{chunk.sha256}", data)
+
+
+def key_of(one: FileChunk) -> str:
+    """Where a segment or an object of the log is stored."""
+    return f"{one.folder or SEGMENTS}/{one.sha256}"
 
 
 def mapped(file: IO[bytes]) -> memoryview:

@@ -40,19 +40,19 @@ def open_s3(
     retries: int,
     retry_s: int = 180,
     checksums: bool = False,
-    timeout_s: float = 0.0,
+    silence_s: float = 0.0,
 ) -> S3Store:
     """Creates an S3 client that retries a request at most ``retries`` times within ``retry_s``.
 
-    ``timeout_s`` replaces the default time limit of a request. Raises OSError if the profile can't
-    be read.
+    With ``silence_s``, a request has no time limit, but fails after so long without an answer or
+    without further bytes. Raises OSError if the profile can't be read.
     """
     config = _from_profile() if os.environ.get("AWS_PROFILE") else {}
     if checksums:
         config["checksum_algorithm"] = "SHA256"
-    if timeout_s:
+    if silence_s:
         # The argument `client_options` would discard variables such as AWS_ALLOW_HTTP.
-        config["timeout"] = timedelta(seconds=timeout_s)
+        config |= {"timeout": timedelta(days=1), "read_timeout": timedelta(seconds=silence_s)}
     return S3Store(
         bucket,
         prefix=prefix or None,
@@ -89,6 +89,11 @@ def demands_checksum(error: BaseError) -> bool:
     Checksums are sent only after that, because other stores reject an upload that has one.
     """
     return _CHECKSUM_HEADER.search(str(error)) is not None
+
+
+def lacks_conditions(error: BaseError) -> bool:
+    """True if a conditional write was rejected because the store has no such writes."""
+    return "501 Not Implemented" in str(error).partition("\n")[0]
 
 
 def is_throttled(error: BaseError) -> bool:

@@ -5,12 +5,17 @@ botocore is imported only when it is needed, because the import is slow.
 
 import errno
 import functools
+import os
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any
+from contextlib import contextmanager, suppress
+from typing import Any, Final
 
 _LOCK = threading.Lock()
+_FILES: Final = {
+    "AWS_SHARED_CREDENTIALS_FILE": "~/.aws/credentials",
+    "AWS_CONFIG_FILE": "~/.aws/config",
+}
 
 
 def credentials() -> Any:
@@ -31,21 +36,33 @@ def profile() -> dict[str, Any]:
         return dict(session.get_scoped_config())
 
 
+def files_version() -> object:
+    """A value that changes when an agent renews the keys in the files of a profile."""
+    if not os.environ.get("AWS_PROFILE"):
+        return None
+    found = []
+    for variable, default in _FILES.items():
+        with suppress(OSError):
+            status = os.stat(os.path.expanduser(os.environ.get(variable) or default))
+            found.append((status.st_ino, status.st_mtime_ns, status.st_size))
+    return tuple(found)
+
+
 @contextmanager
 def _using_session() -> Iterator[Any]:
     from botocore.exceptions import BotoCoreError, ClientError
 
     try:
         with _LOCK:  # A session is not thread-safe.
-            yield _session()
+            yield _session(files_version())
     except (BotoCoreError, ClientError) as error:
         _session.cache_clear()  # The next attempt reads the files again.
         message = f"the AWS credentials can't be loaded ({error}); check AWS_PROFILE and ~/.aws"
         raise OSError(errno.EACCES, message) from error
 
 
-@functools.cache
-def _session() -> Any:
+@functools.lru_cache(1)
+def _session(version: object) -> Any:
     import botocore.session
 
     return botocore.session.Session()

@@ -123,6 +123,9 @@ TAIL_BYTES: Final = Metric(
 )
 STORED_BYTES: Final = Metric("alder_leaf_disk_bytes", "Size of the replicas' files.", "collection")
 STORAGE_BYTES: Final = Metric("alder_storage_bytes", "Size of the segments in object storage.")
+STORAGE_UNSAVED: Final = Metric(
+    "alder_storage_unsaved_seconds", "Object storage has everything that is older than this."
+)
 STORAGE_DISK_BYTES: Final = Metric(
     "alder_storage_disk_bytes", "Size of the replicas and the disk cache."
 )

@@ -7,14 +7,19 @@ from pathlib import Path
 
 from alder.errors import AlderError, Reason
 from alder_common.store.rocksdb import Store
+from alder_log.archive.reader import ArchiveReader
 from alder_log.block import partition_prefix
+from alder_log.offline.from_archive import fetch
 from alder_log.producers import Producer
 from alder_log.storage import FAMILIES, LogStorage
 
 
-def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
+def cut(
+    log_directory: Path, topic: str, ends: Mapping[int, int], archive: ArchiveReader | None = None
+) -> None:
     """Truncates a topic. ``ends`` maps partition numbers to the first offset to remove.
 
+    A log with records in object storage needs ``archive``.
     Raises AlderError(OUT_OF_RANGE) for an offset that the log does not have.
     """
     with closing(LogStorage(log_directory)) as storage:
@@ -27,7 +32,9 @@ def cut(log_directory: Path, topic: str, ends: Mapping[int, int]) -> None:
                     f"the log of {topic} has no offset {end} in partition {number}",
                 )
         for number, end in ends.items():
-            spec, _, histories, _ = topics[topic]
+            spec, histories = topics[topic].spec, topics[topic].histories
+            if archive:
+                fetch(storage, topics[topic], number, range(end, end), archive)
             storage.cut(spec, number, end)
             history = {partition_prefix(spec.key, number): histories[number].before(end)}
             storage.write((), history, {})

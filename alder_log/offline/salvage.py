@@ -19,10 +19,12 @@ from alder_common.store.salvage import readable_copies, unless_damaged
 from alder_log.block import Block, block_key, decode, encode, partition_prefix
 from alder_log.history import Bounds, History
 from alder_log.offline.rewriting import forget_producers_ahead
+from alder_log.place import Archived
 from alder_log.storage import (
     BLOCKS,
     FAMILIES,
     LogStorage,
+    archived_in,
     begin_in,
     expired_in,
     producers_in,
@@ -97,6 +99,12 @@ class _Remains(NamedTuple):
     def copy_to(self, log: LogStorage) -> Salvaged:
         # Blob files may still hold trimmed blocks, which must not come back.
         end, history = self._copy_start(log), History()
+        archived = self._copy_archived(log)
+        for one in (one for one in archived.objects if one.end > end):
+            history = history.with_lost(Bounds(end, one.begin)) if one.begin > end else history
+            end = one.end
+        if archived.end > end:
+            history, end = history.with_lost(Bounds(end, archived.end)), archived.end
         while block := self._next(end):
             if block.first_offset > end:
                 history = history.with_lost(Bounds(end, block.first_offset))
@@ -116,6 +124,19 @@ class _Remains(NamedTuple):
         if begin:
             log.trim(self.spec, self.number, begin, expired)
         return begin
+
+    def _copy_archived(self, log: LogStorage) -> Archived:
+        """Copies the list of the partition's objects, which then replace its blocks."""
+        found, prefix = Archived(), partition_prefix(self.spec.key, self.number)
+        for store in self.stores:
+            with unless_damaged():
+                found = max(
+                    found, archived_in(store, self.spec)[self.number], key=lambda one: one.end
+                )
+        if found.end:
+            log.list_objects(prefix, (), found.objects)
+            log.evict(prefix, found.end)
+        return found
 
     def _next(self, offset: int) -> Block | None:
         """The first intact block at or after an offset."""

@@ -39,15 +39,14 @@ class Limit(NamedTuple):
     reason: str
 
 
-def period_us(collection: Collection) -> int:
-    """The age up to which records are kept in any case."""
-    return max(collection.settings.retain_us, collection.settings.history_us)
+def period_us(collection: Collection, grace_us: int = 0) -> int:
+    """The age up to which records are kept in any case.
 
-
-def needs_storage(collection: Collection) -> bool:
-    """True for a collection that is trimmed only if all its leaves have object storage."""
-    is_default = collection.log_trimming is LogTrimming.EXPIRED
-    return collection.keyed and is_default and not collection.settings.retain_us
+    ``grace_us`` is the grace period of object storage. It holds records whose rows are in use.
+    """
+    is_chosen = collection.log_trimming is LogTrimming.CHECKPOINTED
+    settings = collection.settings
+    return max(settings.retain_us or grace_us * is_chosen, settings.history_us)
 
 
 def kept_by_choice(collection: Collection) -> str:

@@ -36,8 +36,7 @@ class Starts:
 
     async def first_young(self, topic: Topic, period_us: int) -> list[int]:
         """For each partition, the first offset within a period before the topic's newest record."""
-        lasts = [await self._block_at(one, one.bounds.end) for one in topic.partitions]
-        newest_us = max((block.end_timestamp_us for block in lasts if block), default=0)
+        newest_us = max([await self._end_us(one) for one in topic.partitions])
         firsts = [one.bounds.begin for one in topic.partitions]
         for one in topic.partitions:
             # The search is refused if the partition has no older record.
@@ -51,7 +50,7 @@ class Starts:
         ``AS OF TIMESTAMP`` needs that earlier record, to prove that nothing between the two
         records is missing.
         """
-        block = await self._block_at(partition, first_needed - 1) if first_needed else None
+        block = await self._reads.block_at(partition, first_needed - 1) if first_needed else None
         return max(partition.bounds.begin, block.first_offset if block else 0)
 
     async def advance(
@@ -62,9 +61,9 @@ class Starts:
         The records before the offset ``expired`` have only expired rows.
         """
         begin = await self.start_for(partition, first_needed)
-        records, topic = begin - partition.bounds.begin, partition.topic
-        if not records or not (sample := await self._block_at(partition, begin - 1)):
+        if begin == partition.bounds.begin:
             return
+        topic, size_bytes = partition.topic, await self._local_bytes(partition, begin)
 
         async def remove() -> None:
             if topic.deleted or not allowed():
@@ -75,8 +74,21 @@ class Starts:
             partition.expired = mark
             partition.move(Bounds(begin, partition.bounds.end))
             await self._disk.write(lambda store: _local(store).trim(*asked))
-            self._removed[partition.key] = begin
-            self._removed_bytes += records * len(sample.payload) // sample.records
+            self._note_removed(partition, begin, size_bytes)
+
+        await self._change(remove)
+
+    async def evict(self, partition: Partition, until: int) -> None:
+        """Removes the records before a block boundary from the disk. Object storage has them."""
+        if until <= partition.local_begin:
+            return
+        size_bytes = await self._local_bytes(partition, until)
+
+        async def remove() -> None:
+            if not partition.topic.deleted and until > partition.local_begin:
+                partition.local_begin = until
+                await self._disk.write(lambda store: _local(store).evict(partition.key, until))
+                self._note_removed(partition, until, size_bytes)
 
         await self._change(remove)
 
@@ -93,6 +105,22 @@ class Starts:
             if self._removed_bytes >= min(_RECLAIM_BYTES, size_bytes // _RECLAIM_SHARE):
                 removed, self._removed, self._removed_bytes = self._removed, {}, 0
         await self._disk.read(lambda store: _local(store).reclaim(removed))
+
+    def _note_removed(self, partition: Partition, until: int, size_bytes: int) -> None:
+        if size_bytes:
+            self._removed[partition.key] = max(until, self._removed.get(partition.key, 0))
+            self._removed_bytes += size_bytes
+
+    async def _local_bytes(self, partition: Partition, until: int) -> int:
+        """Estimates the size of the records on the disk before an offset."""
+        records = until - max(partition.bounds.begin, partition.local_begin)
+        sample = await self._block_at(partition, until - 1) if records > 0 else None
+        return records * len(sample.payload) // sample.records if sample else 0
+
+    async def _end_us(self, partition: Partition) -> int:
+        if last := await self._block_at(partition, partition.bounds.end):
+            return last.end_timestamp_us
+        return partition.objects[-1].end_us if partition.objects else 0
 
     async def _block_at(self, partition: Partition, offset: int) -> Block | None:
         asked = partition.topic.spec, partition.number, offset

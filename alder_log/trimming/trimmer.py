@@ -45,8 +45,14 @@ class LogTrimmer:
     """Trims the embedded log. Use it on the log's loop, between :meth:`start` and :meth:`close`."""
 
     def __init__(
-        self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: NodeDirectory
+        self,
+        log: EmbeddedLog,
+        snapshot: Callable[[], Snapshot],
+        directory: NodeDirectory,
+        grace_us: int = 0,
     ) -> None:
+        """``grace_us`` is as for :func:`limits.period_us`."""
+        self._grace_us = grace_us
         self._log = log
         self._snapshot = snapshot
         self._directory = directory
@@ -98,13 +104,11 @@ class LogTrimmer:
         self, starts: Starts, topic: Topic, collection: Collection
     ) -> tuple[list[Limit], str]:
         """Trims a topic. Returns each partition's limit, and a reason that deserves a warning."""
-        if (reason := limits.kept_by_choice(collection)) and not await self._has_storage(
-            collection
-        ):
+        if reason := limits.kept_by_choice(collection):
             undecided = collection.log_trimming is LogTrimming.UNDECIDED
             warns = undecided and collection.settings.retain_us
             return _everywhere(topic, reason), reason if warns else ""
-        firsts = await starts.first_young(topic, limits.period_us(collection))
+        firsts = await starts.first_young(topic, limits.period_us(collection, self._grace_us))
         furthest = [await starts.start_for(one, firsts[one.number]) for one in topic.partitions]
         if furthest == [one.bounds.begin for one in topic.partitions]:
             return list(map(limits.young, firsts)), ""
@@ -121,25 +125,6 @@ class LogTrimmer:
                     one, limit.offset, expired, lambda: not self._obstacle(topic, collection)
                 )
         return found, await _overdue(starts, topic, collection, found)
-
-    async def _has_storage(self, collection: Collection) -> bool:
-        """True if object storage turns on the trimming of a collection."""
-        if not limits.needs_storage(collection):
-            return False
-        request = leaf_pb2.ReplicasRequest(collection_id=collection.collection_id)
-        for leaf in {one.leaf for one in collection.fed_replicas()}:
-            if (
-                leaf in self._silent
-                or not (node := self._snapshot().nodes.get(leaf))
-                or not node.live
-            ):
-                return False
-            self._silent.add(leaf)
-            response = await self._directory.leaf(leaf).replicas(request, ASK_TIMEOUT_S)
-            self._silent.remove(leaf)
-            if not response.has_storage:
-                return False
-        return True
 
     def _obstacle(self, topic: Topic, asked: Collection) -> str:
         """Why nothing may be removed now, whatever the replicas of ``asked`` have reported."""

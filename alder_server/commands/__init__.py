@@ -12,6 +12,7 @@ COMMANDS: Final[Mapping[str, LazyCommand]] = {
     "verify": LazyCommand(f"{__name__}.verify", "Check that a collection matches its log."),
     "log": LazyCommand(f"{__name__}.log", "Show the log, or recover after it lost records."),
     "backup": LazyCommand(f"{__name__}.backup", "Create, list and restore backups."),
+    "storage": LazyCommand(f"{__name__}.storage", "Show and manage what object storage keeps."),
     "shard": LazyCommand(f"{__name__}.shard", "Inspect the files of a shard."),
     "certs": LazyCommand(f"{__name__}.certs", "Create certificates for trying out TLS."),
     "leaf": LazyCommand(f"{__name__}.node", "Run a leaf of a cluster."),

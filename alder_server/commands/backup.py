@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Mapping
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
@@ -30,6 +30,7 @@ from alder_common.backup.create import Backup
 from alder_common.backup.expiry import inventory, prune_backups
 from alder_common.backup.manifest import CATALOG, LOG, owner, total_bytes
 from alder_common.backup.plan import Plan, log_ends
+from alder_common.backup.point_choice import time_text
 from alder_common.backup.store import BackupStore
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import catalog_client, checkpoint_client
@@ -38,11 +39,25 @@ ASK_S_MAX: Final = 60.0
 PROGRESS_S: Final = 2.0
 
 
+def _time_value(context: click.Context, parameter: click.Parameter, text: str | None) -> int | None:
+    """Converts a time to microseconds since 1970 UTC."""
+    if text is None:
+        return None
+    try:
+        moment = datetime.fromisoformat(text)
+    except ValueError as error:
+        raise click.BadParameter("give a time such as 2026-03-01T12:00:00Z") from error
+    moment = moment.replace(tzinfo=moment.tzinfo or UTC)
+    if moment > datetime.now(UTC):
+        raise click.BadParameter(f"{moment} is in the future; a time without a zone is in UTC")
+    return max(1, (moment - datetime.fromtimestamp(0, UTC)) // timedelta(microseconds=1))
+
+
 @click.group()
 def backup() -> None:
     """Create, list, restore and prune backups.
 
-    STORE is a directory or s3://BUCKET/PREFIX. The server never accesses STORE. This command
+    STORE is a directory or s3://BUCKET/PREFIX. The server need not reach STORE. This command
     accesses it directly, with the AWS_* variables of your environment.
     """
 
@@ -113,6 +128,21 @@ def list_backups(store: str, form: str) -> None:
 )
 @click.option("--id", "backup_id", metavar="ID", help="Backup to restore [default: the newest].")
 @click.option(
+    "--at",
+    "at_us",
+    metavar="TIME",
+    callback=_time_value,
+    help="From the store of --storage: the state at this time, such as 2026-03-01T12:00:00Z. A "
+    "time without a zone is in UTC.",
+)
+@click.option(
+    "--of",
+    "server",
+    metavar="SERVER",
+    default="",
+    help="From the store of --storage: which of its servers, if several ran side by side.",
+)
+@click.option(
     "--only",
     metavar="log|catalog|LEAF_ID",
     multiple=True,
@@ -140,24 +170,28 @@ def restore(
     store: str,
     data: Path,
     backup_id: str | None,
+    at_us: int | None,
+    server: str,
     only: tuple[str, ...],
     to: str | None,
     as_of_backup: bool,
     storage: str,
     form: str,
 ) -> None:
-    """Restore a backup into a data directory.
+    """Restore a server into a data directory.
 
+    By default, this is the newest state in STORE: a backup, or what --storage has saved there.
     Needs no running server, and never overwrites existing data.
     """
     # Imported here because it loads the server's code, which the other commands don't need.
     from alder_server import restoring
 
+    if backup_id and (at_us or server):
+        raise click.UsageError("a backup has one time and one server; omit --id, or --at and --of")
     cuts = {} if to is None else vectors_of_text(to)
+    request = restoring.Request(backup_id, at_us, server, only, cuts, as_of_backup, storage)
     progress = _Progress()
-    plan = restoring.restore(
-        BackupStore(store), backup_id, data, only, cuts, as_of_backup, progress.tell, storage
-    )
+    plan, original, notes = restoring.restore(BackupStore(store), data, request, progress.tell)
     if form == "json":
         print_json(
             {
@@ -168,10 +202,19 @@ def restore(
                 "positions": _plain_positions(plan.ends),
                 "shards_left_out": [part.directory for part in plan.left_out],
                 "elapsed_s": progress.elapsed_s,
+                "server": original or None,
+                "notes": notes,
             }
         )
-    else:
-        _print_restored(plan, data, progress.elapsed_s)
+        return
+    _print_restored(plan, "the server" if original else "backup", data, progress.elapsed_s)
+    for note in notes:
+        click.echo(note)
+    if original and {CATALOG, LOG} <= {*plan.owners}:
+        click.echo(
+            f"start it with --storage {storage or store}; if {original} is gone for good, then "
+            f"run `alder storage forget {store} {original}`"
+        )
 
 
 @backup.command()
@@ -242,9 +285,9 @@ async def _create(address: str, store: BackupStore, progress: _Progress) -> Back
         return made
 
 
-def _print_restored(plan: Plan, data: Path, elapsed_s: float) -> None:
+def _print_restored(plan: Plan, what: str, data: Path, elapsed_s: float) -> None:
     click.echo(
-        f"restored {', '.join(plan.owners)} of backup {plan.backup.backup_id} "
+        f"restored {', '.join(plan.owners)} of {what} {plan.backup.backup_id} "
         f"({_created(plan.backup)}) into {data}: {_mb(total_bytes(plan.parts))} MB in "
         f"{elapsed_s:.1f} s"
     )
@@ -278,7 +321,7 @@ def _plain_positions(ends: Mapping[str, PositionVector]) -> object:
 
 
 def _created(one: BackupManifest) -> str:
-    return f"{datetime.fromtimestamp(one.created_us / 1e6, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return time_text(one.created_us)
 
 
 def _mb(size: int) -> str:

@@ -144,7 +144,9 @@ def accept_loss(
     """
     with connect(server) as connection, _channel(server) as channel:
         before = connection.status()
-        click.echo(_loss_text(before, name, _lacking(channel, name)), err=True)
+        click.echo(
+            _loss_text(before, name, _lacking(channel, name), _described(channel, name)), err=True
+        )
         if from_earliest:
             click.echo("The rows of records that topics have removed are deleted too.", err=True)
         if removed:
@@ -174,13 +176,14 @@ def accept_loss(
         )
 
 
-def _loss_text(state: ClusterStatus, name: str, lacking: int) -> str:
+def _loss_text(state: ClusterStatus, name: str, lacking: int, topic: dict[str, Any]) -> str:
     """Says what accepting the loss deletes, and names the seek if that would keep more rows."""
     text = f"{name} has {state.rows(name):,} rows. Those whose records the log lacks are deleted."
     if lacking:
         text += f" It lacks {lacking:,} records before its end."
     lags = (one for one in state.lags if one.collection == name)
-    if any(0 < one.next_offset < (one.begin_offset or 0) for one in lags):
+    begins = {(LOG_SOURCE, one["partition"]): one["begin"] for one in topic["partitions"]}
+    if any(0 < one.next_offset < begins.get((one.source, one.partition), 0) for one in lags):
         text += f" A seek would keep all present rows: {seek_past_gap(name, LOG_SOURCE)}."
     return text
 
@@ -245,6 +248,7 @@ def _described(channel: Channel, name: str) -> dict[str, Any]:
                 "partition": one.partition,
                 "generation": one.generation,
                 "begin": one.begin_offset,
+                "on_disk_from": max(one.begin_offset, one.local_offset),
                 "end": one.end_offset,
                 "expired": one.expired_offset,
                 "held_by": one.held_by,

@@ -59,8 +59,8 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
 @click.option(
     "--storage",
     metavar="STORE",
-    help="Like --checkpoints, and old segments move to STORE, with the disk as a cache. The log of "
-    "a collection with a key is trimmed.",
+    help="Like --checkpoints, and old segments, the log and the catalog go to STORE too. The disk "
+    "becomes a cache, and STORE alone can restore the server.",
 )
 @memory_option
 @gateway_options

@@ -207,6 +207,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Cluster.ChangeNode": Rule(_needs(OPERATE), is_change=True),
     "Cluster.SetAutoBalance": Rule(_needs(OPERATE), is_change=True),
     "Cluster.SetReplicas": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Cluster.GiveUpObjects": Rule(_needs(OPERATE), is_change=True),
     "Proof.Digest": Rule(_RECORDS, "collection"),
     "Proof.Probe": Rule(_RECORDS, "collection"),
     "Proof.CheckStored": Rule(_RECORDS, "collection"),

@@ -47,6 +47,8 @@ def status(message: query_pb2.StatusResponse, caller: Identity) -> None:
     others = [one for one in message.warnings if one not in hints]
     message.warnings[:] = [*others, *daily_index_hints(message.catalog.collections)]
     _of_collections(message.lags, caller)
+    if not caller.may(Right.OPERATE):
+        message.ClearField("saved")
     _keep(message.problems, lambda one: _sees_problem(one, caller))
     for leaf in message.leaves:
         _of_collections(leaf.shards, caller)
@@ -65,6 +67,7 @@ def cluster(message: cluster_pb2.DescribeClusterResponse, caller: Identity) -> N
     if not caller.may(Right.OPERATE):
         message.ClearField("leaves")
         message.ClearField("machine")
+        message.ClearField("saved")
 
 
 def collection(message: Any, caller: Identity) -> None:

@@ -3,24 +3,28 @@
 import asyncio
 import logging
 import time
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
-from functools import partial, reduce
+from functools import partial
 from pathlib import Path
 
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
-from alder.common_errors import unavailable
+from alder.common_errors import unavailable, unsupported
 from alder.config import NodeConfig, settings_from
 from alder.errors import AlderError
 from alder.v1 import backup_pb2
 from alder_common.backup import manifest
 from alder_common.backup.checkpoints import CheckpointRouter, Checkpoints, held_in
+from alder_common.backup.ownership import NOTE_FILE, forgotten_option
+from alder_common.backup.points import as_chunk
+from alder_common.backup.store import BackupStore
 from alder_common.cluster.source_reach import TailersReach
 from alder_common.interfaces.checkpoints import CONTROLLER
 from alder_common.interfaces.tiers import NodeDirectory
-from alder_common.records.erasures import Offsets, log_positions
+from alder_common.records.erasures import Offsets
 from alder_log import EmbeddedLog, LogSettings
+from alder_log.archive.reader import ArchiveReader
 from alder_log.erasing import Eraser
 from alder_log.guard import LogGuard, hold_copy
 from alder_log.trimming.trimmer import LogTrimmer
@@ -39,7 +43,10 @@ from alder_server.nodes.parts import (
     start,
     without_table,
 )
+from alder_server.nodes.process import FAIL
 from alder_server.nodes.security import Security, secure_node
+from alder_server.saving.contents import erased_until
+from alder_server.saving.saver import Saver
 from controller.catalog import Store
 from controller.election.shared_catalog import SharedCatalog
 from controller.election.term import Term
@@ -63,9 +70,12 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     security = await secure_node(stack, config)
 
     async def lead_for(stack: AsyncExitStack, term: Term) -> Leading:
-        log = log_of(data, config.log, log_settings, term.holds)
+        log = log_of(data, config.log, log_settings, term.holds, _archive(stack, config.storage))
         await start(stack, log.start, log.close)
         controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
+        # The election has decided that this controller takes the store over.
+        (data / NOTE_FILE).unlink(missing_ok=True)
+        await _start_saving(stack, data, controller, log, settings, lambda _: None)
         return await _lead(stack, data, controller, log, security)
 
     if config.catalog:
@@ -73,7 +83,9 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         elected = ElectedController(config, settings.leader_lease_s, lead_for, security.server())
         address = await elected.start(stack)
     else:
-        controller, log = await control_plane(stack, data, settings, log_settings, config.log)
+        controller, log = await control_plane(
+            stack, data, settings, log_settings, config.log, config.storage
+        )
         leading = await _lead(stack, data, controller, log, security)
         await metrics(stack, config, keepers=leading.keepers)
         address = await serve(stack, config.listen, leading.services, security.server())
@@ -111,7 +123,7 @@ async def start_jobs(
     reach: TailersReach,
 ) -> Cluster:
     """Starts the controller's background work: trimming, jobs for shards, and erasures."""
-    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory)
+    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory, controller.grace_us)
     cluster = controller.cluster(directory, reach)
     erase_log = partial(_erase, log.eraser, data) if log.eraser else None
     erasures = controller.erasure_jobs(cluster, erase_log)
@@ -135,10 +147,11 @@ async def control_plane(
     settings: ControllerSettings,
     log_settings: LogSettings,
     log_url: str = "",
+    storage: str = "",
 ) -> tuple[Controller, EmbeddedLog]:
     """Starts a controller and its log, with the catalog stored in the directory ``data``."""
     await _prepare_directory(data)
-    log = log_of(data, log_url, log_settings)
+    log = log_of(data, log_url, log_settings, archive=_archive(stack, storage))
     await start(stack, log.start, log.close)
     catalog = data / manifest.CATALOG_FILE
     if not log_url and log.has_topics and not catalog.exists():
@@ -148,7 +161,37 @@ async def control_plane(
             "If you have no backup, create the missing file as an empty file, delete the data of "
             "the leaves, and create the collections again; they reload their records from the log"
         )
-    return await _controller(stack, catalog, log, settings, log_url), log
+    controller = await _controller(stack, catalog, log, settings, log_url)
+    await _start_saving(stack, data, controller, log, settings, FAIL.get())
+    return controller, log
+
+
+def _archive(stack: AsyncExitStack, storage: str) -> ArchiveReader | None:
+    if not storage:
+        return None
+    # Rounds and tailers try again by themselves, and many retries here would hide a failure.
+    archive = ArchiveReader(BackupStore(storage, retries=3))
+    stack.callback(archive.close)
+    return archive
+
+
+async def _start_saving(
+    stack: AsyncExitStack,
+    data: Path,
+    controller: Controller,
+    log: EmbeddedLog,
+    settings: ControllerSettings,
+    stop: Callable[[Exception], None],
+) -> None:
+    """Claims the store before a leaf can write to it. Raises AlderError if this must not run."""
+    if log.archive:
+        saver = Saver(log.archive, data, controller, log, settings.deletion_grace_s, stop)
+        await start(stack, saver.start, saver.close)
+        controller.storage = saver
+    elif controller.snapshot.identity.has_storage or any(
+        one.objects for topic in log.topics.by_name.values() for one in topic.partitions
+    ):
+        raise forgotten_option(data)
 
 
 async def _prepare_directory(data: Path) -> None:
@@ -187,11 +230,19 @@ async def control_checkpoints(
         except AlderError as error:  # A full disk or catalog must not prevent the backup.
             logger.warning("receipts of erasures will not name this backup: %s", error)
         snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)
-        topics = await log.checkpoint(target / manifest.LOG)
+        topics, objects = await log.checkpoint(target / manifest.LOG)
         checkpoint = backup_pb2.Checkpoint(catalog=snapshot.to_proto())
-        checkpoint.parts.add(directory="")
+        url = log.archive.store.url if log.archive else ""
+        checkpoint.parts.add(directory="", storage=url)
         if (target / manifest.LOG).exists():
-            checkpoint.parts.add(directory=manifest.LOG)
+            checkpoint.parts.add(
+                directory=manifest.LOG, objects=map(as_chunk, objects), storage=url
+            )
+        if objects and not request.knows_objects:
+            raise unsupported(
+                "the log has records in object storage, which the caller's version of Alder would "
+                "leave out; upgrade it"
+            )
         for name in topics.keys() & snapshot.collections.keys():
             topic = checkpoint.topics[name]
             topic.paused = snapshot.collections[name].source(LOG_SOURCE).paused
@@ -201,12 +252,11 @@ async def control_checkpoints(
             end = PositionVector.from_proto(topic.end)
             # The copied log may have erasures that the copied catalog lacks.
             now = controller.snapshot.collections.get(name, snapshot.collections[name])
-            erased = (log_positions(one.log_ends) if one.log_ends else end for one in now.erasures)
-            topic.erased.CopyFrom(
-                reduce(PositionVector.merged, erased, PositionVector()).to_proto()
-            )
+            topic.erased.CopyFrom(erased_until(now, end).to_proto())
         return checkpoint
 
-    checkpoints = Checkpoints(data, take)
+    checkpoints = Checkpoints(
+        data, take, read_segment=log.archive.read_range if log.archive else None
+    )
     await start(stack, checkpoints.start, checkpoints.close)
     return checkpoints

@@ -11,6 +11,7 @@ from alder_common.backup import manifest
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import LogClient
 from alder_log import EmbeddedLog, LogSettings
+from alder_log.archive.reader import ArchiveReader
 from alder_log.guard import topic_of
 from alder_log.kafka.client import KafkaLogClient
 from alder_log.kafka.storage import KafkaPlace
@@ -18,7 +19,11 @@ from alder_log.kafka.url import LogUrl, is_in_kafka, new_topic_id
 
 
 def log_of(
-    data: Path, url: str, settings: LogSettings, leads: Callable[[], bool] = lambda: True
+    data: Path,
+    url: str,
+    settings: LogSettings,
+    leads: Callable[[], bool] = lambda: True,
+    archive: ArchiveReader | None = None,
 ) -> EmbeddedLog:
     """Creates a controller's log: in Kafka if ``url`` is set, and otherwise on disk in ``data``.
 
@@ -26,9 +31,9 @@ def log_of(
     writes.
     """
     if not url:
-        return EmbeddedLog(data / manifest.LOG, _now_us, settings)
+        return EmbeddedLog(data / manifest.LOG, _now_us, settings, archive=archive)
     place = KafkaPlace(LogUrl.parse(url), settings, leads)
-    return EmbeddedLog(place, _now_us, settings, new_topic_id)
+    return EmbeddedLog(place, _now_us, settings, new_topic_id, archive)
 
 
 def with_kafka(

@@ -28,6 +28,7 @@ from alder_server.nodes.parts import (
     start,
     without_table,
 )
+from alder_server.nodes.process import FAIL
 from alder_server.nodes.readiness import Readiness
 from alder_server.nodes.security import secure_node
 from alder_server.nodes.watched_process import watch_process
@@ -57,6 +58,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         peers=directory,
         checkpoints=config.checkpoints,
         storage=config.storage,
+        fail=FAIL.get(),
     )
     await start(stack, leaf.start, leaf.close)
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)

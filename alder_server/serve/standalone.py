@@ -43,6 +43,7 @@ from alder_server.nodes.parts import (
     follow,
     start,
 )
+from alder_server.nodes.process import FAIL
 from alder_server.nodes.security import Security, metrics_token_file, secure, warnings_of
 from alder_server.nodes.watched_process import watch_process
 from controller.jobs.service import Cluster
@@ -74,7 +75,7 @@ class StandaloneSettings:
     checkpoints: str = ""
     """The directory or bucket in which the leaves store regular checkpoints; empty for none."""
     storage: str = ""
-    """Like ``checkpoints``, and the leaves also move their old segments there."""
+    """Like ``checkpoints``, and it also takes old segments, the log and the catalog."""
 
     def __post_init__(self) -> None:
         IndexRules(self.aggregator.index_rules)  # Report an error before any process is started.
@@ -186,7 +187,9 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
 async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts:
     """Starts the log, the catalog, the leaves and the tailer."""
     data, settings = server.data, server.settings
-    controller, log = await control_plane(stack, data, settings.controller, settings.log)
+    controller, log = await control_plane(
+        stack, data, settings.controller, settings.log, storage=settings.storage
+    )
     catalog: CatalogClient = controller
     follower = await follow(stack, catalog)
     directory = Directory(follower)
@@ -207,6 +210,7 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
             peers=directory,
             checkpoints=settings.checkpoints,
             storage=settings.storage,
+            fail=FAIL.get(),
         )
         directory.add_leaf(node.node_id, leaf, leaf.prover)
         directory.add_checkpoints(node.node_id, leaf.checkpoints)

@@ -1,5 +1,6 @@
 """Old segments in object storage: SeaweedFS behind a proxy that adds 30 ms, and a small disk."""
 
+import json
 import os
 import time
 from collections.abc import Mapping, Sequence
@@ -25,6 +26,7 @@ _FIRST_EVENTS: Final = 1_000
 _COUNTED_DELAY_S: Final = 0.25
 """Rounds are counted at a delay that is longer than it takes to send all requests of one."""
 _BATCH: Final = 5_000
+_SCATTERED: Final = 100
 _AGGREGATE: Final = (
     "SELECT commit.collection, min(time_us), max(time_us), count(*) FROM events "
     "WHERE commit.operation = 'create' AND time_us <> ? GROUP BY 1 ORDER BY 1"
@@ -65,6 +67,7 @@ def queries(world: World) -> Row:
         _compare_sizes(row, servers, proxy)
         _compare_recent(row, servers, proxy, events)
         _compare_lookups(row, servers, proxy, world.events(events))
+        _compare_scattered(row, servers, proxy, world.events(events))
         _compare_aggregates(row, servers, proxy, options.cold_runs)
         _add_replica(row, servers["tiered"])
     return row
@@ -191,6 +194,26 @@ def _compare_lookups(row: Row, servers: Mapping[str, Alder], proxy: SlowProxy, f
             what, "rounds", count, verdicts=[at_most(f"<= {rounds_max}", count, rounds_max, 1)]
         )
         row.compare(what, "requests", len(measured[1]))
+
+
+def _compare_scattered(
+    row: Row, servers: Mapping[str, Alder], proxy: SlowProxy, file: Path
+) -> None:
+    times_us = []
+    with file.open("rb") as lines:
+        for number in range(_SCATTERED):
+            lines.seek(file.stat().st_size * number // _SCATTERED)
+            lines.readline()
+            times_us.append(json.loads(lines.readline())["time_us"])
+    _restart(servers, proxy, is_cold=True)
+    sql = f"SELECT _doc FROM events WHERE time_us IN ({', '.join(map(str, times_us[1:]))}, ?)"
+    runs, what = _once(servers, f"{sql} ORDER BY time_us", times_us[0]), "100 scattered documents"
+    reads, leaves = proxy.reads(), servers["tiered"].plain.status().leaves
+    _compare_times(row, f"{what}, cold", runs, None)
+    stored = sum(one.storage.stored_bytes for one in leaves if one.storage)
+    share = 100 * sum(one.size_bytes for one in reads) / stored
+    row.compare(what, "% of the segments", share, verdicts=[at_most("<= 5", share, 5, 1)])
+    row.compare(what, "requests", len(reads))
 
 
 def _compare_aggregates(

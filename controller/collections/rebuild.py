@@ -132,6 +132,7 @@ def copy_of(state: CatalogState, wanted: Collection) -> Collection:
         topic=wanted.name,
         rules=RULES_NEWEST,
         verdicts=(),
+        lost_objects=(),
     )
 
 

@@ -17,11 +17,13 @@ from alder.v1.election_pb2 import StoredCatalog
 from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from controller.changes import CatalogState
 
-SHARED_FORMAT: Final = 4
-"""The format version of a catalog that has copies of database tables.
+SHARED_FORMAT: Final = 5
+"""The format version of a catalog that has the server's identity.
 
 Older releases reject each later version. Otherwise they would silently drop what it adds.
 """
+_WITH_COPIES: Final = 4
+"""The format version of a catalog that has copies of database tables, but no identity."""
 _WITH_ALERTS: Final = 3
 """The format version of a catalog that has alerts, but no copies."""
 _WITH_ACCESS: Final = 2
@@ -77,8 +79,10 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
 
 
 def _format_of(state: CatalogState) -> int:
-    if any(one.table for one in state.snapshot.collections.values()):
+    if state.snapshot.identity.name:
         return SHARED_FORMAT
+    if any(one.table for one in state.snapshot.collections.values()):
+        return _WITH_COPIES
     return _WITH_ALERTS if state.alerts else _WITH_ACCESS if state.snapshot.access else _FIRST
 
 

@@ -26,6 +26,7 @@ from controller.alerts import edits as alerts
 from controller.catalog import Catalog
 from controller.changes import CatalogState, Change
 from controller.collections import erasures
+from controller.jobs.storage import Storage
 from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
 
@@ -48,6 +49,7 @@ class ErasureJobs:
     survey: Survey
     log: LogClient
     erase_log: EraseLog | None
+    storage: Storage | None = None
     _loops: Supervisor = field(default_factory=Supervisor)
     _erased: set[tuple[str, int]] = field(default_factory=set)
     """The topic and number of the running erasures whose records are gone from the log."""
@@ -109,6 +111,8 @@ class ErasureJobs:
         ):
             records = RecordSet.union(RecordSet.decode(one.records) for one in new)
             await self.erase_log(topic_id, records.of_log)
+            if self.storage:
+                await self.storage.erase(topic_id, records.of_log)
             self._erased.update((topic_id, one.number) for one in new)
         snapshot = self.catalog.state.snapshot
         if not (readers := erasures.readers_of(snapshot, collection)):
@@ -122,7 +126,10 @@ class ErasureJobs:
                 if _now_us() - erasure.started_us > _QUIET_US:
                     await self._put(collection, erasure, replace(erasure, waits_for=waits_for))
             else:
-                others = list(dict.fromkeys(_out_of_reach(snapshot, collection, reports)))
+                others = list(_out_of_reach(snapshot, collection, reports))
+                if self.storage:
+                    others += await self.storage.purge(collection, erasure.log_ends[0])
+                others = list(dict.fromkeys(others))
                 if not self.erase_log and RecordSet.decode(erasure.records).of_log:
                     others.append(f"the Kafka topic of the log of {collection.name}")
                 await self._put(

@@ -12,7 +12,7 @@ from alder.states.jobs import Job, JobKind
 from alder.v1 import cluster_pb2, common_pb2
 from alder_common.host.machine import THIS_HOST, machine_if
 from alder_common.tasks.supervisor import Supervisor
-from alder_common.telemetry.metrics import Sample
+from alder_common.telemetry.metrics import STORAGE_UNSAVED, Sample
 from controller import nodes
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
@@ -21,6 +21,7 @@ from controller.jobs.audit import Audit
 from controller.jobs.reconciler import Reconciler
 from controller.jobs.runner import JobRunner
 from controller.jobs.scheduling import steered
+from controller.jobs.storage import Storage, give_up
 from controller.jobs.submission import job_of_plan, submitted
 from controller.jobs.survey import Survey
 from controller.placement.forecast import forecast
@@ -42,7 +43,9 @@ class Cluster:
         survey: Survey,
         settings: PlacementSettings,
         node_problems: Callable[[], list[common_pb2.Problem]],
+        storage: Storage | None = None,
     ) -> None:
+        self._storage = storage
         self._catalog = catalog
         self.survey = survey
         self._settings = settings
@@ -52,8 +55,9 @@ class Cluster:
         self._loops = Supervisor()
 
     def problems(self) -> list[common_pb2.Problem]:
-        """The current problems of nodes, alerts, erasures and shards."""
-        return [*self._node_problems(), *self._audit.problems()]
+        """The current problems of nodes, alerts, erasures, shards and object storage."""
+        of_storage = self._storage.problems() if self._storage else ()
+        return [*self._node_problems(), *self._audit.problems(), *of_storage]
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
@@ -68,7 +72,10 @@ class Cluster:
 
     async def samples(self) -> list[Sample]:
         """Prometheus samples that describe the catalog."""
-        return list(catalog_samples(self._catalog.state))
+        samples = list(catalog_samples(self._catalog.state))
+        if self._storage:
+            samples.append(STORAGE_UNSAVED.of(self._storage.describe().unsaved_s))
+        return samples
 
     async def describe_cluster(
         self, request: cluster_pb2.DescribeClusterRequest, timeout_s: float | None = None
@@ -79,6 +86,7 @@ class Cluster:
             machine=await machine_if(request.with_machine),
             problems=self.problems(),
             controller_id=THIS_HOST.node,
+            saved=self._storage.describe() if self._storage else None,
         )
         if not request.only_problems:
             state = self._catalog.state
@@ -89,6 +97,13 @@ class Cluster:
             )
             response.MergeFrom(details)
         return response
+
+    async def give_up_objects(
+        self, request: cluster_pb2.GiveUpObjectsRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.GiveUpObjectsResponse:
+        """Goes on without a collection's lost objects. Raises AlderError."""
+        self._catalog.check_open()
+        return await give_up(request, self._catalog, self.survey, self._storage)
 
     async def plan_job(
         self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None

@@ -71,6 +71,11 @@ class ReplicaCalls:
             response.fragments.extend(self.activity.fragments(request.collection_id))
         if request.with_log_needs:
             await self.log_needs.add_to(response.replicas)
+        if request.with_lost_objects and self.tier:
+            for report in response.replicas:
+                lost = await self.tier.lost_objects((report.collection_id, report.shard))
+                report.lacks_objects = bool(lost)
+                response.lost_objects.update(lost)
         opened = {key: shard for key in keys if (shard := shards.get(key))}
         await asyncio.to_thread(self._measure, response, opened, request.with_digests)
         return response

@@ -159,9 +159,8 @@ class Uploads:
                 turn.stored_id, turn.missed = stored.backup_id, 0
         turn.missed += 1
         if has_erased or turn.missed > TURNS_PER_RANK * rank:
-            await self._store.upload(
-                self._node, name, placement.snapshot.revision, content, purged_until
-            )
+            revision, server = placement.snapshot.revision, placement.snapshot.identity.name
+            await self._store.upload(self._node, name, revision, content, purged_until, server)
         return name
 
     def _erased(self) -> dict[ShardKey, int]:

@@ -39,6 +39,7 @@ _MAGIC: Final = b"ALDERSG1"
 _KEY: Final = np.dtype([("column", ">u4"), ("part", "u1"), ("page", ">u4")])
 Notes = Mapping[str, frozenset[str]]
 """Facts that planning needs, which would otherwise be computed from a segment's blocks."""
+_GAP_BYTES_MIN: Final = 8 << 10
 Places = NDArray[np.intp]
 """Positions of blocks in a directory."""
 
@@ -127,9 +128,14 @@ class Layout:
         return places[self.directory.sizes[places].cumsum() <= size_bytes]
 
     def runs(self, places: Places, gap_bytes: int, bytes_max: int) -> list[tuple[int, int]]:
-        """Covers ascending blocks with ranges of places, which may include small gaps."""
+        """Covers ascending blocks with ranges of places, which may include small gaps.
+
+        A gap is no larger than a block beside it, or scattered rows would get whole columns.
+        """
         begins, ends = self.offsets[places], self.offsets[places + 1]
-        is_first = np.append(True, begins[1:] - ends[:-1] > gap_bytes)
+        beside = np.maximum((ends - begins)[1:], (ends - begins)[:-1])
+        gaps_max = np.minimum(np.maximum(beside, _GAP_BYTES_MIN), gap_bytes)
+        is_first = np.append(True, begins[1:] - ends[:-1] > gaps_max)
         parts = (begins - begins[is_first][is_first.cumsum() - 1]) // bytes_max
         is_first[1:] |= parts[1:] != parts[:-1]
         lasts = places[np.append(is_first[1:], True)]

@@ -26,7 +26,7 @@ from leaf.remote.requests import AT_ONCE, Request, Requests
 
 REQUEST_BYTES_MAX: Final = 4 << 20
 GAP_BYTES_MAX: Final = 128 << 10
-"""Two ranges with at most this much between them are requested as one."""
+"""Two ranges with more than this between them are never requested as one."""
 HELD_BYTES_MAX: Final = 64 << 20
 """Beyond this, a reading drops its oldest ranges."""
 _REQUEST_COST_BYTES: Final = 64 << 10

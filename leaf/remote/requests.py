@@ -8,7 +8,6 @@ import random
 import threading
 import time
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from math import inf
 from typing import Final
@@ -17,16 +16,16 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder_common.backup.objects import Objects
 from alder_common.backup.store import SEGMENTS
+from alder_common.tasks.daemon_threads import DaemonThreads
 from leaf.remote.range_cache import Counter, RangeCache
 
 AT_ONCE: Final = 64
-ATTEMPTS_MAX: Final = 6
 BACKOFF_S: Final = 0.03
-"""The pause before the second attempt. It doubles each time."""
+"""The pause before the second attempt. It doubles each time, up to ``_BACKOFF_S_MAX``."""
+_BACKOFF_S_MAX: Final = 0.5
 _HEDGE_S_MIN: Final = 0.1
 _HEDGE_FACTOR: Final = 4
-"""A request is sent a second time after it has taken this many times as long as usual."""
-_SLOW_BYTES_PER_S: Final = 4 << 20
+"""A request is sent a second time if it is silent for this many times as long as usual."""
 _POLL_S: Final = 0.05
 _DOWN_DIVISOR: Final = 5
 _DOWN_S: Final = 120.0
@@ -43,7 +42,10 @@ class Request:
     data: bytes = b""
     error: str = ""
     ended: threading.Event = field(default_factory=threading.Event)
-    sent_s: float = inf
+    progress_s: float = inf
+    """When it was sent, or last received bytes."""
+    cause: str = ""
+    """Why its last attempt has failed."""
     is_hedged: bool = False
 
     def fail(self, error: str) -> None:
@@ -57,18 +59,20 @@ class Requests:
     """The requests of one process to one store. Thread-safe."""
 
     def __init__(self, objects: Objects, url: str, cache: RangeCache, timeout_s: float) -> None:
-        """``cache`` keeps the statistics. ``timeout_s`` covers all attempts of a request."""
+        """``cache`` keeps the statistics. A request fails after ``timeout_s`` without progress."""
         self.url: Final = url
         self._objects = objects
         self._cache = cache
         self._timeout_s = timeout_s
-        self._threads = ThreadPoolExecutor(AT_ONCE, "leaf-fetch")
+        self._threads = DaemonThreads(AT_ONCE, "leaf-fetch")
         self._usual_s = _HEDGE_S_MIN
         self._answered_s = self._failed_s = -inf
+        self._is_closed = False
 
     def close(self) -> None:
         """Drops the requests that were not sent yet."""
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._is_closed = True
+        self._threads.shutdown()
 
     @property
     def seems_down(self) -> bool:
@@ -109,38 +113,50 @@ class Requests:
         )
 
     def _hurry(self, request: Request, waiting_since_s: float) -> None:
-        now_s, transfer_s = time.monotonic(), (request.end - request.begin) / _SLOW_BYTES_PER_S
         # A request may stay in the queue for as long as the store answers others.
-        since_s = min(request.sent_s, max(waiting_since_s, self._answered_s))
-        hedge_s = max(_HEDGE_S_MIN, _HEDGE_FACTOR * self._usual_s) + transfer_s
-        # Queries that wait for a store that is down would take all threads from other queries.
-        timeout_s = self._timeout_s / (_DOWN_DIVISOR if self.seems_down else 1)
-        if now_s - since_s > timeout_s + transfer_s:
-            request.fail(f"there was no response within {timeout_s:g} s")
-        elif not request.is_hedged and now_s - request.sent_s > hedge_s:
+        is_queued = request.progress_s == inf
+        since_s = max(waiting_since_s, self._answered_s) if is_queued else request.progress_s
+        silent_s = time.monotonic() - since_s
+        if silent_s > self._patience_s:
+            request.fail(request.cause or f"there was no response within {self._patience_s:g} s")
+        elif not (is_queued or request.is_hedged or request.cause) and silent_s > max(
+            _HEDGE_S_MIN, _HEDGE_FACTOR * self._usual_s
+        ):
             request.is_hedged = True
             self._threads.submit(self._attempt, request)
 
+    @property
+    def _patience_s(self) -> float:
+        """Queries that wait for a store that is down would take all threads from other queries."""
+        return self._timeout_s / (_DOWN_DIVISOR if self.seems_down else 1)
+
     def _send(self, request: Request) -> None:
-        request.sent_s, cause = time.monotonic(), "the request failed unexpectedly"
+        request.progress_s, pause_s, failing_s = time.monotonic(), BACKOFF_S, inf
         try:
-            for attempt in range(ATTEMPTS_MAX):
-                pause_s = attempt and BACKOFF_S * 2 ** (attempt - 1) * random.uniform(0.5, 1.5)
-                if request.ended.wait(pause_s):
-                    return
-                cause = self._attempt(request)
+            while not request.ended.is_set() and not self._is_closed:
+                request.cause = self._attempt(request)
+                # Answers that keep breaking off must not count as progress for ever.
+                failing_s = min(failing_s, time.monotonic())
+                if time.monotonic() - failing_s > self._patience_s:
+                    break
+                request.ended.wait(pause_s * random.uniform(0.5, 1.5))
+                pause_s = min(2 * pause_s, _BACKOFF_S_MAX)
         finally:
-            request.fail(cause)
+            request.fail(request.cause or "the request failed unexpectedly")
 
     def _attempt(self, request: Request) -> str:
         """Returns why the attempt has failed; empty if it has not."""
         key, begun_s = f"{SEGMENTS}/{request.name}", time.monotonic()
+
+        def progress() -> None:
+            request.progress_s = self._answered_s = time.monotonic()
+
         self._cache.count(Counter.REQUESTS)
         try:
-            data = self._objects.get_range(key, request.begin, request.end)
+            data = self._objects.get_range(key, request.begin, request.end, progress)
         except FileNotFoundError:
             cause = (
-                "the store has no such object (is `storage` the store that the leaf used before?)"
+                "the store has no such object (if `storage` is right, see `alder storage give-up`)"
             )
             request.fail(cause)
         except AlderError as error:

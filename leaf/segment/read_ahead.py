@@ -33,7 +33,7 @@ WINDOW_BYTES: Final = HELD_BYTES_MAX // 2
 STEP_BYTES_MAX: Final = WINDOW_BYTES // 2
 """Of a larger step, only the first pages of each column are requested ahead."""
 _MANY_ROWS: Final = 32
-"""For fewer rows, single pages of a dictionary cost less than all of it."""
+"""For fewer rows, or fewer than a dictionary has pages, single pages cost less than all."""
 _DOCUMENT_COLUMNS_MAX: Final = 200
 """If a segment has more columns, a few documents use only some of them."""
 _ELEMENTS_SHARE: Final = 16
@@ -167,7 +167,8 @@ def _places(step: Step, names: Iterable[str], layout: Layout) -> tuple[Places, i
         if name not in ordinary and count * _ELEMENTS_SHARE < segment.rows:
             continue
         if meta.coded:
-            pages = None if count >= _MANY_ROWS else _FIRST_PAGE
+            terms = layout.extent(meta.number, TERMS)
+            pages = None if count >= max(_MANY_ROWS, len(terms)) else _FIRST_PAGE
             extents.append(layout.extent(meta.number, TERMS, pages))
         if not segment.has_cached(name):
             rows = step.rows if name in ordinary else None

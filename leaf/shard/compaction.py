@@ -6,7 +6,7 @@ old segments. The blocks of an old segment are deleted when its last reader has 
 
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
@@ -108,6 +108,13 @@ class Compaction:
             change = without(view, self._replica.segments, is_obsolete, 0.5, oldest.ends)
         if gone or change:
             self._commit(gone, change, replaced)
+
+    def drop_lost(self, names: Container[str]) -> None:
+        """Drops the segments with these objects, and their rows. Raises as :meth:`purge`."""
+        segments = self._replica.view.segments
+        gone = {one.number for one in segments if (at := one.blocks.location) and at.name in names}
+        with self.archiving:
+            self._commit(gone, None, self._replica.tombstones_replaced)
 
     def archive_if_due(self) -> None:
         """Moves recent tombstones to the archive, if there are enough. Raises as :meth:`purge`."""

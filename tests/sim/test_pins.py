@@ -18,12 +18,11 @@ from shard_model import add, merge_now, seal_now, shard_at
 from alder.catalog.shards import Shard as Placed
 from alder.errors import AlderError, Reason
 from alder_common.backup.objects import DirectoryObjects
-from alder_common.backup.pins import Holder
+from alder_common.backup.pins import Holder, owner_of
 from alder_common.backup.pruning import Pruner
 from alder_common.backup.store import BackupStore
 from leaf.node.tier.checks import lacking
 from leaf.node.tier.leaf_pins import LeafPins
-from leaf.node.tier.release import owner_of
 from leaf.node.tier.uploader import Uploader
 from leaf.remote.reading import ObjectStorage
 
@@ -43,7 +42,7 @@ class Link:
     def __init__(self, world):
         self.world, self.is_dead = world, False
         self.store = BackupStore(str(world.root))
-        self.store.objects = self.store._for_uploads = self
+        self.store.objects = self
 
     def __getattr__(self, method):
         def request(*arguments):
@@ -176,7 +175,9 @@ class World:
 def test_no_needed_object_is_lost_and_no_other_stays(tmp_path, monkeypatch, seed):
     # Turns are nested, so the upload must run on the thread of its turn.
     monkeypatch.setattr(
-        Uploader, "_put", lambda self, name, data, _: self.store.put_segment(name, data)
+        Uploader,
+        "_put",
+        lambda self, name, data, _: self.store.objects.put(f"segments/{name}", data),
     )
     with closing(World(tmp_path, seed)) as world:
         for _ in range(50):

@@ -143,7 +143,15 @@ def _print_storage(state: ClusterStatus) -> None:
         click.echo()
         print_table(("leaf", "storage", *figures), rows, right=figures)
     others = {name for leaf in state.leaves if leaf.storage for name in leaf.storage.other_pins}
-    for name in sorted(others):
+    if saved := state.saved:
+        click.echo(f"the store has this server as {saved.server}")
+        click.echo(f"losing the disk would cost {saved.cost}")
+        for name in saved.other_servers:
+            click.echo(
+                f"the store also has the server {name}; if that is gone for good, run "
+                f"`alder storage forget {saved.url} {name}`"
+            )
+    for name in () if saved and saved.other_servers else sorted(others):
         click.echo(f"{name} belongs to another copy of this server, or to a former replica")
 
 
@@ -191,6 +199,7 @@ def _as_json(state: ClusterStatus) -> dict[str, object]:
             for one in state.machines
             for disk in one.disks
         ],
+        "saved": plain(state.saved),
         "problems": plain(state.problems),
         "unreachable": list(state.unreachable),
         "warnings": list(state.warnings),

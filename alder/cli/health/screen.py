@@ -25,7 +25,8 @@ def screen(state: ClusterStatus, width: int, height: int) -> list[str]:
     lines = _first(
         problem_lines(state) or [NO_PROBLEMS], width, max(height - _LINES_BELOW_PROBLEMS, 4)
     )
-    lines += ["", *textwrap.wrap(_nodes(state), width, subsequent_indent="  ", max_lines=2), ""]
+    lines += ["", *textwrap.wrap(_nodes(state), width, subsequent_indent="  ", max_lines=2)]
+    lines.append(f"Losing the disk would cost {state.saved.cost}." if state.saved else "")
     lines += _collections(state, width, max(height - len(lines) - 3, 2))
     lines.append("`alder status --all` shows everything.")
     return [_cut(line, width) for line in lines]

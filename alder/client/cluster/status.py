@@ -94,6 +94,27 @@ class StorageState:
 
 
 @dataclass(frozen=True, slots=True)
+class SavedState:
+    """What the loss of all disks would cost a server with object storage.
+
+    The store lacks ``unsaved_records`` of the log, and has all that is older than ``unsaved_s``.
+    """
+
+    url: str
+    server: str
+    unsaved_records: int
+    unsaved_s: float
+    other_servers: tuple[str, ...]
+
+    @property
+    def cost(self) -> str:
+        """The same in words."""
+        if not self.unsaved_s:
+            return "nothing"
+        return f"{self.unsaved_records:,} records, and {self.unsaved_s:,.0f} s of changes at most"
+
+
+@dataclass(frozen=True, slots=True)
 class LeafState:
     """A leaf (a node that stores shards) that answered the status request."""
 
@@ -111,7 +132,7 @@ class PartitionLag:
     end of the partition. ``lag_s`` is the lag in seconds: all shards have every record that is more
     than ``lag_s`` seconds old. ``applied_log_time_us`` is the log time of the last record that all
     shards have, in microseconds since 1970 UTC. ``begin_offset`` is the oldest offset that the log
-    still has; it is None for other sources.
+    has on its disk, while object storage may have earlier ones; it is None for other sources.
     """
 
     collection: str
@@ -239,6 +260,7 @@ class ClusterStatus:
     """Warnings about unsafe settings, each with its remedy."""
     machines: tuple[common_pb2.Machine, ...] = ()
     controllers: tuple[ControllerState, ...] = ()
+    saved: SavedState | None = None
 
     @classmethod
     def from_proto(cls, message: query_pb2.StatusResponse) -> "ClusterStatus":
@@ -270,6 +292,11 @@ class ClusterStatus:
             warnings=tuple(message.warnings),
             machines=tuple(message.machines),
             controllers=tuple(from_message(ControllerState, one) for one in message.controllers),
+            saved=from_message(
+                SavedState, message.saved, other_servers=tuple(message.saved.other_servers)
+            )
+            if message.HasField("saved")
+            else None,
         )
 
     def replicas(self, collection: str) -> dict[tuple[int, str], ShardState]:

@@ -11,19 +11,18 @@ from typing import Final
 from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder.v1.backup_pb2 import FileChunk
-from alder_common.backup.store import SEGMENTS, BackupStore
+from alder_common.backup.store import MARKER, SEGMENTS, BackupStore
 from leaf.format.segment_object import Layout, Location
 from leaf.remote.requests import Requests
 from leaf.segment.reader import Segment
 
 SAMPLES: Final = 16
 """How many objects one check reads from."""
-MARKER: Final = "STORAGE"
 _PROBES: Final = 3
 SAMPLE_BYTES: Final = 1 << 20
 _ADVICE: Final = (
     "check that `storage` is the store that the leaf used before; otherwise copy the object back "
-    "from a backup"
+    "from a backup, or see `alder storage give-up`"
 )
 
 
@@ -33,8 +32,11 @@ def as_chunks(objects: Iterable[Location]) -> list[FileChunk]:
 
 
 def lacking(store: BackupStore, objects: Iterable[Location]) -> list[str]:
-    """The names of the objects that are missing or have the wrong size."""
-    return [one.sha256 for one in store.lacking(as_chunks(objects))]
+    """The names of the objects that are missing or have the wrong size.
+
+    A copy of an old directory may need objects that are in their grace period. They come back.
+    """
+    return [one.sha256 for one in store.recovered_but(as_chunks(objects))]
 
 
 class SameStore:
@@ -48,15 +50,23 @@ class SameStore:
         self._store = store
         self._is_marked = False
 
-    def check(self, objects: Collection[str]) -> None:
-        """Raises AlderError(UNAVAILABLE) for another store, and the errors of the store."""
+    def check(self, objects: Collection[str], is_known: bool = False) -> None:
+        """Raises AlderError(UNAVAILABLE) for another store, and the errors of the store.
+
+        If it ``is_known`` by the server's record and is marked, it may also have lost objects.
+        """
         store = self._store
         if self._is_marked:
             if store.objects.size(MARKER) is None:
                 raise unavailable(f"{store.location}/{MARKER} is gone; is the store still mounted?")
             return
+        is_known = is_known and store.objects.size(MARKER) is not None
         some = random.sample(sorted(objects), min(len(objects), _PROBES))
-        if some and not any(store.objects.size(f"{SEGMENTS}/{name}") for name in some):
+        if (
+            some
+            and not is_known
+            and not any(store.objects.size(f"{SEGMENTS}/{name}") for name in some)
+        ):
             raise unavailable(f"{store.location} lacks the leaf's segments; {_ADVICE}")
         if store.objects.size(MARKER) is None:
             store.objects.put(MARKER, b"This store has the only copy of old rows of Alder.\n")

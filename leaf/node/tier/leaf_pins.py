@@ -13,12 +13,18 @@ from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder_common.backup.objects import make_directory, sync
-from alder_common.backup.pins import PINS, Holder, Owner, Pin, listed_pins, write_pin
+from alder_common.backup.pins import (
+    OWNERS,
+    PINS,
+    Holder,
+    Owner,
+    Pin,
+    listed_pins,
+    owner_of,
+    write_pin,
+)
 from alder_common.backup.store import BackupStore
-from leaf.node.tier.release import is_released, owner_of
-
-OWNERS: Final = "pinned"
-"""A folder of the leaf, with an empty file for each collection that it has written pins for."""
+from leaf.node.tier.release import is_released
 
 
 class LeafPins:
@@ -27,7 +33,9 @@ class LeafPins:
     def __init__(self, store: BackupStore, leaf: str, directory: Path) -> None:
         self._store = store
         self._leaf = leaf
-        self._owners = directory / OWNERS
+        self._directory = directory
+        self.copy_name = ""
+        """The name of a restored server, which has not written the pins that its original noted."""
         self._lock = threading.Lock()
         self._held: dict[Holder, Counter[str]] = defaultdict(Counter)
         self._holding = threading.Lock()
@@ -91,8 +99,7 @@ class LeafPins:
         """Deletes the pins of dropped replicas, and notices own pins that are lost or left over."""
 
         def is_needed(holder: Holder) -> bool:
-            successors = (one for one in self._only if _is_successor(one, holder))
-            return bool(self.held(holder)) or (has_files(holder) and not any(successors))
+            return bool(self.held(holder)) or has_files(holder)
 
         with self._lock:
             known, left = self._known(), []
@@ -119,6 +126,10 @@ class LeafPins:
             for key, (owner, shard, leaf), _ in self._listed or ()
             if owner[:2] in collections and (shard, leaf) not in placed.get(owner, ())
         }
+
+    @property
+    def _owners(self) -> Path:
+        return self._directory / OWNERS / self.copy_name
 
     def _write(self, holder: Holder, revision: int, segments: Collection[str]) -> None:
         if not (note := self._owners / str(holder.owner)).exists():
@@ -150,8 +161,3 @@ class LeafPins:
             with suppress(ValueError, TypeError):
                 found.add(Owner(*map(int, path.name.split("_"))))
         return found
-
-
-def _is_successor(new: Holder, old: Holder) -> bool:
-    """True for the same replica after a restore of the log and the catalog."""
-    return new != old and (new.owner[:2], new.shard) == (old.owner[:2], old.shard)

@@ -6,15 +6,9 @@ must have dropped it (invariant I10).
 
 from collections.abc import Callable, Container
 
-from alder.catalog.model import Collection, Snapshot
+from alder.catalog.model import Snapshot
 from alder.catalog.shards import ReplicaState
 from alder_common.backup.pins import Holder, Owner, Pin
-
-
-def owner_of(snapshot: Snapshot, collection: Collection) -> Owner:
-    """The name of a collection in pins."""
-    number = collection.collection_id
-    return Owner(snapshot.origins.of(number), number, collection.restore_id)
 
 
 def is_released(

@@ -11,19 +11,21 @@ import math
 import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
+from alder.catalog.model import Snapshot
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
-from alder_common.backup.pins import Holder, delete_restored_pin
+from alder_common.backup.ownership import NotOwner
+from alder_common.backup.pins import Holder, delete_restored_pin, owner_of
 from alder_common.backup.pruning import Pruner
 from alder_common.backup.store import BackupStore
 from alder_common.interfaces.health import problem_of
+from alder_common.tasks.daemon_threads import DaemonThreads
 from alder_common.tasks.supervisor import Supervisor
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.format.segment_object import Layout, Location
@@ -40,7 +42,7 @@ from leaf.node.tier.checks import (
 )
 from leaf.node.tier.disk_limit import DiskLimit
 from leaf.node.tier.leaf_pins import LeafPins
-from leaf.node.tier.release import owner_of
+from leaf.node.tier.owner import LeafOwner
 from leaf.node.tier.uploader import Uploader
 from leaf.remote.range_cache import Counter
 from leaf.remote.reading import ObjectStorage, Reading
@@ -50,6 +52,7 @@ from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
+_CLAIM_S_MAX: Final = 10.0
 
 
 class Tier:
@@ -64,15 +67,18 @@ class Tier:
         settings: LeafSettings,
         changed: Callable[[], None],
         suspect: Callable[[ShardKey], None],
+        fail: Callable[[Exception], None],
     ) -> None:
         self.store: Final = BackupStore(location, 1, settings.fetch_timeout_s)
         self._shards, self._storage, self._settings = shards, storage, settings
         self._directory, self._changed, self._suspect = directory, changed, suspect
         self._pins = LeafPins(self.store, shards.node_id, directory)
         self._uploader = Uploader(self.store, self._pins, storage.cache, settings.fetch_timeout_s)
-        self._same_store = SameStore(self.store)
+        self._same_store, self._fail = SameStore(self.store), fail
+        interval_s = settings.checkpoint_interval_s
+        self._owner = LeafOwner(self.store, shards.node_id, directory, interval_s)
         self._pruner = Pruner(self.store)
-        self._threads = ThreadPoolExecutor(4, "leaf-storage")
+        self._threads = DaemonThreads(4, "leaf-storage")
         self._disk = DiskLimit(directory, storage.cache, settings)
         self._purged: dict[ShardKey, int] = {}
         self._failures: dict[str, tuple[AlderError, float]] = {}
@@ -82,6 +88,16 @@ class Tier:
         """The leaf's replicas, and those that it has yet to delete, at the last release."""
         self._cached: set[str] | None = None
         """The objects that the cache may have ranges of."""
+
+    async def claim(self, snapshot: Snapshot) -> None:
+        """Raises NotOwner if the store says at once that this directory must not use it."""
+        try:
+            async with asyncio.timeout(_CLAIM_S_MAX):
+                await self._run(partial(self._owner.check, snapshot))
+        except NotOwner:
+            raise
+        except (AlderError, TimeoutError) as error:
+            logger.debug("the store is claimed later: %s", error)
 
     async def start(self, loops: Supervisor) -> None:
         """Starts the background work, after the shards have been opened."""
@@ -95,7 +111,7 @@ class Tier:
         """Ends the threads, after the loops have ended and the shards have been closed."""
         self._storage.close()
         self._pruner.stopping.set()
-        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._threads.shutdown()
 
     async def _offload_forever(self) -> None:
         while True:
@@ -109,6 +125,7 @@ class Tier:
 
     async def _pin_forever(self) -> None:
         while True:
+            await self._try("lost objects", self._drop_given_up)
             await self._try("pins", self._tend_pins)
             is_failing = "objects" in self._failures or self._storage.cache[Counter.SUSPECT_NAME]
             if is_failing or time.monotonic() - self._checked_s >= self._check_every_s:
@@ -130,8 +147,24 @@ class Tier:
             yield
 
     async def check_store(self) -> None:
-        """Raises AlderError(UNAVAILABLE) unless the store is the one with the leaf's objects."""
-        await self._run(partial(self._same_store.check, self._objects()))
+        """Raises AlderError unless the store has the leaf's objects, and the leaf may write."""
+        snapshot = self._shards.placement.snapshot
+        identity = snapshot.identity
+        try:
+            await self._run(partial(self._owner.check, snapshot))
+        except NotOwner as error:
+            self._fail(error)
+            raise
+        self._pins.copy_name = identity.name if identity.is_restored else ""
+        await self._run(partial(self._same_store.check, self._objects(), identity.has_storage))
+
+    async def lost_objects(self, key: ShardKey) -> dict[str, int]:
+        """The rows in each of a replica's objects that the store lacks. Raises UNAVAILABLE."""
+        await self._run(partial(self._owner.check, self._shards.placement.snapshot))
+        segments = shard.view.segments if (shard := self._shards.get(key)) else ()
+        rows = {one.blocks.location: one.rows for one in segments if one.blocks.location}
+        absent = await self._run(partial(lacking, self.store, rows))
+        return {one.name: count for one, count in rows.items() if one.name in absent}
 
     def _objects(self) -> set[str]:
         return set().union(*(one.objects() for one in self._shards.all().values()))
@@ -269,6 +302,16 @@ class Tier:
 
     async def _tend_cache(self) -> None:
         await self._run(partial(self._disk.measure, list(self._shards.all().values())))
+
+    async def _drop_given_up(self) -> None:
+        for key, collection in list(self._shards.owned().items()):
+            with self._shards.using([key] if collection.lost_objects else []) as held:
+                for shard in held.values():
+                    places = (one.blocks.location for one in shard.view.segments)
+                    if any(one and one.name in collection.lost_objects for one in places):
+                        drop = partial(shard.compaction.drop_lost, collection.lost_objects)
+                        await self._run(drop, uses_shard=True)
+                        self._changed()
 
     async def _tend_pins(self) -> None:
         # An empty replica may be on the wrong disk, and the right one may come back.

@@ -2,7 +2,6 @@
 
 import io
 import tempfile
-import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
@@ -15,7 +14,8 @@ import numpy as np
 from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder_common.backup.pins import Holder
-from alder_common.backup.store import BackupStore, mapped
+from alder_common.backup.store import MARKER, SEGMENTS, BackupStore, mapped
+from alder_common.tasks.daemon_threads import DaemonThreads
 from leaf.format.keyspace import SegmentEntry
 from leaf.format.segment_object import Layout, Location
 from leaf.node.tier.leaf_pins import LeafPins
@@ -23,11 +23,11 @@ from leaf.remote.range_cache import RangeCache
 from leaf.remote.reading import REQUEST_BYTES_MAX
 from leaf.shard.shard import Shard
 
-UPLOAD_BYTES_PER_S_MIN: Final = 2 << 20
-"""An upload may take ``timeout_s``, plus the time that it needs at this rate."""
 IN_MEMORY_BYTES_MAX: Final = 256 << 20
 """A larger object is put together in a file. A leaf with such segments has a large disk."""
 _POLL_S: Final = 0.1
+_PROBE_FACTOR: Final = 2
+"""The answer to a probe may take so many timeouts, because the upload fills the link."""
 
 
 @dataclass(eq=False, repr=False)
@@ -38,12 +38,13 @@ class Uploader:
     pins: LeafPins
     cache: RangeCache
     timeout_s: float
-    _abandoned: list[threading.Thread] = field(default_factory=list)
+    _abandoned: dict[str, Future[None]] = field(default_factory=dict)
+    _threads: DaemonThreads = field(default_factory=lambda: DaemonThreads(64, "leaf-upload"))
 
     @property
     def has_abandoned(self) -> bool:
         """True while an upload that was given up may still create an object."""
-        return any(one.is_alive() for one in self._abandoned)
+        return not all(one.done() for one in self._abandoned.values())
 
     def offload(
         self,
@@ -80,29 +81,34 @@ class Uploader:
                 self.cache.put(layout, range(first, end), data, evicts=False)
 
     def _put(self, name: str, content: memoryview, check: Callable[[], None]) -> None:
-        """Uploads on a thread that can be left behind, so that a hanging store holds no shard."""
-        outcome = Future[None]()
+        """Uploads on a thread that can be left behind, so that a hanging store holds no shard.
 
-        def put() -> None:
-            try:
-                self.store.put_segment(name, content)
-                outcome.set_result(None)
-            except (AlderError, OSError) as error:
-                outcome.set_exception(error)
-
-        thread = threading.Thread(target=put, name="leaf-upload", daemon=True)
-        self._abandoned = [one for one in self._abandoned if one.is_alive()]
-        limit_s = self.timeout_s + len(content) / UPLOAD_BYTES_PER_S_MIN
-        until_s = time.monotonic() + limit_s
-        thread.start()
+        An upload shows no progress, so it counts as going on while the store answers others.
+        """
+        # An upload that was given up may still be running, or have arrived since.
+        key, earlier = f"{SEGMENTS}/{name}", self._abandoned.get(name)
+        if earlier and earlier.done() and self.store.objects.size(key) == len(content):
+            return
+        self._abandoned = {one: put for one, put in self._abandoned.items() if not put.done()}
+        outcome = self._abandoned.get(name) or self._threads.submit(
+            self.store.objects.put, key, content
+        )
+        probe_s = time.monotonic() + self.timeout_s
         try:
             while not wait([outcome], _POLL_S).done:
                 check()
-                if time.monotonic() > until_s:
-                    raise unavailable(
-                        f"{self.store.location} took over {limit_s:.0f} s for a segment"
-                    )
+                if time.monotonic() > probe_s:
+                    self._probe(check)
+                    probe_s = time.monotonic() + self.timeout_s
         except AlderError:
-            self._abandoned = [*self._abandoned, thread]
+            self._abandoned = {**self._abandoned, name: outcome}
             raise
         outcome.result()
+
+    def _probe(self, check: Callable[[], None]) -> None:
+        answer = self._threads.submit(self.store.objects.size, MARKER)
+        until_s = time.monotonic() + _PROBE_FACTOR * self.timeout_s
+        while not wait([answer], _POLL_S).done and time.monotonic() < until_s:
+            check()
+        if not answer.done() or answer.exception():
+            raise unavailable(f"{self.store.location} does not respond during an upload")

@@ -60,7 +60,7 @@ async def back_up(root: Path, server: Server) -> BackupStore:
 
 
 async def restore(store: BackupStore, data: Path, **to: PositionVector) -> None:
-    await asyncio.to_thread(restoring.restore, store, None, data, [], to, False, len)
+    await asyncio.to_thread(restoring.restore, store, data, restoring.Request(to=to), len)
 
 
 @pytest.mark.parametrize("loss", ["disk", "disk, and the store for a while", "leaf"])
@@ -79,7 +79,7 @@ def test_the_only_replica_is_fully_recovered_although_the_log_is_truncated(
             await patiently(lambda: user.append(server, 30))
             await patiently(lambda: user.ask(server))
             log = server.parts.log
-            await log._change(log._writes.truncate, log.topics.by_name["t"].partitions[0], 200)
+            await log.exclusively(log._writes.truncate, log.topics.by_name["t"].partitions[0], 200)
         shutil.rmtree(tmp_path / "data/leaf-1")
         if "store" in loss:
             store.rename(tmp_path / "away")

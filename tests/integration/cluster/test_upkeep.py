@@ -32,7 +32,7 @@ async def server_with(data: Path, leaves: str, **placement: float):
 
 async def expire_log(server: Server, offset: int) -> None:
     log = server.parts.log
-    await log._change(log._writes.truncate, log.topics.by_name["t"].partitions[0], offset)
+    await log.exclusively(log._writes.truncate, log.topics.by_name["t"].partitions[0], offset)
 
 
 async def filled(server: Server, keyed: bool = True) -> User:

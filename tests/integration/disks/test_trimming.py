@@ -22,7 +22,7 @@ from alder.client import Error
 from alder.v1 import catalog_pb2, log_pb2, query_pb2
 from alder_common.backup.create import Backup
 from alder_common.backup.store import BackupStore
-from alder_server.restoring import restore
+from alder_server.restoring import Request, restore
 from controller.changes import PutCollection
 from controller.store import CatalogStore
 
@@ -376,7 +376,7 @@ def test_a_backup_starts_over_if_the_log_passes_its_shards(stream: Stream) -> No
 
     stream.life(scenario)
     shutil.rmtree(stream.root / "data")
-    restore(store, None, stream.root / "data", [], {}, False, len)
+    restore(store, stream.root / "data", Request(), len)
     stream.life(stream.check)
 
 
@@ -392,7 +392,7 @@ def test_a_leaf_from_an_older_backup_skips_what_has_expired_since(stream: Stream
 
     stream.life(scenario)
     shutil.rmtree(stream.root / "data" / "leaf-0")
-    restore(store, None, stream.root / "data", ["leaf-0"], {}, False, len)
+    restore(store, stream.root / "data", Request(only=["leaf-0"]), len)
     stream.life(stream.check)
 
 

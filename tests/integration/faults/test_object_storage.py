@@ -2,7 +2,6 @@
 
 import json
 import random
-import re
 import shutil
 import subprocess
 import threading
@@ -294,36 +293,13 @@ def test_retention_deletes_objects(tmp_path):
         eventually(are_gone, "expiry")
 
 
-def test_the_log_of_a_keyed_collection_is_trimmed(tmp_path):
-    with serving(tmp_path, tmp_path / "store") as (deployment, connection):
-        deployment.stop()
-        with (tmp_path / "serve.toml").open("a") as config:
-            config.write("\n[log]\ntrim_interval_s = 0.2\n")
-        deployment.start()
-        eventually(connection.status, "the start", alder.Error)
-        fill(connection, key_path="n")
-        connection.create_collection("plain", shards=1, log_partitions=1)
-
-        def begins():
-            found = {}
-            for name in ("t", "plain"):
-                connection.append(name, map(document, range(100)))
-                status = deployment.alder("log", "status", name, "--format", "json").stdout
-                found[name] = int(re.search(r'"begin": (\d+)', status)[1])
-            return found
-
-        eventually(lambda: begins()["t"] >= ROWS, "the trimming")
-        assert not begins()["plain"]
-        assert has_all(connection)
-
-
 @pytest.mark.parametrize("backups", ["store", "elsewhere"])
 def test_a_backup_has_the_objects_and_a_restored_server_has_its_own_pins(tmp_path, backups):
     store, copy = tmp_path / "store", tmp_path / "copy"
     with serving(tmp_path / "original", store) as (deployment, connection):
         fill(connection)
         assert deployment.alder("backup", "create", str(tmp_path / backups)).returncode == 0
-        restore = "backup", "restore", tmp_path / backups, "--data", copy / "data"
+        restore = "backup", "restore", tmp_path / backups, "--id", "1", "--data", copy / "data"
         if backups == "elsewhere":
             assert "add --storage" in run(*restore).stderr
             restore = *restore, "--storage", (store := tmp_path / "new")
@@ -336,7 +312,7 @@ def test_a_backup_has_the_objects_and_a_restored_server_has_its_own_pins(tmp_pat
                 eventually(lambda: restored.status().leaves[0].storage.other_pins, "the listing")
             restored.drop_collection("t")
             left = int(backups == "store")
-            eventually(lambda: len(list(store.glob("pins/*/*"))) == left, "the drop")
+            eventually(lambda: len(listed_pins(BackupStore(str(store)))) == left, "the drop")
             Pruner(BackupStore(str(store))).delete_all_unused(print)
         assert has_all(connection)
 
@@ -356,3 +332,15 @@ def test_s3proxy_serves_as_object_storage(tmp_path, monkeypatch):
             eventually(lambda: not BackupStore("s3://alder/t").segment_sizes(), "pruning")
     finally:
         server.kill()
+
+
+def test_a_hanging_store_does_not_hold_up_a_stop(tmp_path, proxy):
+    with serving(tmp_path, proxy.store.location, fetch_timeout_s=10 * WAIT_S_MAX) as (
+        _,
+        connection,
+    ):
+        fill(connection)
+        hanging = []
+        proxy.fault = lambda *request: hanging.append(request) or Fault.SILENT
+        connection.append("t", map(document, range(ROWS, 2 * ROWS)))
+        eventually(lambda: len(hanging) > 2, "hanging requests")

@@ -14,7 +14,7 @@ from waiting import eventually
 from alder.client import Error
 from alder.v1 import cluster_pb2
 from alder_common.backup.store import BackupStore
-from alder_server.restoring import restore
+from alder_server.restoring import Request, restore
 
 CONTROLLERS = ("controller-0", "controller-1")
 
@@ -116,7 +116,7 @@ def test_a_backup_of_the_catalog_is_restored_under_a_new_prefix(cluster):
     for process in deployment.processes.values():
         process.kill()
     first = deployment.processes[CONTROLLERS[0]]
-    restore(BackupStore(backups), None, root / first.name, ["catalog"], {}, False, print)
+    restore(BackupStore(backups), root / first.name, Request(only=["catalog"]), print)
     with pytest.raises(AssertionError, match=r"there is a catalog in .*, and one in etcd"):
         first.start()
     file = root / f"{first.name}.toml"

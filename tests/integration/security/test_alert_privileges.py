@@ -21,7 +21,7 @@ from alder.v1 import alert_pb2, catalog_pb2, query_pb2
 from alder_common.backup.store import BackupStore
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import catalog_client, query_client
-from alder_server.restoring import restore
+from alder_server.restoring import Request, restore
 from alder_server.serve.standalone import StandaloneSettings
 
 
@@ -156,7 +156,7 @@ def test_a_restored_alert_continues_once_its_host_is_allowed(server, hooks, tmp_
     server.alder("backup", "create", str(tmp_path / "store")).check_returncode()
     server.admin.append("t", [{"n": 30}])
     assert inbox.next()["sequence"] == 2
-    restore(BackupStore(str(tmp_path / "store")), None, tmp_path / "data", [], {}, False, print)
+    restore(BackupStore(str(tmp_path / "store")), tmp_path / "data", Request(), print)
     with listening(tmp_path, auth=True) as copy, copy.connect() as db:
         db.append("t", [{"n": 31}])
         eventually(lambda: "webhook_hosts" in str(shown(db, "saved")), "the refusal")

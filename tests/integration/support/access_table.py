@@ -39,7 +39,7 @@ _RPCS = {
     "Checkpoints": {"Hold ReadChunk": BACKUP},
     "Cluster": {
         "SetReplicas": OPERATE,
-        "DescribeCluster ChangeNode SetAutoBalance": OPERATE_ALL,
+        "DescribeCluster ChangeNode SetAutoBalance GiveUpObjects": OPERATE_ALL,
         "PlanJob SubmitJob ListJobs ChangeJob": OPERATE_ALL,
     },
     "Leaf": {

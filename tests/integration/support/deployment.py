@@ -23,6 +23,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.client import Connection, connect
 
 QUERY_PROCESSES = int(os.environ.get("ALDER_TEST_QUERY_PROCESSES", sys.platform == "linux"))
+QUICK_SAVING = "\n[log]\ntrim_interval_s = 0.2\n"
 
 
 @dataclass
@@ -162,7 +163,7 @@ def standalone(
     port = free_port()
     config = root / "serve.toml"
     tailer = "\n[tailer]\n" + _toml(tailer_settings or {})
-    config.write_text("[leaf]\n" + _toml(leaf_settings) + tailer)
+    config.write_text("[leaf]\n" + _toml(leaf_settings) + tailer + QUICK_SAVING * bool(storage))
     arguments = ["serve", "--data", str(root / "data"), "--listen", f"127.0.0.1:{port}"]
     arguments += ["--leaves", str(leaves), "--config", str(config)]
     arguments += ["--query-processes", str(query_processes)]
@@ -179,13 +180,14 @@ def cluster(
     aggregator_settings: Mapping[str, object] | None = None,
     controller_settings: Mapping[str, object] | None = None,
     tailer_settings: Mapping[str, object] | None = None,
+    storage: str = "",
 ) -> Deployment:
     """One controller, one aggregator, and that many leaves and tailers, each its own process."""
     controller = f"127.0.0.1:{free_port()}"
     deployment = Deployment(f"127.0.0.1:{free_port()}")
 
     def add(role: str, name: str, listen: str, settings: Mapping[str, object]) -> None:
-        process = node(root, role, name, listen, controller, settings)
+        process = node(root, role, name, listen, controller, settings, storage)
         deployment.processes[name] = process
 
     add("controller", "controller", controller, controller_settings or {})
@@ -204,10 +206,14 @@ def node(
     listen: str,
     controller: str,
     settings: Mapping[str, object],
+    storage: str = "",
 ) -> ManagedProcess:
     """A node of a cluster whose controller listens at ``controller``, not started yet."""
     values = {"node_id": name, "listen": listen, "data": str(root / name)}
     values |= {} if role == "controller" else {"controller": controller}
+    values |= {"storage": storage} if storage else {}
+    if storage and role == "controller":
+        settings = {**settings, "log.trim_interval_s": 0.2}
     path = root / f"{name}.toml"
     path.write_text(_toml(values) + "[settings]\n" + _toml(settings))
     return ManagedProcess(name, [role, "--config", str(path)], root / f"{name}.log")

@@ -16,7 +16,7 @@ class FaultyObjects(DirectoryObjects):
         self.reads = []
         self.respond = lambda data: data
 
-    def get_range(self, key, begin, end):
+    def get_range(self, key, begin, end, progress=None):
         self.reads.append((key, begin, end))
         return self.respond(super().get_range(key, begin, end))
 

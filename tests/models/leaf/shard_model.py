@@ -158,6 +158,6 @@ def offload_now(shard: Shard, count: int | None = None) -> None:
         with tempfile.TemporaryFile() as file:
 
             def upload(location, _, store=store, file=file):
-                return nullcontext(store.put_segment(location.name, mapped(file)))
+                return nullcontext(store.objects.put(f"segments/{location.name}", mapped(file)))
 
             assert shard.offloading.offload(one.entry.segment, file, upload)

@@ -39,7 +39,7 @@ def manifest(directory: str = "leaf-0/1-ev/0", name: str = "1.sst", sha256: str 
 def test_format_1_is_read_and_a_newer_format_is_not_reported_as_damaged() -> None:
     assert decode(FORMAT_1, "it") == manifest()
     with pytest.raises(AlderError, match="use the version that wrote it"):
-        decode(b'{"format": 3}', "it")
+        decode(b'{"format": 4}', "it")
 
 
 @pytest.mark.slow

@@ -109,17 +109,15 @@ async def test_a_leaf_without_the_store_refuses_a_copy(leaves, store):
 
 @with_storage
 async def test_a_wrong_store_is_reported_and_gets_no_segment(leaves, store):
-    for location, expected in (
-        ("", "start it with `storage`"),
-        (f"{store.location}2", "lacks 1 of"),
-    ):
-        await leaves.stop("a")
-        await leaves.start("a", storage=location)
-        await until(lambda expected=expected: expected in problems(leaves, "a"))
-        await leaves.feed("a", 100)
-        await leaves.sealed("a")
-        with pytest.raises(AlderError, match="object storage"):
-            await leaves.numbers("a")
+    await leaves.stop("a")
+    with pytest.raises(AlderError, match=f"start it with `--storage {store.url}`"):
+        await leaves.start("a", storage="")
+    await leaves.start("a", storage=(location := f"{store.location}2"))
+    await until(lambda: "lacks 1 of" in problems(leaves, "a"))
+    await leaves.feed("a", 200)
+    await leaves.sealed("a")
+    with pytest.raises(AlderError, match="object storage"):
+        await leaves.numbers("a")
     await until(lambda: "lacks the leaf's segments" in problems(leaves, "a"))
     assert not BackupStore(location).segment_sizes()
     await leaves.stop("a")
@@ -154,7 +152,7 @@ def test_pruning_stops_at_a_damaged_pin_and_removes_unfinished_uploads(tmp_path)
     write_pin(store, key, [a])
     assert listed_pins(store) == [Pin(key, Holder(Owner(1, 2, 3), 4, "leaf/1 ~%+"), 5)]
     for name in (a, b, f"{a}.1.unfinished", f"{'c' * 64}.1.unfinished"):
-        store.put_segment(name, b"x")
+        store.objects.put(f"segments/{name}", b"x")
     intact = store.objects.get(key)
     for damaged in (intact[:-1], b"", b"2" + intact[1:]):
         store.objects.put(key, damaged)
@@ -162,6 +160,7 @@ def test_pruning_stops_at_a_damaged_pin_and_removes_unfinished_uploads(tmp_path)
             Pruner(store).delete_all_unused(print)
         assert store.segment_sizes().keys() == {a, b}
     store.objects.put(key, intact)
+    store.objects.put("pins/.DS_Store", b"\0\0\0\1Bud1")
     Pruner(store).delete_all_unused(print)
     assert [one.name for one in (tmp_path / "segments").iterdir()] == [a]
     Notice(store.objects, DELETIONS, [b]).post()

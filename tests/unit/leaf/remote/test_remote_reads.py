@@ -2,10 +2,12 @@
 
 import random
 import threading
+import time
 from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from itertools import count
 
+import numpy as np
 import pytest
 from asked_shard import AskedShard, fragment_of
 from faulty_store import faulty_storage
@@ -164,7 +166,7 @@ def test_a_failed_fetch_is_neither_no_match_nor_damage(tmp_path, cause):
         every = [sql.format(7919) for sql in STATEMENTS[:1] + STATEMENTS[2:]]
         expected = [results(asked, sql) for sql in every]
         offload_now(asked.shard, SEGMENTS - 1)
-        objects.respond = FAULTS[cause]
+        objects.respond, storage.requests._timeout_s = FAULTS[cause], 1.0
         for sql in every:
             with pytest.raises(AlderError, match=f"object storage.*{cause}") as raised:
                 results(asked, sql)
@@ -175,7 +177,7 @@ def test_a_failed_fetch_is_neither_no_match_nor_damage(tmp_path, cause):
             len(results(asked, f"SELECT word FROM c WHERE n >= {(SEGMENTS - 1) * ROWS}"))
             == ROWS + 1
         )
-        objects.respond = lambda data: data
+        objects.respond, storage.requests._timeout_s = lambda data: data, 60.0
         assert [results(asked, sql, at=SEGMENTS * ROWS) for sql in every] == expected
 
 
@@ -234,14 +236,14 @@ def test_a_fragment_on_the_event_loop_never_waits_for_the_store(tmp_path):
 
 def test_a_large_scan_does_not_displace_the_working_set(tmp_path):
     with (
-        faulty_storage(tmp_path, 150_000) as (storage, objects),
+        faulty_storage(tmp_path, 80_000) as (storage, objects),
         filled(tmp_path, storage) as asked,
     ):
         offload_now(asked.shard)
         usual = f"SELECT sum(f) FROM c WHERE n < {ROWS}"
         expected = results(asked, usual)
         results(asked, "SELECT max(length(_doc)) FROM c")
-        assert asked.scan.storage_bytes > 150_000
+        assert asked.scan.storage_bytes > 80_000
         objects.reads.clear()
         assert results(asked, usual) == expected
         assert not objects.reads
@@ -290,14 +292,14 @@ def test_small_segments_are_merged_out_of_the_store_unless_it_is_down(tmp_path, 
     ):
         expected = results(asked, "SELECT _doc FROM c")
         offload_now(asked.shard, 3)
-        objects.respond = fail
+        objects.respond, storage.requests._timeout_s = fail, 1.0
         with pytest.raises(AlderError):
             results(asked, "SELECT _doc FROM c")
         assert merge_now(asked.shard)
         assert [bool(one.blocks.location) for one in asked.shard.view.segments] == [True] * 3 + [
             False
         ]
-        objects.respond = bytes
+        objects.respond, storage.requests._timeout_s = bytes, 60.0
         results(asked, "SELECT _doc FROM c")
         objects.reads.clear()
         assert merge_now(asked.shard)
@@ -369,3 +371,40 @@ def test_rows_stay_dead_if_their_segment_moves_while_tombstones_are_archived(tmp
         assert shard.objects()
         assert shard.view.tombstones.archive.runs
         assert visibility_of(shard.view, None).rows_count() == 17
+
+
+def test_scattered_documents_fetch_only_their_pages(tmp_path):
+    tools, values = fragment_tools(), np.random.default_rng(1).integers(0, 1 << 15, (200_000, 6))
+    with (
+        faulty_storage(tmp_path) as (storage, objects),
+        closing(shard_at(tmp_path, storage=storage)) as shard,
+        closing(tools.engine),
+    ):
+        asked = AskedShard(shard, tools)
+        rows = [dict(zip("abcdef", one, strict=True), n=n) for n, one in enumerate(values.tolist())]
+        asked.push(rows, seal=True)
+        offload_now(shard)
+        objects.reads.clear()
+        assert len(results(asked, "SELECT _doc FROM c WHERE n IN (5, 66000, 132000, 190000)")) == 4
+        page_bytes = 2 * 8192
+        assert sum(end - begin for _, begin, end in objects.reads) < 1.5 * 4 * 7 * page_bytes
+
+
+def test_a_request_is_repeated_until_its_time_is_up(tmp_path):
+    turns = count()
+    with faulty_storage(tmp_path) as (storage, objects):
+        objects.put("segments/a", b"0123")
+        objects.respond = lambda data: data if next(turns) > 10 else fail(data)
+        assert storage.requests.read("a", 1, 3) == b"12"
+
+
+def test_a_slow_response_does_not_time_out_while_bytes_arrive(tmp_path):
+    def get_range(key, begin, end, progress):
+        for _ in range(150):
+            progress()
+            time.sleep(0.01)
+        return b"12"
+
+    with faulty_storage(tmp_path, timeout_s=1.0) as (storage, objects):
+        objects.get_range = get_range
+        assert storage.requests.read("a", 1, 3) == b"12"

@@ -1,0 +1,169 @@
+"""Writes the restore points of one server, and deletes those that are no longer needed."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
+
+from alder.catalog import model
+from alder.common_errors import unavailable
+from alder.v1.storage_pb2 import RestorePoint
+from alder_common.backup import points
+from alder_common.backup.points import DROPPED, OF_CATALOG, Point
+from alder_log import EmbeddedLog
+from alder_log.archive.archiver import Archiver
+from alder_log.archive.reader import ArchiveReader
+from alder_log.topics import Topic
+from alder_server.saving import contents
+from alder_server.saving.newest_checkpoints import NewestCheckpoints
+from alder_server.saving.owner import ServerOwner
+from controller.service import Controller
+
+_ATTEMPTS_MAX: Final = 5
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """What the newest point of a collection has. It needs another one when this would change."""
+
+    entries: Sequence[model.Collection] = ()
+    checkpoints: Collection[tuple[str, str]] = ()
+    """The folder and id of each."""
+    objects: Sequence[object] = ()
+    ends: Sequence[int] = ()
+
+
+@dataclass(eq=False, repr=False)
+class PointWriter:
+    """Use it on the controller's event loop, one call at a time. Methods raise AlderError."""
+
+    reader: ArchiveReader
+    owner: ServerOwner
+    controller: Controller
+    log: EmbeddedLog
+    archiver: Archiver
+    checkpoints: NewestCheckpoints
+    saved: dict[str, Saved] = field(default_factory=dict)
+    """By topic id, for the points since the start."""
+    stored: dict[str, list[Point]] = field(default_factory=dict)
+    """All points, by subject."""
+    _catalog_of: tuple[object, ...] = ()
+
+    async def load(self) -> None:
+        """Lists the stored points. Call it first, and again after a failure."""
+        listed = await self.reader.run(
+            partial(points.listed_points, self.reader.store, self.owner.name)
+        )
+        self.stored = dict(points.by_subject(listed))
+
+    def topic_of(self, topic_id: str) -> Topic | None:
+        """The topic with this id, unless the log lacks it or is in Kafka."""
+        topics = self.log.topics.by_name.values() if self.log.starts else ()
+        return next((one for one in topics if str(one.spec.topic_id) == topic_id), None)
+
+    async def save_catalog(self) -> None:
+        """Writes a point of the catalog if it has changed. The first waits for all collections."""
+        state = self.controller.state
+        every = contents.entries_by_topic(state.snapshot).keys()
+        topic_ids = every & self.stored.keys()
+        if self._catalog_of == (state.snapshot.revision, topic_ids):
+            return
+        if OF_CATALOG in self.stored or topic_ids == every:
+            point = contents.catalog_point(state, topic_ids)
+            definition = contents.hash_of([point.catalog, *map(str.encode, point.topic_ids)])
+            if definition not in (one.definition for one in self.stored.get(OF_CATALOG, ())[-1:]):
+                await self._write(OF_CATALOG, definition, point, self.log.now_us())
+            self._catalog_of = state.snapshot.revision, topic_ids
+
+    async def save(self, topic_id: str, topic: Topic | None, purged_until: int = 0) -> None:
+        """Writes a point of a collection if it has changed, after uploading its new records.
+
+        With ``purged_until``, it always does, and only with checkpoints from after that erasure.
+        """
+        for _ in range(_ATTEMPTS_MAX):
+            if await self._try(topic_id, topic, purged_until):
+                return
+            self.checkpoints.refresh()
+        raise unavailable("the checkpoints of its shards are outdated, or were being replaced")
+
+    async def note_dropped(self, living: Collection[str]) -> None:
+        """Begins the grace period of all other collections."""
+        for topic_id in self.stored.keys() - {*living, OF_CATALOG}:
+            self.saved.pop(topic_id, None)
+            if self.stored[topic_id][-1].definition != DROPPED:
+                await self._write(topic_id, DROPPED, RestorePoint(), self.log.now_us())
+
+    async def delete(self, old: Sequence[Point]) -> None:
+        """Deletes points, oldest first."""
+        if old:
+            await self.owner.check()
+        for one in old:
+            await self.reader.run(partial(self.reader.store.objects.delete, one.key))
+            self.stored[one.subject].remove(one)
+            if not self.stored[one.subject]:
+                del self.stored[one.subject]
+
+    async def _try(self, topic_id: str, topic: Topic | None, purged_until: int) -> bool:
+        before = self.saved.get(topic_id, Saved())
+        folders = self._folders(self._entries(topic_id))
+        found = await self.reader.run(partial(self.checkpoints.of, folders))
+        # The entries and the log are read after the checkpoints, so that neither is behind them.
+        entries, revision = self._entries(topic_id), self.controller.snapshot.revision
+        if folders != self._folders(entries):
+            return False
+        ids = {(folder, one.backup_id) for folder, one in found.items()}
+        now = Saved(entries, ids, _objects(topic), _ends(topic))
+        if not entries or (now == before and not purged_until):
+            return True
+        if any(one.purged_until < purged_until for one in found.values()):
+            return False
+        point = RestorePoint(
+            revision=revision, collections=[one.to_proto() for one in entries], checkpoints=found
+        )
+        # Uploads renew the pin too, but only as they need it.
+        if ids != before.checkpoints or now.ends == before.ends or purged_until:
+            await self.archiver.protect(topic_id, topic, list(points.names_in(point)))
+        for folder, _ in ids.difference(before.checkpoints):
+            if not await self.reader.run(partial(self.checkpoints.exists, folder, found[folder])):
+                self.saved[topic_id] = Saved(before.entries, ends=before.ends)
+                return False
+        if OF_CATALOG in self.stored:
+            await self.save_catalog()  # It has the origins and nodes that the entries refer to.
+        if topic:
+            point.log.CopyFrom(await self.archiver.save(topic))
+        parts = contents.definition_of(entries), *sorted(found)
+        definition = contents.hash_of(map(str.encode, parts))
+        await self._write(topic_id, definition, point, point.log.time_us or self.log.now_us())
+        ends = [one.end for one in point.log.partitions]
+        self.saved[topic_id] = Saved(entries, ids, _objects(topic), ends)
+        return True
+
+    def _entries(self, topic_id: str) -> Sequence[model.Collection]:
+        """A replaced topic has left the catalog before it gets its last point."""
+        collections = self.controller.snapshot.collections.values()
+        found = [one for one in collections if contents.topic_id_of(one) == topic_id]
+        return (
+            sorted(found, key=lambda one: bool(one.topic))
+            or self.saved.get(topic_id, Saved()).entries
+        )
+
+    def _folders(self, entries: Sequence[model.Collection]) -> list[str]:
+        return [name for name, _ in contents.shard_folders(self.controller.snapshot, entries)]
+
+    async def _write(
+        self, subject: str, definition: str, content: RestorePoint, at_us: int
+    ) -> None:
+        number = self.stored[subject][-1].number + 1 if subject in self.stored else 1
+        written_s = self.owner.store_time_s()
+        point = Point(self.owner.name, subject, number, at_us, definition, written_s)
+        await self.owner.check()
+        await self.reader.run(partial(points.write_point, self.reader.store, point, content))
+        self.stored.setdefault(subject, []).append(point)
+
+
+def _objects(topic: Topic | None) -> list[object]:
+    return [(one.bounds.begin, one.objects) for one in topic.partitions] if topic else []
+
+
+def _ends(topic: Topic | None) -> list[int]:
+    return [one.bounds.end for one in topic.partitions] if topic else []

@@ -1,0 +1,310 @@
+"""Saves the catalog and the log to object storage in rounds, and ends grace periods.
+
+If the store fails, the server goes on, and the log stays on the disk. If another copy of the data
+directory has taken the store, the process stops.
+"""
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from alder.catalog.model import Collection
+from alder.common_errors import unavailable
+from alder.errors import AlderError
+from alder.v1 import common_pb2
+from alder_common.backup import points
+from alder_common.backup.claims import DELETIONS
+from alder_common.backup.manifest import LOG
+from alder_common.backup.ownership import NotOwner, servers_in
+from alder_common.backup.pins import delete_restored_pin
+from alder_common.backup.point_choice import time_text
+from alder_common.backup.pruning import Pruner
+from alder_common.interfaces.health import problem_of
+from alder_common.records.erasures import Offsets
+from alder_common.tasks.supervisor import Supervisor
+from alder_log import EmbeddedLog
+from alder_log.archive.archiver import Archiver
+from alder_log.archive.reader import ArchiveReader
+from alder_log.topics import Topic
+from alder_server.saving import contents
+from alder_server.saving.newest_checkpoints import NewestCheckpoints
+from alder_server.saving.owner import ServerOwner
+from alder_server.saving.point_writer import PointWriter, Saved
+from controller.service import Controller
+
+logger = logging.getLogger(__name__)
+TRIMS_PER_ROUND: Final = 3
+"""A round takes so many times ``trim_interval_s``."""
+PATIENCE_S: Final = 10.0
+"""How long a start, a stop or a DROP waits for the store."""
+_TICKS_PER_ROUND: Final = 30
+_CHECK_S: Final = 3_600.0
+_STORE: Final = ""
+"""Stands for the whole store among the names of collections."""
+
+
+class Saver:
+    """Implements :class:`controller.jobs.storage.Storage`, on the controller's event loop.
+
+    ``stop`` ends the process with an error.
+    """
+
+    def __init__(
+        self,
+        reader: ArchiveReader,
+        data: Path,
+        controller: Controller,
+        log: EmbeddedLog,
+        grace_s: float,
+        stop: Callable[[Exception], None],
+    ) -> None:
+        self._reader, self._data, self._controller, self._log = reader, data, controller, log
+        self._store, self._grace_s, self._stop = reader.store, grace_s, stop
+        self._round_s = TRIMS_PER_ROUND * log.settings.trim_interval_s
+        self._owner = ServerOwner(reader, data, controller, log)
+        self._pruner = Pruner(reader.store)
+        self._lock = asyncio.Lock()
+        self._loops = Supervisor()
+        self._failures: dict[str, AlderError] = {}
+        self._lost: dict[str, AlderError] = {}
+        self._others: list[str] = []
+        self._complete_s = time.monotonic()
+        """When the last round without a failure began."""
+        self._checked_s = -math.inf
+
+    async def start(self) -> None:
+        """Raises NotOwner if the store says at once that this directory must not use it."""
+        owner, reader = self._owner, self._reader
+        await owner.choose_name()
+        self._archiver = Archiver(self._log, reader, owner.name, owner.check)
+        checkpoints = NewestCheckpoints(self._store, self._round_s / 4)
+        self._points = PointWriter(
+            reader, owner, self._controller, self._log, self._archiver, checkpoints
+        )
+        await self._briefly(self._connect)
+        if isinstance(error := self._failures.get(_STORE), NotOwner):
+            raise error
+        self._log.before_delete = self._save_last
+        self._loops.supervise("restore points", self._save_forever)
+
+    async def close(self) -> None:
+        """Stops, after a last round."""
+        await self._loops.close()
+        self._pruner.stopping.set()
+        self._owner.is_running = False
+        if _STORE not in self._failures:
+            await self._briefly(partial(self._round, tidies=False))
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """The current failures."""
+        found = *self._failures.items(), *self._lost.items()
+        return [problem_of(name, "saving to object storage", error) for name, error in found]
+
+    def describe(self) -> common_pb2.SavedState:
+        """What the loss of all disks would cost now."""
+        records = 0
+        for topic in self._log.topics.by_name.values() if self._log.starts else ():
+            saved = self._points.saved.get(str(topic.spec.topic_id))
+            ends = saved.ends if saved else [one.saved_end for one in topic.partitions]
+            records += sum(one.bounds.end for one in topic.partitions) - sum(ends)
+        return common_pb2.SavedState(
+            url=self._store.url,
+            server=self._owner.name,
+            unsaved_records=records,
+            unsaved_s=time.monotonic() - self._complete_s if records or self._failures else 0,
+            other_servers=self._others,
+        )
+
+    async def erase(self, topic_id: str, records: Mapping[int, Offsets]) -> None:
+        """Replaces the log's objects with these records, once the disk no longer has them."""
+        if topic := self._points.topic_of(topic_id):
+            await self._archiver.erase(topic, records)
+
+    async def purge(self, collection: Collection, until: int) -> list[str]:
+        """See :meth:`controller.jobs.storage.Storage.purge`."""
+        topic_id, writer = contents.topic_id_of(collection), self._points
+        async with self._lock:
+            await self._connect()
+            await writer.save(topic_id, writer.topic_of(topic_id), until)
+            await writer.delete(writer.stored.get(topic_id, [])[:-1])
+            namesakes = await self._dropped_namesakes(collection.name)
+        await self._reader.run(partial(delete_restored_pin, self._store, self._data / LOG))
+        await self._wait_for_pruners()
+        await self._reader.run(partial(self._pruner.delete_all_unused, logger.debug))
+        await self._owner.check()
+        url = self._store.url
+        return [
+            *(f"earlier versions of the objects in {url}",) * self._store.objects.keeps_versions,
+            *(f"what the server {one} keeps in {url}" for one in self._others),
+            *namesakes,
+        ]
+
+    async def lost_records(self, collection: Collection, gives_up: bool) -> int:
+        """See :meth:`controller.jobs.storage.Storage.lost_records`."""
+        await self._owner.check()
+        topic = self._points.topic_of(contents.topic_id_of(collection))
+        lost = await self._archiver.lost([topic] if topic else [])
+        if gives_up:
+            for partition, one in lost:
+                await self._archiver.give_up(partition, one)
+            self._lost.pop(collection.name, None)
+        return sum(one.end - one.begin for _, one in lost)
+
+    async def _save_forever(self) -> None:
+        due_s, revision = 0.0, 0
+        while True:
+            is_due, begun_s = time.monotonic() >= due_s, time.monotonic()
+            if is_due or (revision != self._controller.snapshot.revision and not self._failures):
+                revision = self._controller.snapshot.revision
+                async with self._lock:
+                    await self._try(_STORE, self._round if is_due else self._save_definitions)
+                if is_due:
+                    due_s = begun_s + self._round_s / (5 if self._failures else 1)
+            await asyncio.sleep(self._round_s / _TICKS_PER_ROUND)
+
+    async def _briefly(self, work: Callable[[], Awaitable[None]]) -> None:
+        try:
+            async with asyncio.timeout(PATIENCE_S), self._lock:
+                await self._try(_STORE, work)
+        except TimeoutError:
+            self._failures[_STORE] = unavailable(f"{self._store.location} is slow to respond")
+
+    async def _try(self, name: str, work: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await work()
+        except AlderError as error:
+            if isinstance(error, NotOwner):
+                self._stop(error)
+            elif name not in self._failures:
+                logger.warning("%s is not saved: %s", name or "the server", error.message)
+            self._failures[name] = error.with_traceback(None)
+        else:
+            self._failures.pop(name, None)
+
+    async def _connect(self) -> None:
+        await self._owner.advance({})
+        await self._points.load()  # A write that has failed may have stored a point.
+        await self._list_others()
+
+    async def _list_others(self) -> None:
+        servers = await self._reader.run(partial(servers_in, self._store))
+        self._others = sorted(servers.keys() - {self._owner.name})
+
+    async def _round(self, tidies: bool = True) -> None:
+        begun_s, writer = time.monotonic(), self._points
+        if self._failures or not self._owner.is_confirmed:
+            await self._connect()
+        writer.checkpoints.refresh()
+        entries, topics = contents.entries_by_topic(self._controller.snapshot), self._topics()
+        names = {_STORE, *(one[0].name for one in entries.values())}
+        self._failures = {name: one for name, one in self._failures.items() if name in names}
+        for topic_id, (one, *_) in entries.items():
+            await self._try(one.name, partial(self._save, one, topics.get(topic_id)))
+        await writer.save_catalog()
+        await self._advance()
+        if self._failures.keys() <= {_STORE}:
+            self._complete_s = begun_s
+        if tidies:
+            await self._tidy()
+
+    async def _save(self, collection: Collection, topic: Topic | None) -> None:
+        if refusal := self._log.topics.rolled_back.get(collection.name):
+            raise unavailable(refusal.message)
+        # A log that may be an older copy has yet to be compared with the shards.
+        is_gone = self._log.starts and (topic is None or topic.deleted)
+        if not (is_gone or collection.name in self._log.topics.held):
+            await self._points.save(contents.topic_id_of(collection), topic)
+
+    async def _save_definitions(self) -> None:
+        """Saves at once what users have defined, so that a restore to a time has it."""
+        topics, writer = self._topics(), self._points
+        writer.checkpoints.refresh()
+        for topic_id, entries in contents.entries_by_topic(self._controller.snapshot).items():
+            known = writer.saved.get(topic_id, Saved()).entries
+            if known != entries and contents.definition_of(known) != contents.definition_of(
+                entries
+            ):
+                await self._save(entries[0], topics.get(topic_id))
+        await writer.save_catalog()
+
+    async def _save_last(self, topic: Topic) -> None:
+        """Saves a topic that is about to be deleted, so that a restore has all its records."""
+        topic_id, writer = str(topic.spec.topic_id), self._points
+
+        async def save() -> None:
+            await writer.save(topic_id, topic if self._log.starts else None)
+            await writer.save_catalog()
+            await self._owner.advance({topic_id: None})
+            writer.saved.pop(topic_id, None)
+
+        is_known = topic_id in {
+            *writer.stored,
+            *contents.entries_by_topic(self._controller.snapshot),
+        }
+        if is_known and _STORE not in self._failures:
+            await self._briefly(save)
+
+    async def _advance(self) -> None:
+        saved: dict[str, int | None] = dict.fromkeys(self._points.stored.keys() - {*self._topics()})
+        saved |= {topic_id: sum(one.ends) for topic_id, one in self._points.saved.items()}
+        await self._owner.advance(saved)
+
+    async def _tidy(self) -> None:
+        writer, topics = self._points, self._topics()
+        entries = contents.entries_by_topic(self._controller.snapshot)
+        # A catalog from an old backup lacks collections that the log still has.
+        await writer.note_dropped({*topics, *entries})
+        await self._archiver.release({*topics, *entries})
+        since_s = self._owner.store_time_s() - self._grace_s
+        await writer.delete(
+            [one for own in writer.stored.values() for one in points.outdated(own, since_s)]
+        )
+        if entries.keys() <= writer.saved.keys():
+            await self._reader.run(partial(delete_restored_pin, self._store, self._data / LOG))
+        if self._lost or time.monotonic() - self._checked_s >= _CHECK_S:
+            await self._check_objects()
+        for topic in (topics[one] for one in topics.keys() & writer.saved.keys()):
+            if not topic.deleted and topic.spec.name not in {*self._failures, *self._lost}:
+                await self._try(topic.spec.name, partial(self._archiver.tidy, topic))
+        await self._list_others()
+
+    async def _check_objects(self) -> None:
+        self._lost = {
+            partition.topic.spec.name: self._reader.failure(one, "the store has no such object")
+            for partition, one in await self._archiver.lost(self._topics().values())
+        }
+        self._checked_s = time.monotonic()
+
+    async def _dropped_namesakes(self, name: str) -> list[str]:
+        """Describes the dropped collections of this name that can still be restored."""
+        found, living = [], contents.entries_by_topic(self._controller.snapshot)
+        for subject, own in self._points.stored.items():
+            real = [one for one in own if one.definition != points.DROPPED]
+            if real and subject not in (*living, points.OF_CATALOG):
+                last = await self._reader.run(partial(points.read_point, self._store, real[-1]))
+                if last.collections[0].name == name:
+                    at = time_text(real[-1].saved_us)
+                    found.append(f"not checked: the {name} dropped at {at}, in its grace period")
+        return found
+
+    async def _wait_for_pruners(self) -> None:
+        """A pruner that began earlier may still move an erased segment to ``deleted/``."""
+        listing = partial(self._store.objects.listing, DELETIONS)
+        running = {*await self._reader.run(listing)}
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PATIENCE_S):
+                while running:
+                    await asyncio.sleep(0.1)
+                    running.intersection_update(await self._reader.run(listing))
+        if running:
+            raise unavailable(f"{self._store.location} is being pruned")
+
+    def _topics(self) -> dict[str, Topic]:
+        topics = self._log.topics.by_name.values() if self._log.starts else ()
+        return {str(one.spec.topic_id): one for one in topics}
