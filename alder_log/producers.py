@@ -166,11 +166,13 @@ class Producers:
     def __init__(self) -> None:
         self._entries: OrderedDict[bytes, bytes] = OrderedDict()
         self._pages: OrderedDict[bytes, bytes] = OrderedDict()
+        self._by_topic: dict[bytes, dict[bytes, bytes]] = {}
 
     def load(self, entries: Mapping[bytes, bytes]) -> None:
         """Replaces the producer entries in memory with the entries from the store."""
         self._entries.clear()
         self._pages.clear()
+        self._by_topic.clear()
         oldest_first = sorted(entries.items(), key=lambda entry: entry[1])
         self.update(dict(oldest_first))
 
@@ -182,9 +184,9 @@ class Producers:
         entry = self._entries.get(key) or self._pages.get(key)
         return Producer() if entry is None else Producer.decode(entry)
 
-    def copy(self) -> list[Mapping[bytes, bytes]]:
-        """All entries as of now, for another thread to read."""
-        return [dict(self._entries), dict(self._pages)]
+    def of_topic(self, topic_id: bytes) -> Mapping[bytes, bytes]:
+        """The entries and pages of one topic."""
+        return self._by_topic.get(topic_id, {})
 
     def is_truncated_file(self, topic_id: bytes, name: str, progress: Producer) -> bool:
         """True if the producer has loaded a file, and TRUNCATE has deleted all of its rows."""
@@ -201,8 +203,12 @@ class Producers:
         for key, entry in entries.items():
             known = self._pages if _PAGE in key[_TOPIC_ID_BYTES:] else self._entries
             known.pop(key, None)
+            of_topic = self._by_topic.setdefault(key[:_TOPIC_ID_BYTES], {})
+            of_topic.pop(key, None)
             if entry is not None:
-                known[key] = entry
+                known[key] = of_topic[key] = entry
+            elif not of_topic:
+                del self._by_topic[key[:_TOPIC_ID_BYTES]]
 
     def expired(self, now_us: int) -> list[bytes]:
         """Returns the keys of the producers and pages to forget.

@@ -81,18 +81,19 @@ class Reads:
 
         async def first_in(part: Bounds) -> int:
             begin = min(max(part.begin, partition.local_begin), part.end)
-            if part.begin < begin:
-                archive = self._archived()
-                search = partial(archive.first_after, partition.objects, moment_us)
-                if (found := await archive.run(search)) is not None and found < begin:
-                    return max(found, part.begin)
             local = spec, number, Bounds(begin, part.end), moment_us
             try:
-                return await self._disk.read(lambda storage: storage.first_after(*local))
+                found = await self._disk.read(lambda storage: storage.first_after(*local))
             except AlderError:
                 if partition.local_begin <= begin:
                     raise
-            return await first_in(part)  # The records have left the disk meanwhile.
+                return await first_in(part)  # The records have left the disk meanwhile.
+            if part.begin < begin == found:
+                archive = self._archived()
+                search = partial(archive.first_after, partition.objects, moment_us)
+                if (earlier := await archive.run(search)) is not None:
+                    return min(max(earlier, part.begin), found)
+            return found
 
         for stretch in partition.history.stretches(bounds):
             if (found := await first_in(stretch)) < stretch.end:

@@ -313,18 +313,12 @@ class EmbeddedLog:
         """Describes a topic at one time, without its objects."""
         async with self._exclusive:
             self.check_writable()
-            saved, entries = SavedLog(time_us=self.now_us()), self._writes.producers.copy()
+            entries = self._writes.producers.of_topic(topic.spec.key)
+            saved = SavedLog(
+                time_us=self.now_us(), producer_keys=entries, producer_entries=entries.values()
+            )
             for one in topic.partitions:
                 saved.partitions.add(end=one.bounds.end, history=one.history.encode())
-
-        def add_producers() -> None:
-            for key, entry in (pair for some in entries for pair in some.items()):
-                if key.startswith(topic_key):
-                    saved.producer_keys.append(key)
-                    saved.producer_entries.append(entry)
-
-        topic_key = topic.spec.key
-        await asyncio.to_thread(add_producers)
         return saved
 
     def now_us(self) -> int:

@@ -36,7 +36,7 @@ class OwnerRecord(_message.Message):
     def __init__(self, token: _Optional[str] = ..., sequence: _Optional[int] = ..., created_us: _Optional[int] = ..., written_us: _Optional[int] = ..., origin: _Optional[int] = ..., saved_offsets: _Optional[_Mapping[str, int]] = ..., is_forgotten: _Optional[bool] = ..., is_running: _Optional[bool] = ...) -> None: ...
 
 class RestorePoint(_message.Message):
-    __slots__ = ("revision", "catalog", "topic_ids", "collections", "checkpoints", "log")
+    __slots__ = ("revision", "catalog", "topic_ids", "collections", "checkpoints", "log", "unsaved")
     class CheckpointsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -44,19 +44,28 @@ class RestorePoint(_message.Message):
         key: str
         value: _backup_pb2.BackupManifest
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[_backup_pb2.BackupManifest, _Mapping]] = ...) -> None: ...
+    class UnsavedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     TOPIC_IDS_FIELD_NUMBER: _ClassVar[int]
     COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
+    UNSAVED_FIELD_NUMBER: _ClassVar[int]
     revision: int
     catalog: bytes
     topic_ids: _containers.RepeatedScalarFieldContainer[str]
     collections: _containers.RepeatedCompositeFieldContainer[_catalog_pb2.Collection]
     checkpoints: _containers.MessageMap[str, _backup_pb2.BackupManifest]
     log: SavedLog
-    def __init__(self, revision: _Optional[int] = ..., catalog: _Optional[bytes] = ..., topic_ids: _Optional[_Iterable[str]] = ..., collections: _Optional[_Iterable[_Union[_catalog_pb2.Collection, _Mapping]]] = ..., checkpoints: _Optional[_Mapping[str, _backup_pb2.BackupManifest]] = ..., log: _Optional[_Union[SavedLog, _Mapping]] = ...) -> None: ...
+    unsaved: _containers.ScalarMap[str, str]
+    def __init__(self, revision: _Optional[int] = ..., catalog: _Optional[bytes] = ..., topic_ids: _Optional[_Iterable[str]] = ..., collections: _Optional[_Iterable[_Union[_catalog_pb2.Collection, _Mapping]]] = ..., checkpoints: _Optional[_Mapping[str, _backup_pb2.BackupManifest]] = ..., log: _Optional[_Union[SavedLog, _Mapping]] = ..., unsaved: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class SavedLog(_message.Message):
     __slots__ = ("partitions", "producer_keys", "producer_entries", "time_us")

@@ -8,6 +8,7 @@ import asyncio
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack
 from functools import partial
 from typing import Final, cast
 
@@ -31,6 +32,8 @@ from alder_log.trimming.starts import Starts
 
 _UNREAD_ROUNDS: Final = 20
 """Saved records that no tailer has read yet stay on the disk for so many rounds."""
+_LARGE_AT_ONCE: Final = 3
+_SMALL_BYTES: Final = 2 << 20
 _Change = tuple[Partition, Sequence[LogObject], Built]
 """A new object, and those of a partition that it replaces."""
 
@@ -38,6 +41,7 @@ _Change = tuple[Partition, Sequence[LogObject], Built]
 class Archiver:
     """Use it on the log's event loop. Methods raise AlderError.
 
+    Calls for one topic must take turns, so that no erasure misses an object that is being uploaded.
     ``check_owner`` raises unless this server may write to the store.
     """
 
@@ -51,8 +55,8 @@ class Archiver:
         self._log, self._reader, self._check_owner = log, reader, check_owner
         self._starts = cast(Starts, log.starts)
         self._folder = f"{OF_LOGS}/{server}"
-        self._lock = asyncio.Lock()
-        """Held from reading blocks until their object is listed, so that no erasure misses it."""
+        self._memory = asyncio.Semaphore(_LARGE_AT_ONCE)
+        """Held while large objects are in memory."""
         self._pins: dict[str, set[str]] | None = None
         """The keys of the pins that each topic may have, by its id."""
         self._also: dict[str, Collection[str]] = {}
@@ -60,16 +64,18 @@ class Archiver:
 
     async def protect(self, topic_id: str, topic: Topic | None, others: Collection[str]) -> None:
         """Pins a topic's objects, and ``others`` until the next call."""
-        async with self._lock:
-            self._also[topic_id] = others
-            await self._pin(topic_id, _names(topic))
+        self._also[topic_id] = others
+        await self._pin(topic_id, topic)
 
-    async def release(self, kept: Collection[str]) -> None:
-        """Deletes the pins of all topics but these."""
-        async with self._lock:
-            for topic_id in (await self._known_pins()).keys() - {*kept}:
-                self._also.pop(topic_id, None)
-                await self._pin(topic_id, ())
+    async def pinned(self) -> Collection[str]:
+        """The ids of the topics that may have pins."""
+        return (await self._known_pins()).keys()
+
+    async def release(self, topic_id: str) -> None:
+        """Deletes the pins of a topic that is gone."""
+        self._also.pop(topic_id, None)
+        if topic_id in await self.pinned():
+            await self._pin(topic_id, None)
 
     async def save(self, topic: Topic) -> SavedLog:
         """Uploads all records up to now, and describes the topic as of now."""
@@ -77,54 +83,51 @@ class Archiver:
         ends = {one: saved.partitions[one.number].end for one in topic.partitions}
         while await self._upload_some(topic, ends):
             pass
-        async with self._lock:
-            for one in topic.partitions:
-                described = saved.partitions[one.number]
-                described.begin, described.expired = min(one.bounds.begin, ends[one]), one.expired
-                described.objects.extend(at for at in one.objects if at.end > described.begin)
+        for one in topic.partitions:
+            described = saved.partitions[one.number]
+            described.begin, described.expired = min(one.bounds.begin, ends[one]), one.expired
+            described.objects.extend(at for at in one.objects if at.end > described.begin)
         return saved
 
     async def tidy(self, topic: Topic) -> None:
-        """Drops trimmed objects, merges small ones, and frees the disk. Call it once a round."""
+        """Frees the disk, drops trimmed objects and merges small ones. Call it once a round."""
         for one in topic.partitions:
             await self._evict(one)
-            async with self._lock:
-                if trimmed := [at for at in one.objects if at.end <= one.bounds.begin]:
-                    await self._list(one, trimmed, ())
-                if small := log_objects.to_merge(one.objects):
+        for one in topic.partitions:
+            if trimmed := [at for at in one.objects if at.end <= one.bounds.begin]:
+                await self._list(one, trimmed, ())
+            if small := log_objects.to_merge(one.objects):
+                async with self._memory:
                     built = await self._reader.run(partial(self._merged, small))
                     await self._store(topic, [(one, small, built)])
 
     async def erase(self, topic: Topic, records: Mapping[int, Offsets]) -> None:
         """Replaces the objects with these records. The disk must no longer have them."""
-        async with self._lock:
-            for number, offsets in records.items():
-                partition = topic.partitions[number]
-                for one in partition.objects:
-                    first, end = offsets.searchsorted([one.begin, one.end + PADDING_RECORDS_MAX])
-                    rewrite = partial(self._erased, partition, one, offsets[first:end])
-                    if first < end and (built := await self._reader.run(rewrite)):
-                        await self._store(topic, [(partition, [one], built)])
+        for number, offsets in records.items():
+            partition = topic.partitions[number]
+            for one in partition.objects:
+                first, end = offsets.searchsorted([one.begin, one.end + PADDING_RECORDS_MAX])
+                rewrite = partial(self._erased, partition, one, offsets[first:end])
+                if first < end and (built := await self._reader.run(rewrite)):
+                    await self._store(topic, [(partition, [one], built)])
 
     async def lost(self, topics: Iterable[Topic]) -> list[tuple[Partition, LogObject]]:
-        """The objects that the store lacks."""
-        async with self._lock:
-            every = [
-                (one, at) for topic in topics for one in topic.partitions for at in one.objects
-            ]
-            chunks = [as_chunk(at) for _, at in every]
-            absent = await self._reader.run(partial(self._reader.store.lacking, chunks))
+        """The objects that the store lacks. This call needs no turn."""
+        every = [(one, at) for topic in topics for one in topic.partitions for at in one.objects]
+        chunks = [as_chunk(at) for _, at in every]
+        absent = await self._reader.run(partial(self._reader.store.lacking, chunks))
         names = {one.sha256 for one in absent}
-        return [pair for pair in every if pair[1].sha256 in names]
+        # An object may have been replaced and pruned meanwhile.
+        return [(one, at) for one, at in every if at.sha256 in names and at in one.objects]
 
     async def give_up(self, partition: Partition, one: LogObject) -> None:
         """Records the offsets of a lost object as lost."""
-        async with self._lock:
-            await self._starts.evict(partition, one.end)
-            await self._list(partition, [one], (), Bounds(one.begin, one.end))
+        await self._starts.evict(partition, one.end)
+        await self._list(partition, [one], (), Bounds(one.begin, one.end))
 
     async def _upload_some(self, topic: Topic, ends: Mapping[Partition, int]) -> bool:
-        async with self._lock:
+        async with AsyncExitStack() as memory:
+            await memory.enter_async_context(self._memory)
             changes, size_bytes = list[_Change](), 0
             for one, end in ends.items():
                 if size_bytes < OBJECT_BYTES and one.saved_end < end:
@@ -132,13 +135,14 @@ class Archiver:
                     if built := await self._log.on_reader(build):
                         changes.append((one, (), built))
                         size_bytes += built[0].size_bytes
+            if size_bytes < _SMALL_BYTES:
+                await memory.aclose()
             if changes:
                 await self._store(topic, changes)
             return bool(changes)
 
     async def _store(self, topic: Topic, changes: Sequence[_Change]) -> None:
-        new = [built[0].sha256 for _, _, built in changes]
-        await self._pin(str(topic.spec.topic_id), [*_names(topic), *new])
+        await self._pin(str(topic.spec.topic_id), topic, [one.sha256 for _, _, (one, _) in changes])
         put = self._reader.store.objects.put
         await asyncio.gather(
             *(
@@ -177,13 +181,19 @@ class Archiver:
         whole = next((one.end for one in reversed(partition.objects) if one.end <= until), 0)
         await self._starts.evict(partition, whole)
 
-    async def _pin(self, topic_id: str, names: Iterable[str]) -> None:
-        # After a failed write, the disk may list objects that memory does not.
-        self._log.check_writable()
+    async def _pin(self, topic_id: str, topic: Topic | None, new: Iterable[str] = ()) -> None:
+        async def listed() -> list[str]:
+            # After a failed write, the disk may list objects that memory does not.
+            self._log.check_writable()
+            partitions = topic.partitions if topic else ()
+            return [at.sha256 for one in partitions for at in one.objects]
+
+        # A cancelled call may still be listing an object.
+        names = await self._log.exclusively(listed)
         await self._check_owner()
         store, pins = self._reader.store, await self._known_pins()
         older = sorted(keys := pins.setdefault(topic_id, set()))
-        if every := {*names, *self._also.get(topic_id, ())}:
+        if every := {*names, *new, *self._also.get(topic_id, ())}:
             keys.add(key := f"{self._folder}/{topic_id}/{secrets.token_hex(8)}")
             await self._reader.run(partial(write_pin, store, key, every))
         for key in older:
@@ -195,9 +205,10 @@ class Archiver:
     async def _known_pins(self) -> dict[str, set[str]]:
         if self._pins is None:
             listing = partial(self._reader.store.objects.listing, self._folder)
-            names, self._pins = await self._reader.run(listing), {}
-            for name in names:
-                self._pins.setdefault(name.partition("/")[0], set()).add(f"{self._folder}/{name}")
+            found: dict[str, set[str]] = {}
+            for name in await self._reader.run(listing):
+                found.setdefault(name.partition("/")[0], set()).add(f"{self._folder}/{name}")
+            self._pins = found if self._pins is None else self._pins
         return self._pins
 
     def _merged(self, inputs: Sequence[LogObject]) -> Built:
@@ -225,10 +236,6 @@ class Archiver:
 def _next_object(partition: Partition, wanted: Bounds, store: object) -> Built | None:
     with _local(store).checked_blocks(partition.topic.spec, partition.number, wanted) as stored:
         return log_objects.build(stored)
-
-
-def _names(topic: Topic | None) -> list[str]:
-    return [at.sha256 for one in (topic.partitions if topic else ()) for at in one.objects]
 
 
 def _local(store: object) -> LogStorage:

@@ -26,7 +26,7 @@ from alder_log.records import read_blocks
 _WINDOW_BYTES: Final = 4 << 20
 """Objects are fetched and cached in parts of this size."""
 _CACHE_BYTES: Final = 64 << 20
-_THREADS: Final = 8
+_THREADS: Final = 64
 _ADVICE: Final = "copy it back from a backup, or go on without it by `alder storage give-up`"
 _T = TypeVar("_T")
 

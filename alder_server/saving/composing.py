@@ -84,8 +84,10 @@ class Composer:
         composed = Composed(manifest, catalog, notes=self._notes)
         revisions = [self._add(composed, topic_id, at_us) for topic_id in then.topic_ids]
         for topic_id in sorted(self._own.keys() - {OF_CATALOG, *then.topic_ids}):
-            if self._is_newer(composed.catalog.snapshot, topic_id, at_us):
+            if self._is_newer(composed.catalog.snapshot, topic_id, at_us, then.unsaved):
                 revisions.append(self._add(composed, topic_id, at_us))
+        for name in sorted({*then.unsaved.values()} - composed.catalog.snapshot.collections.keys()):
+            self._notes.append(f"{name} is missing, because none of its records were saved by then")
         snapshot = replace(composed.catalog.snapshot, revision=max([newest.revision, *revisions]))
         composed.catalog = replace(composed.catalog, snapshot=snapshot)
         if composed.logs or not revisions:
@@ -114,10 +116,13 @@ class Composer:
                     parts = (part for some in found.values() for part in some)
                     yield BackupManifest(run=composed.manifest.run, parts=parts)
 
-    def _is_newer(self, snapshot: Snapshot, topic_id: str, at_us: int | None) -> bool:
+    def _is_newer(
+        self, snapshot: Snapshot, topic_id: str, at_us: int | None, unsaved: Container[str]
+    ) -> bool:
         """True if a collection had records at a time, but was too new for the catalog's point."""
         first, (listing, _) = self._own[topic_id][0], around(self._own[OF_CATALOG], at_us)
-        if not listing or first.saved_us < listing.saved_us or first.definition == DROPPED:
+        is_older = not listing or (first.saved_us < listing.saved_us and topic_id not in unsaved)
+        if is_older or first.definition == DROPPED:
             return False
         if not (point := self._read(first)) or point.collections[0].name in snapshot.collections:
             return False

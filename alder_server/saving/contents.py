@@ -1,6 +1,6 @@
 """What goes into restore points, and which changes deserve one that lasts. Does no I/O."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence, Set
 from dataclasses import replace
 from functools import reduce
 
@@ -36,7 +36,7 @@ def shard_folders(snapshot: Snapshot, entries: Iterable[Collection]) -> Iterator
     return ((ShardName.of(snapshot, one, at).folder, at) for one in entries for at in one.shards)
 
 
-def catalog_point(state: CatalogState, topic_ids: Iterable[str]) -> RestorePoint:
+def catalog_point(state: CatalogState, topic_ids: Set[str]) -> RestorePoint:
     """Leaves out what a restore resets, and the state of alerts, which ERASE would miss."""
     nodes = {
         name: replace(node, live=False, address="") for name, node in state.snapshot.nodes.items()
@@ -51,6 +51,11 @@ def catalog_point(state: CatalogState, topic_ids: Iterable[str]) -> RestorePoint
         revision=state.snapshot.revision,
         catalog=encode_state(rest, SnapshotEncoder()),
         topic_ids=sorted(topic_ids),
+        unsaved={
+            topic_id_of(one): one.log_topic
+            for one in state.snapshot.collections.values()
+            if topic_id_of(one) not in topic_ids
+        },
     )
 
 

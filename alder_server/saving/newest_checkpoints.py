@@ -1,6 +1,7 @@
 """Finds the newest checkpoint of each shard in a store, with few requests. Calls block."""
 
 import math
+import threading
 import time
 from collections.abc import Iterable
 from contextlib import suppress
@@ -20,6 +21,7 @@ class NewestCheckpoints:
         self._names: dict[str, list[str]] = {}
         self._known: dict[str, BackupManifest] = {}
         self._listed_s = -math.inf
+        self._lock = threading.Lock()
 
     def refresh(self) -> None:
         """Makes the next call list the store again."""
@@ -27,18 +29,23 @@ class NewestCheckpoints:
 
     def of(self, folders: Iterable[str]) -> dict[str, BackupManifest]:
         """The newest readable checkpoint in each folder that has one."""
-        if time.monotonic() - self._listed_s > self._listing_s:
-            names: dict[str, list[str]] = {}
-            for key in self._store.objects.listing(SHARDS):
-                folder, _, name = f"{SHARDS}/{key}".rpartition("/")
-                names.setdefault(folder, []).append(name)
-            self._names, self._listed_s = names, time.monotonic()
-            self._known = {folder: one for folder, one in self._known.items() if folder in names}
+        with self._lock:
+            if time.monotonic() - self._listed_s > self._listing_s:
+                self._list()
         return {folder: one for folder in folders if (one := self._newest(folder))}
 
     def exists(self, folder: str, checkpoint: BackupManifest) -> bool:
         """True if a checkpoint is still stored, and so all that it lists."""
         return self._store.objects.size(f"{folder}/{checkpoint.backup_id}.json") is not None
+
+    def _list(self) -> None:
+        names: dict[str, list[str]] = {}
+        for key in self._store.objects.listing(SHARDS):
+            folder, _, name = f"{SHARDS}/{key}".rpartition("/")
+            names.setdefault(folder, []).append(name)
+        self._names, self._listed_s = names, time.monotonic()
+        for folder in self._known.keys() - names.keys():
+            self._known.pop(folder)
 
     def _newest(self, folder: str) -> BackupManifest | None:
         known = self._known.get(folder)
@@ -46,6 +53,6 @@ class NewestCheckpoints:
             if known and known.backup_id == backup_id:
                 return known
             with ignoring(Reason.CORRUPT), suppress(FileNotFoundError):
-                self._known[folder] = self._store.manifest(backup_id, folder)
-                return self._known[folder]
+                known = self._known[folder] = self._store.manifest(backup_id, folder)
+                return known
         return None

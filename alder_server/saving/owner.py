@@ -1,5 +1,7 @@
 """The controller's claim to its store (:mod:`alder_common.backup.ownership`)."""
 
+import asyncio
+import math
 import time
 from collections.abc import Mapping
 from dataclasses import replace
@@ -35,6 +37,7 @@ class ServerOwner:
         self.is_confirmed = False
         self.is_running = True
         self._clock_ahead_s = 0.0
+        self._checking, self._checked_s = asyncio.Lock(), -math.inf
         self._has_name = bool(controller.snapshot.identity.name)
         self._found = dict.fromkeys(map(topic_id_of, controller.snapshot.collections.values()), 0)
         """How far the directory had saved each topic when the controller started."""
@@ -65,11 +68,15 @@ class ServerOwner:
         self.is_confirmed = True
 
     async def check(self) -> None:
-        """Makes sure that the claim still holds."""
-        if self.is_confirmed:
-            await self._reader.run(partial(self._ownership.check, self.name))
-        else:
-            await self.advance({})
+        """Makes sure that the claim still holds. Callers that wait together share one request."""
+        asked_s = time.monotonic()
+        async with self._checking:
+            if not self.is_confirmed:
+                await self.advance({})
+            elif self._checked_s <= asked_s:
+                begun_s = time.monotonic()
+                await self._reader.run(partial(self._ownership.check, self.name))
+                self._checked_s = begun_s
 
     def store_time_s(self) -> float:
         """The time by the store's clock, which a wrong clock of this machine does not move."""
@@ -94,15 +101,15 @@ class ServerOwner:
                 record.saved_offsets[topic_id] = offsets
 
     def _check_first(self, record: OwnerRecord) -> None:
-        store, is_restored = self._reader.store, self._controller.snapshot.identity.is_restored
-        if not (record.sequence or is_restored) and (others := servers_in(store)):
+        store = self._reader.store
+        if not record.sequence and (others := servers_in(store)):
             raise NotOwner(
                 f"{store.url} belongs to the server {min(others)}, and {self._data} is not its "
                 f"directory; nothing was deleted. Give this server a store of its own, or "
                 f"{self._advice}"
             )
         # A directory of release 0.3 does not name its store.
-        has_pins = not (record.sequence or is_restored) and any(self._data.glob(f"*/{OWNERS}/*"))
+        has_pins = not record.sequence and any(self._data.glob(f"*/{OWNERS}/*"))
         if has_pins and store.objects.size(MARKER) is None:
             raise NotOwner(f"{self._data} has used another store than {store.url}; give that one")
         for topic_id, offsets in record.saved_offsets.items():

@@ -1,6 +1,7 @@
 """Writes the restore points of one server, and deletes those that are no longer needed."""
 
-from collections.abc import Collection, Sequence
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -35,7 +36,10 @@ class Saved:
 
 @dataclass(eq=False, repr=False)
 class PointWriter:
-    """Use it on the controller's event loop, one call at a time. Methods raise AlderError."""
+    """Use it on the controller's event loop. Methods raise AlderError.
+
+    Calls for one topic must take turns, and so must :meth:`load` and :meth:`delete`.
+    """
 
     reader: ArchiveReader
     owner: ServerOwner
@@ -48,29 +52,38 @@ class PointWriter:
     stored: dict[str, list[Point]] = field(default_factory=dict)
     """All points, by subject."""
     _catalog_of: tuple[object, ...] = ()
+    _catalog_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    _entries_of: model.Snapshot | None = None
+    _by_topic: Mapping[str, list[model.Collection]] = field(default_factory=dict)
+
+    @property
+    def entries(self) -> Mapping[str, list[model.Collection]]:
+        """The catalog's entries by topic id."""
+        if self._entries_of is not (snapshot := self.controller.snapshot):
+            self._entries_of, self._by_topic = snapshot, contents.entries_by_topic(snapshot)
+        return self._by_topic
 
     async def load(self) -> None:
         """Lists the stored points. Call it first, and again after a failure."""
+        before = {one for own in self.stored.values() for one in own}
         listed = await self.reader.run(
             partial(points.listed_points, self.reader.store, self.owner.name)
         )
-        self.stored = dict(points.by_subject(listed))
-
-    def topic_of(self, topic_id: str) -> Topic | None:
-        """The topic with this id, unless the log lacks it or is in Kafka."""
-        topics = self.log.topics.by_name.values() if self.log.starts else ()
-        return next((one for one in topics if str(one.spec.topic_id) == topic_id), None)
+        since = (one for own in self.stored.values() for one in own if one not in before)
+        every = {one.key: one for one in (*since, *listed)}
+        self.stored = dict(points.by_subject(sorted(every.values())))
 
     async def save_catalog(self) -> None:
         """Writes a point of the catalog if it has changed. The first waits for all collections."""
-        state = self.controller.state
-        every = contents.entries_by_topic(state.snapshot).keys()
-        topic_ids = every & self.stored.keys()
-        if self._catalog_of == (state.snapshot.revision, topic_ids):
-            return
-        if OF_CATALOG in self.stored or topic_ids == every:
+        async with self._catalog_lock:
+            state, every = self.controller.state, self.entries.keys()
+            topic_ids = every & self.stored.keys()
+            is_ready = OF_CATALOG in self.stored or topic_ids == every
+            if not is_ready or self._catalog_of == (state.snapshot.revision, topic_ids):
+                return
             point = contents.catalog_point(state, topic_ids)
-            definition = contents.hash_of([point.catalog, *map(str.encode, point.topic_ids)])
+            listed = *point.topic_ids, "", *sorted(point.unsaved)
+            definition = contents.hash_of([point.catalog, *map(str.encode, listed)])
             if definition not in (one.definition for one in self.stored.get(OF_CATALOG, ())[-1:]):
                 await self._write(OF_CATALOG, definition, point, self.log.now_us())
             self._catalog_of = state.snapshot.revision, topic_ids
@@ -86,22 +99,28 @@ class PointWriter:
             self.checkpoints.refresh()
         raise unavailable("the checkpoints of its shards are outdated, or were being replaced")
 
-    async def note_dropped(self, living: Collection[str]) -> None:
-        """Begins the grace period of all other collections."""
-        for topic_id in self.stored.keys() - {*living, OF_CATALOG}:
-            self.saved.pop(topic_id, None)
-            if self.stored[topic_id][-1].definition != DROPPED:
-                await self._write(topic_id, DROPPED, RestorePoint(), self.log.now_us())
+    async def note_dropped(self, topic_id: str) -> None:
+        """Begins the grace period of a collection."""
+        self.saved.pop(topic_id, None)
+        if topic_id in self.stored and self.stored[topic_id][-1].definition != DROPPED:
+            await self._write(topic_id, DROPPED, RestorePoint(), self.log.now_us())
 
     async def delete(self, old: Sequence[Point]) -> None:
         """Deletes points, oldest first."""
+
+        async def delete_in_order(own: Sequence[Point]) -> None:
+            for one in own:
+                await self.reader.run(partial(self.reader.store.objects.delete, one.key))
+                self.stored[one.subject].remove(one)
+                if not self.stored[one.subject]:
+                    del self.stored[one.subject]
+
         if old:
             await self.owner.check()
-        for one in old:
-            await self.reader.run(partial(self.reader.store.objects.delete, one.key))
-            self.stored[one.subject].remove(one)
-            if not self.stored[one.subject]:
-                del self.stored[one.subject]
+        deletions = map(delete_in_order, points.by_subject(old).values())
+        for outcome in await asyncio.gather(*deletions, return_exceptions=True):
+            if outcome is not None:
+                raise outcome
 
     async def _try(self, topic_id: str, topic: Topic | None, purged_until: int) -> bool:
         before = self.saved.get(topic_id, Saved())
@@ -140,12 +159,7 @@ class PointWriter:
 
     def _entries(self, topic_id: str) -> Sequence[model.Collection]:
         """A replaced topic has left the catalog before it gets its last point."""
-        collections = self.controller.snapshot.collections.values()
-        found = [one for one in collections if contents.topic_id_of(one) == topic_id]
-        return (
-            sorted(found, key=lambda one: bool(one.topic))
-            or self.saved.get(topic_id, Saved()).entries
-        )
+        return self.entries.get(topic_id) or self.saved.get(topic_id, Saved()).entries
 
     def _folders(self, entries: Sequence[model.Collection]) -> list[str]:
         return [name for name, _ in contents.shard_folders(self.controller.snapshot, entries)]
@@ -158,7 +172,8 @@ class PointWriter:
         point = Point(self.owner.name, subject, number, at_us, definition, written_s)
         await self.owner.check()
         await self.reader.run(partial(points.write_point, self.reader.store, point, content))
-        self.stored.setdefault(subject, []).append(point)
+        if point.key not in (one.key for one in self.stored.setdefault(subject, [])[-1:]):
+            self.stored[subject].append(point)
 
 
 def _objects(topic: Topic | None) -> list[object]:

@@ -36,6 +36,7 @@ from alder_server.saving import contents
 from alder_server.saving.newest_checkpoints import NewestCheckpoints
 from alder_server.saving.owner import ServerOwner
 from alder_server.saving.point_writer import PointWriter, Saved
+from alder_server.saving.turns import Turns
 from controller.service import Controller
 
 logger = logging.getLogger(__name__)
@@ -70,12 +71,17 @@ class Saver:
         self._owner = ServerOwner(reader, data, controller, log)
         self._pruner = Pruner(reader.store)
         self._lock = asyncio.Lock()
+        """Held while points are listed or deleted."""
+        self._turns = Turns()
         self._loops = Supervisor()
         self._failures: dict[str, AlderError] = {}
         self._lost: dict[str, AlderError] = {}
         self._others: list[str] = []
         self._complete_s = time.monotonic()
-        """When the last round without a failure began."""
+        """The store has all that was acknowledged before this time."""
+        self._saved_s: dict[str, float] = {}
+        """When the last successful save of each topic began."""
+        self._revision = 0
         self._checked_s = -math.inf
 
     async def start(self) -> None:
@@ -99,7 +105,8 @@ class Saver:
         self._pruner.stopping.set()
         self._owner.is_running = False
         if _STORE not in self._failures:
-            await self._briefly(partial(self._round, tidies=False))
+            await self._briefly(partial(self._round, is_last=True))
+        await self._turns.close()
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current failures."""
@@ -110,30 +117,34 @@ class Saver:
         """What the loss of all disks would cost now."""
         records = 0
         for topic in self._log.topics.by_name.values() if self._log.starts else ():
-            saved = self._points.saved.get(str(topic.spec.topic_id))
-            ends = saved.ends if saved else [one.saved_end for one in topic.partitions]
+            saved = self._points.saved.get(topic_id := str(topic.spec.topic_id))
+            earlier = topic.partitions if topic_id in self._points.stored else ()
+            ends = saved.ends if saved else [one.saved_end for one in earlier]
             records += sum(one.bounds.end for one in topic.partitions) - sum(ends)
+        is_behind = records or self._failures or points.OF_CATALOG not in self._points.stored
         return common_pb2.SavedState(
             url=self._store.url,
             server=self._owner.name,
             unsaved_records=records,
-            unsaved_s=time.monotonic() - self._complete_s if records or self._failures else 0,
+            unsaved_s=time.monotonic() - self._complete_s if is_behind else 0,
             other_servers=self._others,
         )
 
     async def erase(self, topic_id: str, records: Mapping[int, Offsets]) -> None:
         """Replaces the log's objects with these records, once the disk no longer has them."""
-        if topic := self._points.topic_of(topic_id):
-            await self._archiver.erase(topic, records)
+        async with self._turns.of(topic_id):
+            if topic := self._topics().get(topic_id):
+                await self._archiver.erase(topic, records)
 
     async def purge(self, collection: Collection, until: int) -> list[str]:
         """See :meth:`controller.jobs.storage.Storage.purge`."""
         topic_id, writer = contents.topic_id_of(collection), self._points
-        async with self._lock:
+        async with self._turns.of(topic_id):
             await self._connect()
-            await writer.save(topic_id, writer.topic_of(topic_id), until)
-            await writer.delete(writer.stored.get(topic_id, [])[:-1])
-            namesakes = await self._dropped_namesakes(collection.name)
+            await writer.save(topic_id, self._topics().get(topic_id), until)
+            async with self._lock:
+                await writer.delete(writer.stored.get(topic_id, [])[:-1])
+                namesakes = await self._dropped_namesakes(collection.name)
         await self._reader.run(partial(delete_restored_pin, self._store, self._data / LOG))
         await self._wait_for_pruners()
         await self._reader.run(partial(self._pruner.delete_all_unused, logger.debug))
@@ -148,29 +159,28 @@ class Saver:
     async def lost_records(self, collection: Collection, gives_up: bool) -> int:
         """See :meth:`controller.jobs.storage.Storage.lost_records`."""
         await self._owner.check()
-        topic = self._points.topic_of(contents.topic_id_of(collection))
-        lost = await self._archiver.lost([topic] if topic else [])
-        if gives_up:
-            for partition, one in lost:
-                await self._archiver.give_up(partition, one)
-            self._lost.pop(collection.name, None)
+        async with self._turns.of(topic_id := contents.topic_id_of(collection)):
+            topic = self._topics().get(topic_id)
+            lost = await self._archiver.lost([topic] if topic else [])
+            if gives_up:
+                for partition, one in lost:
+                    await self._archiver.give_up(partition, one)
+                self._lost.pop(collection.name, None)
         return sum(one.end - one.begin for _, one in lost)
 
     async def _save_forever(self) -> None:
-        due_s, revision = 0.0, 0
+        due_s = 0.0
         while True:
-            is_due, begun_s = time.monotonic() >= due_s, time.monotonic()
-            if is_due or (revision != self._controller.snapshot.revision and not self._failures):
-                revision = self._controller.snapshot.revision
-                async with self._lock:
-                    await self._try(_STORE, self._round if is_due else self._save_definitions)
-                if is_due:
-                    due_s = begun_s + self._round_s / (5 if self._failures else 1)
+            if (begun_s := time.monotonic()) >= due_s:
+                await self._try(_STORE, self._round)
+                due_s = begun_s + self._round_s / (5 if _STORE in self._failures else 1)
+            elif _STORE not in self._failures:
+                await self._try(_STORE, self._save_definitions)
             await asyncio.sleep(self._round_s / _TICKS_PER_ROUND)
 
     async def _briefly(self, work: Callable[[], Awaitable[None]]) -> None:
         try:
-            async with asyncio.timeout(PATIENCE_S), self._lock:
+            async with asyncio.timeout(PATIENCE_S):
                 await self._try(_STORE, work)
         except TimeoutError:
             self._failures[_STORE] = unavailable(f"{self._store.location} is slow to respond")
@@ -189,48 +199,61 @@ class Saver:
 
     async def _connect(self) -> None:
         await self._owner.advance({})
-        await self._points.load()  # A write that has failed may have stored a point.
+        async with self._lock:
+            await self._points.load()  # A write that has failed may have stored a point.
         await self._list_others()
 
     async def _list_others(self) -> None:
         servers = await self._reader.run(partial(servers_in, self._store))
         self._others = sorted(servers.keys() - {self._owner.name})
 
-    async def _round(self, tidies: bool = True) -> None:
+    async def _round(self, is_last: bool = False) -> None:
         begun_s, writer = time.monotonic(), self._points
         if self._failures or not self._owner.is_confirmed:
             await self._connect()
         writer.checkpoints.refresh()
-        entries, topics = contents.entries_by_topic(self._controller.snapshot), self._topics()
+        entries, topics = writer.entries, self._topics()
         names = {_STORE, *(one[0].name for one in entries.values())}
         self._failures = {name: one for name, one in self._failures.items() if name in names}
         for topic_id, (one, *_) in entries.items():
-            await self._try(one.name, partial(self._save, one, topics.get(topic_id)))
+            self._start_saving(one, topics.get(topic_id), tidies=not is_last)
+        await self._turns.wait(None if is_last else self._round_s / 3)
+        self._saved_s = {one: self._saved_s.get(one, self._complete_s) for one in entries}
+        complete_s = min([begun_s, *self._saved_s.values()])
         await writer.save_catalog()
         await self._advance()
-        if self._failures.keys() <= {_STORE}:
-            self._complete_s = begun_s
-        if tidies:
+        if points.OF_CATALOG in writer.stored:
+            self._complete_s = complete_s
+        if not is_last:
             await self._tidy()
 
-    async def _save(self, collection: Collection, topic: Topic | None) -> None:
+    def _start_saving(self, collection: Collection, topic: Topic | None, tidies: bool) -> None:
+        save = partial(self._try, collection.name, partial(self._save, collection, topic, tidies))
+        self._turns.start(contents.topic_id_of(collection), tidies, save)
+
+    async def _save(self, collection: Collection, topic: Topic | None, tidies: bool) -> None:
+        begun_s, topic_id = time.monotonic(), contents.topic_id_of(collection)
         if refusal := self._log.topics.rolled_back.get(collection.name):
             raise unavailable(refusal.message)
         # A log that may be an older copy has yet to be compared with the shards.
         is_gone = self._log.starts and (topic is None or topic.deleted)
         if not (is_gone or collection.name in self._log.topics.held):
-            await self._points.save(contents.topic_id_of(collection), topic)
+            await self._points.save(topic_id, topic)
+            self._saved_s[topic_id] = begun_s
+            if tidies and topic and not topic.deleted and collection.name not in self._lost:
+                await self._archiver.tidy(topic)
 
     async def _save_definitions(self) -> None:
         """Saves at once what users have defined, so that a restore to a time has it."""
-        topics, writer = self._topics(), self._points
-        writer.checkpoints.refresh()
-        for topic_id, entries in contents.entries_by_topic(self._controller.snapshot).items():
-            known = writer.saved.get(topic_id, Saved()).entries
-            if known != entries and contents.definition_of(known) != contents.definition_of(
-                entries
-            ):
-                await self._save(entries[0], topics.get(topic_id))
+        writer, revision = self._points, self._controller.snapshot.revision
+        if revision != self._revision:
+            topics, self._revision = self._topics(), revision
+            writer.checkpoints.refresh()
+            for topic_id, entries in writer.entries.items():
+                known, defined = writer.saved.get(topic_id, Saved()).entries, contents.definition_of
+                if known != entries and defined(known) != defined(entries):
+                    self._start_saving(entries[0], topics.get(topic_id), tidies=False)
+        await self._turns.wait(self._round_s / _TICKS_PER_ROUND)
         await writer.save_catalog()
 
     async def _save_last(self, topic: Topic) -> None:
@@ -238,15 +261,13 @@ class Saver:
         topic_id, writer = str(topic.spec.topic_id), self._points
 
         async def save() -> None:
-            await writer.save(topic_id, topic if self._log.starts else None)
-            await writer.save_catalog()
-            await self._owner.advance({topic_id: None})
-            writer.saved.pop(topic_id, None)
+            async with self._turns.of(topic_id):
+                await writer.save(topic_id, topic if self._log.starts else None)
+                await writer.save_catalog()
+                await self._owner.advance({topic_id: None})
+                writer.saved.pop(topic_id, None)
 
-        is_known = topic_id in {
-            *writer.stored,
-            *contents.entries_by_topic(self._controller.snapshot),
-        }
+        is_known = topic_id in writer.stored or topic_id in writer.entries
         if is_known and _STORE not in self._failures:
             await self._briefly(save)
 
@@ -256,22 +277,21 @@ class Saver:
         await self._owner.advance(saved)
 
     async def _tidy(self) -> None:
-        writer, topics = self._points, self._topics()
-        entries = contents.entries_by_topic(self._controller.snapshot)
+        writer, known = self._points, {*self._points.stored, *await self._archiver.pinned()}
         # A catalog from an old backup lacks collections that the log still has.
-        await writer.note_dropped({*topics, *entries})
-        await self._archiver.release({*topics, *entries})
-        since_s = self._owner.store_time_s() - self._grace_s
-        await writer.delete(
-            [one for own in writer.stored.values() for one in points.outdated(own, since_s)]
-        )
-        if entries.keys() <= writer.saved.keys():
+        for topic_id in known - {points.OF_CATALOG, *self._topics(), *writer.entries}:
+            if not self._turns.of(topic_id).locked():
+                await writer.note_dropped(topic_id)
+                await self._archiver.release(topic_id)
+        async with self._lock:
+            since_s = self._owner.store_time_s() - self._grace_s
+            await writer.delete(
+                [one for own in writer.stored.values() for one in points.outdated(own, since_s)]
+            )
+        if writer.entries.keys() <= writer.saved.keys():
             await self._reader.run(partial(delete_restored_pin, self._store, self._data / LOG))
         if self._lost or time.monotonic() - self._checked_s >= _CHECK_S:
             await self._check_objects()
-        for topic in (topics[one] for one in topics.keys() & writer.saved.keys()):
-            if not topic.deleted and topic.spec.name not in {*self._failures, *self._lost}:
-                await self._try(topic.spec.name, partial(self._archiver.tidy, topic))
         await self._list_others()
 
     async def _check_objects(self) -> None:
@@ -283,8 +303,8 @@ class Saver:
 
     async def _dropped_namesakes(self, name: str) -> list[str]:
         """Describes the dropped collections of this name that can still be restored."""
-        found, living = [], contents.entries_by_topic(self._controller.snapshot)
-        for subject, own in self._points.stored.items():
+        found, living = [], self._points.entries
+        for subject, own in list(self._points.stored.items()):
             real = [one for one in own if one.definition != points.DROPPED]
             if real and subject not in (*living, points.OF_CATALOG):
                 last = await self._reader.run(partial(points.read_point, self._store, real[-1]))

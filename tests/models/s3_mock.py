@@ -19,6 +19,8 @@ class S3Mock(ThreadingHTTPServer):
         self.write_interval_s = 0.0
         """A write of a key is rejected if it comes sooner than this after the previous one."""
         self.throttled = 0
+        self.version = ""
+        """The version id of all objects, if the bucket has any."""
         self.requests = []
         """The headers of all requests."""
         self._written_s: dict[str, float] = {}
@@ -61,6 +63,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.send_header("ETag", _digest(sent or body))
         self.send_header("Last-Modified", self.date_time_string())
+        if self.server.version:
+            self.send_header("x-amz-version-id", self.server.version)
         self.end_headers()
         self.wfile.write(body)
 

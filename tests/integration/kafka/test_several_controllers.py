@@ -2,12 +2,14 @@
 
 import re
 import secrets
+import shutil
 import time
 
 import pytest
 from catalog_stores import Etcd
 from checked_load import CheckedLoad
 from elections import ask_cluster, leader_among, shared_cluster
+from forensics import files_with
 from jvm import free_port
 from waiting import eventually
 
@@ -126,3 +128,51 @@ def test_a_backup_of_the_catalog_is_restored_under_a_new_prefix(cluster):
     with load:
         wait_for_new_events(load)
     load.check()
+
+
+def test_each_leader_saves_to_object_storage_which_brings_the_cluster_back(
+    tmp_path, kafka, catalog_stores
+):
+    etcd, store = Etcd(tmp_path / "etcd", [free_port()]), BackupStore(str(tmp_path / "store"))
+    names = *CONTROLLERS, "leaf", "tailer", "aggregator"
+    addresses = {name: f"127.0.0.1:{free_port()}" for name in names}
+    log = f"kafka://{kafka.bootstrap}/{secrets.token_hex(4)}"
+    deployment = shared_cluster(
+        tmp_path, addresses, f"{etcd.url}/first", log, storage=store.location
+    )
+    try:
+        etcd.start()
+        deployment.start()
+        (load := CheckedLoad(deployment.target, policies=(None,))).create()
+        with deployment.connect() as connection:
+            for number in range(2):
+                leader = deployment.processes[
+                    eventually(lambda: leader_among(addresses), "a leader")
+                ]
+                leader.kill()
+                create = f"CREATE OR REPLACE VIEW after_{number}_kills AS SELECT n FROM events"
+                eventually(lambda create=create: connection.execute(create), "a view", Error)
+                leader.start()
+        eventually(
+            lambda: files_with(tmp_path / "store/points", "after_1_kills"), "a restore point"
+        )
+        for process in deployment.processes.values():
+            process.kill()
+            shutil.rmtree(tmp_path / process.name, ignore_errors=True)
+        deployment = shared_cluster(
+            tmp_path, addresses, f"{etcd.url}/second", log, storage=store.location
+        )
+        restore(store, tmp_path / CONTROLLERS[0], Request(only=["catalog"]), print)
+        for name in (CONTROLLERS[0], "leaf", "tailer", "aggregator"):
+            deployment.processes[name].start()
+        with load:
+            wait_for_new_events(load)
+        load.check()
+        with deployment.connect() as connection:
+            assert connection.execute("SELECT count(*) FROM after_1_kills").fetchall() == [
+                (load.acknowledged,)
+            ]
+    finally:
+        for process in deployment.processes.values():
+            process.kill()
+        etcd.kill()

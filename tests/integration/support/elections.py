@@ -18,12 +18,18 @@ from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import cluster_client
 
 
-def shared_cluster(root: Path, addresses: Mapping[str, str], catalog: str, log: str) -> Deployment:
-    """A node for each address, not started yet. Names are a role, or a role, "-" and more."""
+def shared_cluster(
+    root: Path, addresses: Mapping[str, str], catalog: str, log: str, **stored: str
+) -> Deployment:
+    """A node for each address, not started yet. Names are a role, or a role, "-" and more.
+
+    ``stored`` has further settings of controllers and leaves.
+    """
     deployment = Deployment(addresses["aggregator"])
     for name, listen in addresses.items():
         role = name.partition("-")[0]
         values = {"node_id": name, "listen": listen, "data": str(root / name), "log": log}
+        values |= stored if role in ("controller", "leaf") else {}
         if role == "controller":
             values["catalog"] = catalog
         else:

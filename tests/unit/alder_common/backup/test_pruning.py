@@ -13,6 +13,7 @@ from unittest.mock import patch
 import pytest
 from backup_models import NAME, FakeServer, files_in, restore_files
 
+from alder.catalog.identity import ServerIdentity
 from alder.catalog.model import Snapshot
 from alder.catalog.shards import Replica, ReplicaState
 from alder.errors import AlderError
@@ -48,6 +49,12 @@ def test_two_checkpoints_and_all_backups_stay(server, store, tmp_path) -> None:
     assert not store.ids(NAME.folder)
     restore_files(store, tmp_path / "data")
     assert files_in(tmp_path / "data") == backed_up
+
+
+def test_a_drop_on_a_restored_copy_leaves_the_checkpoints_of_the_original(server, store) -> None:
+    server.upload(store)
+    Pruner(store).prune(Snapshot(revision=2, identity=ServerIdentity("c0", is_restored=True)))
+    assert store.ids(NAME.folder)
 
 
 def test_pinned_foreign_and_unknown_checkpoints_stay(server) -> None:

@@ -66,3 +66,29 @@ def test_an_unusable_profile_is_reported(store, name, why):
     with pytest.raises(AlderError, match=why):
         upload()
     assert store.requests == []
+
+
+def test_renewed_keys_of_a_profile_are_used_at_once(store, tmp_path):
+    objects = S3Objects("bucket", "", retries=0)
+    objects.put("key", b"data")
+    file = tmp_path / "credentials"
+    file.write_text(file.read_text().replace(KEY_ID, "RENEWED"))
+    objects.get("key")
+    assert "Credential=RENEWED/" in store.requests[-1]["Authorization"]
+
+
+@pytest.mark.parametrize("version", ["", "null", "3HL4"], ids=["never", "suspended", "enabled"])
+def test_a_bucket_with_earlier_versions_is_noticed(store, version):
+    store.version, objects = version, S3Objects("bucket", "", retries=0)
+    objects.put("key", b"data")
+    assert objects.keeps_versions == bool(version)
+
+
+def test_a_swap_fails_if_another_came_first(store):
+    objects = S3Objects("bucket", "", retries=0)
+    assert objects.swap("key", objects.versioned("key"), b"first")
+    first = objects.versioned("key")
+    assert not objects.swap("key", None, b"late")
+    assert objects.swap("key", first, b"second")
+    assert not objects.swap("key", first, b"late")
+    assert objects.get("key") == b"second"

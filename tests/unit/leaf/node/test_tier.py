@@ -2,22 +2,25 @@
 
 import asyncio
 import shutil
+import threading
 from contextlib import aclosing
 from dataclasses import replace
 
 import pytest
+from event_loops import on_a_loop
 from leaf_model import collection_of, snapshot_of
 from peer_leaves import SETTINGS, Leaves, on
-from waiting import until
+from waiting import WAIT_S_MAX, until
 
 from alder.catalog.model import Node
 from alder.catalog.shards import Shard
 from alder.errors import AlderError
 from alder.v1 import backup_pb2, catalog_pb2
 from alder_common.backup.claims import DELETIONS, Notice
+from alder_common.backup.objects import DirectoryObjects
 from alder_common.backup.pins import Holder, Owner, Pin, listed_pins, read_pin, write_pin
 from alder_common.backup.pruning import Pruner
-from alder_common.backup.store import BackupStore
+from alder_common.backup.store import MARKER, BackupStore
 from leaf.node.tier.release import is_released
 
 TIERED = replace(SETTINGS, disk_bytes=1, checkpoint_interval_s=0.1, merge_factor=0)
@@ -144,6 +147,39 @@ async def test_a_caller_that_does_not_know_objects_gets_no_checkpoint(leaves, st
     with pytest.raises(AlderError, match="would leave out"):
         async with aclosing(leaves.checkpoints("a").hold(request)) as held:
             await anext(held)
+
+
+@on_a_loop
+async def test_a_slow_upload_is_not_repeated_while_the_store_answers(tmp_path, monkeypatch):
+    put, size, uploads, probes = (
+        DirectoryObjects.put,
+        DirectoryObjects.size,
+        [],
+        threading.Semaphore(0),
+    )
+
+    def slow_put(self, key, data):
+        if key.startswith("segments/"):
+            uploads.append(key)
+            assert all(probes.acquire(timeout=WAIT_S_MAX) for _ in range(3))
+        put(self, key, data)
+
+    def noted_size(self, key):
+        if uploads and key == MARKER:
+            probes.release()
+        return size(self, key)
+
+    monkeypatch.setattr(DirectoryObjects, "put", slow_put)
+    monkeypatch.setattr(DirectoryObjects, "size", noted_size)
+    leaves = Leaves(tmp_path, replace(TIERED, fetch_timeout_s=0.1))
+    leaves.place("a")
+    await leaves.start("a", storage=str(tmp_path / "store"))
+    try:
+        await leaves.feed("a", 300)
+        await until(lambda: objects(leaves, "a"))
+        assert len(uploads) == len(set(uploads))
+    finally:
+        await leaves.stop("a")
 
 
 def test_pruning_stops_at_a_damaged_pin_and_removes_unfinished_uploads(tmp_path):
