@@ -278,9 +278,10 @@ def test_damage_is_found_in_tables_that_are_opened_on_first_use(writer):
     store = Store(path, {"other": FamilyOptions(), **FAMILIES})
     try:
         for table in path.glob("*.sst"):
-            size = table.stat().st_size
-            table.unlink()
-            table.write_bytes(bytes(size))
+            with suppress(FileNotFoundError):  # A compaction has replaced it.
+                size = table.stat().st_size
+                table.unlink()
+                table.write_bytes(bytes(size))
         for read in (
             lambda: list(store.scan("a")),
             lambda: store.get_many("a", keys),
