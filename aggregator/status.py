@@ -3,7 +3,7 @@
 import asyncio
 import re
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
@@ -195,7 +195,7 @@ async def status(
         warnings=sorted(
             {text for name, text in warnings if text and IDENTITY.get().may(Right.OPERATE, name)}
         ),
-        saved=controller.saved if controller.HasField("saved") else None,
+        saved=_saved(controller.saved, snapshot, lags) if controller.HasField("saved") else None,
         machines=_machines(own, [controller, *described, *working]),
     )
 
@@ -287,6 +287,26 @@ async def _offsets(
             return log_pb2.OffsetsResponse()  # The collection is being dropped.
         failure = error
     return log_pb2.OffsetsResponse(problem=problem_of(topic, LOG_PART, failure))
+
+
+def _saved(
+    saved: common_pb2.SavedState, snapshot: Snapshot, lags: Sequence[query_pb2.SourceLag]
+) -> common_pb2.SavedState:
+    """Counts the records that have bypassed the log, and that no saved checkpoint has yet."""
+    vectors = {name: PositionVector.from_proto(one) for name, one in saved.positions.items()}
+    external = {
+        (name, one.name)
+        for name in vectors.keys() & snapshot.collections.keys()
+        for one in snapshot.collections[name].sources
+        if one.kind.is_external
+    }
+    saved.source_records = sum(
+        max(0, one.next_offset - vectors[one.collection][one.source, one.partition])
+        for one in lags
+        if (one.collection, one.source) in external
+    )
+    saved.ClearField("positions")
+    return saved
 
 
 def _lags(

@@ -17,6 +17,7 @@ from alder.common_errors import invalid
 from alder.errors import AlderError
 from alder.states.jobs import Job, JobState, Step
 from alder.v1.backup_pb2 import BackupManifest, CheckpointPart
+from alder.v1.storage_pb2 import OwnerRecord
 from alder_common.backup.claims import claimed
 from alder_common.backup.manifest import CATALOG, CATALOG_FILE, LOG, chunks_of, objects_of
 from alder_common.backup.ownership import Ownership
@@ -94,7 +95,9 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
             if lost := asyncio.run(pinning):
                 notes.append(f"the store has lost {len(lost)} objects; see `alder storage give-up`")
             if identity:
-                Ownership(target, built, "", "").advance(name)
+                went_back = bool(request.at_us or request.to or request.backup_id)
+                record = OwnerRecord(went_back=went_back)
+                Ownership(target, built, "", "").advance(name, lambda new: new.MergeFrom(record))
                 if target.url == store.url:
                     asyncio.run(_hand_over(store, snapshot, plan_for(()).parts, tell))
     return Restored(plan, plan.backup.run if composed else "", notes)
@@ -125,7 +128,8 @@ def _chosen(
     if composer and (request.at_us or request.server or composer.has_points):
         composed = composer.compose(request.at_us, request.server)
         manifest, to = composed.manifest, {**composed.to, **request.to}
-        newest = next(_before(store, None), BackupManifest())
+        own = (one for one in _before(store, None) if one.server in ("", manifest.run))
+        newest = next(own, BackupManifest())
         # A backup is newer only if it came between the last round of saving and a crash.
         if request.at_us or request.server or newest.created_us <= manifest.created_us:
             if newest.backup_id:

@@ -411,7 +411,8 @@ class Leaf:
     ) -> quarantine_pb2.LeafDropResponse:
         """Drops records from quarantine."""
         self._readiness.check_open()
-        return await self._quarantine.drop(request)
+        with self._copies.redriving():  # Like a redrive, it is not in the log.
+            return await self._quarantine.drop(request)
 
     async def find_records(
         self, request: erasure_pb2.FindRecordsRequest, timeout_s: float | None = None

@@ -147,15 +147,26 @@ class Machine(_message.Message):
     def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., loop_failures: _Optional[_Iterable[_Union[LoopFailure, _Mapping]]] = ...) -> None: ...
 
 class SavedState(_message.Message):
-    __slots__ = ("url", "server", "unsaved_records", "unsaved_s", "other_servers")
+    __slots__ = ("url", "server", "unsaved_records", "unsaved_s", "other_servers", "source_records", "positions")
+    class PositionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: PositionVector
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[PositionVector, _Mapping]] = ...) -> None: ...
     URL_FIELD_NUMBER: _ClassVar[int]
     SERVER_FIELD_NUMBER: _ClassVar[int]
     UNSAVED_RECORDS_FIELD_NUMBER: _ClassVar[int]
     UNSAVED_S_FIELD_NUMBER: _ClassVar[int]
     OTHER_SERVERS_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    POSITIONS_FIELD_NUMBER: _ClassVar[int]
     url: str
     server: str
     unsaved_records: int
     unsaved_s: float
     other_servers: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, url: _Optional[str] = ..., server: _Optional[str] = ..., unsaved_records: _Optional[int] = ..., unsaved_s: _Optional[float] = ..., other_servers: _Optional[_Iterable[str]] = ...) -> None: ...
+    source_records: int
+    positions: _containers.MessageMap[str, PositionVector]
+    def __init__(self, url: _Optional[str] = ..., server: _Optional[str] = ..., unsaved_records: _Optional[int] = ..., unsaved_s: _Optional[float] = ..., other_servers: _Optional[_Iterable[str]] = ..., source_records: _Optional[int] = ..., positions: _Optional[_Mapping[str, PositionVector]] = ...) -> None: ...

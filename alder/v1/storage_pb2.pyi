@@ -9,7 +9,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class OwnerRecord(_message.Message):
-    __slots__ = ("token", "sequence", "created_us", "written_us", "origin", "saved_offsets", "is_forgotten", "is_running")
+    __slots__ = ("token", "sequence", "created_us", "written_us", "origin", "saved_offsets", "is_forgotten", "is_running", "went_back")
     class SavedOffsetsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -25,6 +25,7 @@ class OwnerRecord(_message.Message):
     SAVED_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     IS_FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     IS_RUNNING_FIELD_NUMBER: _ClassVar[int]
+    WENT_BACK_FIELD_NUMBER: _ClassVar[int]
     token: str
     sequence: int
     created_us: int
@@ -33,7 +34,8 @@ class OwnerRecord(_message.Message):
     saved_offsets: _containers.ScalarMap[str, int]
     is_forgotten: bool
     is_running: bool
-    def __init__(self, token: _Optional[str] = ..., sequence: _Optional[int] = ..., created_us: _Optional[int] = ..., written_us: _Optional[int] = ..., origin: _Optional[int] = ..., saved_offsets: _Optional[_Mapping[str, int]] = ..., is_forgotten: _Optional[bool] = ..., is_running: _Optional[bool] = ...) -> None: ...
+    went_back: bool
+    def __init__(self, token: _Optional[str] = ..., sequence: _Optional[int] = ..., created_us: _Optional[int] = ..., written_us: _Optional[int] = ..., origin: _Optional[int] = ..., saved_offsets: _Optional[_Mapping[str, int]] = ..., is_forgotten: _Optional[bool] = ..., is_running: _Optional[bool] = ..., went_back: _Optional[bool] = ...) -> None: ...
 
 class RestorePoint(_message.Message):
     __slots__ = ("revision", "catalog", "topic_ids", "collections", "checkpoints", "log", "unsaved")

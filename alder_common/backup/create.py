@@ -34,6 +34,7 @@ from alder.v1.backup_pb2 import (
 from alder_common.backup.checkpoints import READ_S_MAX, checked_chunk
 from alder_common.backup.claims import claimed
 from alder_common.backup.manifest import leaf_folder, objects_of
+from alder_common.backup.ownership import servers_in
 from alder_common.backup.segment_copies import copy_segment
 from alder_common.backup.store import BackupStore
 from alder_common.backup.transfer import Move, Tell, move_all
@@ -63,6 +64,12 @@ class Backup:
     async def create(self) -> BackupManifest:
         """Takes the backup. If it raises AlderError or OSError, the store has no new backup."""
         backup_id = await asyncio.to_thread(self.store.next_id)
+        owners = await asyncio.to_thread(servers_in, self.store)
+        if owners and (await self.catalog()).identity.name not in owners:
+            raise conflict(
+                f"{self.store.location} is the object storage of another server; give this one a "
+                "store of its own"
+            )
         gaps: set[tuple[str, int, int]] = set()
         for _ in range(ATTEMPTS_MAX):
             manifest = BackupManifest(backup_id=backup_id, created_us=time.time_ns() // 1_000)
@@ -152,6 +159,7 @@ class Backup:
         manifest.MergeFrom(BackupManifest(run=control.run, topics=control.topics))
         catalog, done = Snapshot.from_proto(control.catalog), 0
         placement = _placement(catalog)
+        manifest.server = catalog.identity.name if catalog.identity.has_storage else ""
         total = sum(len(node.checkpoint.parts) for node in held)
         moves: dict[str, Move] = {}
         segments: dict[str, Move] = {}

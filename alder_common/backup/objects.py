@@ -253,7 +253,12 @@ class S3Objects:
 
     def move(self, key: str, target: str) -> None:
         with suppress(FileNotFoundError), self._errors():
-            obstore.copy(self._client(), key, target)
+            try:
+                obstore.copy(self._client(), key, target)
+            except BaseError:
+                # Another pruner may have been first, which SeaweedFS calls an invalid argument.
+                obstore.head(self._client(), key)
+                raise
             # S3 can answer a copy that fails later with the status 200.
             if self.size(target) is None:
                 raise unavailable(f"{self._url} has failed to copy {key}")

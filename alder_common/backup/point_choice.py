@@ -39,6 +39,8 @@ def server_at(servers: Mapping[str, OwnerRecord], at_us: int | None, wanted: str
     last_us = max(one.written_us for one in (servers[chosen], *begun.values()))
     if min(last_us, at_us or last_us) > servers[chosen].written_us + SILENT_US:
         raise invalid(f"the store has servers that ran side by side: {known}. Choose with --of")
+    if servers[chosen].went_back and len(begun) > 1:
+        raise invalid(f"{chosen} was restored to an earlier state: {known}. Choose with --of")
     return chosen
 
 

@@ -65,6 +65,11 @@ def by_subject(points: Sequence[Point]) -> Mapping[str, list[Point]]:
     return groups
 
 
+def is_dropped(points: Sequence[Point]) -> bool:
+    """True if the points of a collection end with its drop."""
+    return points[-1].definition == DROPPED
+
+
 def read_point(store: BackupStore, point: Point) -> RestorePoint:
     """Raises FileNotFoundError, and AlderError(CORRUPT, UNSUPPORTED, UNAVAILABLE)."""
     data = store.objects.get(point.key)

@@ -39,10 +39,10 @@ def list_servers(store: str, form: str) -> None:
         dropped = [
             {
                 "collection": points.read_point(opened, some[-2]).collections[0].name,
-                "at": time_text(some[-2].saved_us, is_exact=True),
+                "at": time_text(some[-1].saved_us - 1, is_exact=True),
             }
             for some in own.values()
-            if len(some) > 1 and some[-1].definition == points.DROPPED
+            if len(some) > 1 and points.is_dropped(some)
         ]
         since = time_text(first[0].saved_us + 10**6) if first else None
         until = time_text(record.written_us) if first else None

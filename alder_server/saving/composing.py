@@ -1,5 +1,6 @@
 """Puts the restore points of one time together, in the form of a backup. Calls block."""
 
+import math
 from collections.abc import Container, Iterator, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
@@ -19,6 +20,7 @@ from alder_common.backup.points import (
     Point,
     as_chunk,
     by_subject,
+    is_dropped,
     listed_points,
     read_point,
 )
@@ -83,9 +85,7 @@ class Composer:
         manifest.parts.add(directory="")
         composed = Composed(manifest, catalog, notes=self._notes)
         revisions = [self._add(composed, topic_id, at_us) for topic_id in then.topic_ids]
-        for topic_id in sorted(self._own.keys() - {OF_CATALOG, *then.topic_ids}):
-            if self._is_newer(composed.catalog.snapshot, topic_id, at_us, then.unsaved):
-                revisions.append(self._add(composed, topic_id, at_us))
+        revisions += self._add_unlisted(composed, then.topic_ids, at_us)
         for name in sorted({*then.unsaved.values()} - composed.catalog.snapshot.collections.keys()):
             self._notes.append(f"{name} is missing, because none of its records were saved by then")
         snapshot = replace(composed.catalog.snapshot, revision=max([newest.revision, *revisions]))
@@ -116,18 +116,32 @@ class Composer:
                     parts = (part for some in found.values() for part in some)
                     yield BackupManifest(run=composed.manifest.run, parts=parts)
 
-    def _is_newer(
-        self, snapshot: Snapshot, topic_id: str, at_us: int | None, unsaved: Container[str]
-    ) -> bool:
-        """True if a collection had records at a time, but was too new for the catalog's point."""
-        first, (listing, _) = self._own[topic_id][0], around(self._own[OF_CATALOG], at_us)
-        is_older = not listing or (first.saved_us < listing.saved_us and topic_id not in unsaved)
-        if is_older or first.definition == DROPPED:
-            return False
-        if not (point := self._read(first)) or point.collections[0].name in snapshot.collections:
-            return False
-        objects = (one for partition in point.log.partitions for one in partition.objects)
-        return at_us is None or any(one.first_us <= at_us for one in objects)
+    def _add_unlisted(
+        self, composed: Composed, listed: Sequence[str], at_us: int | None
+    ) -> Iterator[int]:
+        """Adds the collections that are too new for the catalog's point, or not yet dropped.
+
+        Of those with one name, it prefers one that was dropped later, and then the newest.
+        """
+        until_us, known = math.inf if at_us is None else at_us, {OF_CATALOG, *listed}
+        found = [
+            own
+            for topic_id, own in self._own.items()
+            if own
+            and topic_id not in known
+            and not (is_dropped(own) and own[-1].saved_us <= until_us)
+        ]
+        for own in sorted(found, key=lambda own: (not is_dropped(own), -own[0].saved_us)):
+            if own[0].definition == DROPPED or not (first := self._read(own[0])):
+                continue
+            snapshot, name = composed.catalog.snapshot, first.collections[0].name
+            taken = {one.lower() for one in (*snapshot.collections, *snapshot.definitions)}
+            objects = (one for partition in first.log.partitions for one in partition.objects)
+            begun_us = min([own[0].saved_us, *(one.first_us for one in objects)])
+            if name.lower() not in taken and begun_us <= until_us:
+                if at_us is None:
+                    self._notes.append(f"{name} was being created or dropped; check it")
+                yield self._add(composed, own[0].subject, at_us)
 
     def _add(self, composed: Composed, topic_id: str, at_us: int | None) -> int:
         """Adds a collection, and returns the revision of its entry."""
@@ -154,6 +168,11 @@ class Composer:
                 self._notes.append(f"{name} is from a later time, because of an ERASE or its age")
             elif not is_in_kafka(topic_of(entries[0])):
                 self._notes.append(f"{name} is as of {time_text(log.time_us)}")
+        if at_us is not None and (entries[0].has_external_sources or not log.partitions):
+            self._notes.append(
+                f"{name} will read its files and Kafka topics to their end, also what came after "
+                "that time; remove unwanted files before the start"
+            )
         composed.manifest.parts.extend(shards)
         described = composed.manifest.topics[name]
         described.paused = entries[0].source(LOG_SOURCE).paused

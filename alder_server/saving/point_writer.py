@@ -7,6 +7,7 @@ from functools import partial
 from typing import Final
 
 from alder.catalog import model
+from alder.catalog.positions import PositionVector, cut
 from alder.common_errors import unavailable
 from alder.v1.storage_pb2 import RestorePoint
 from alder_common.backup import points
@@ -32,6 +33,8 @@ class Saved:
     """The folder and id of each."""
     objects: Sequence[object] = ()
     ends: Sequence[int] = ()
+    positions: PositionVector = field(default_factory=PositionVector, compare=False)
+    """How far the checkpoints of all shards have read the sources."""
 
 
 @dataclass(eq=False, repr=False)
@@ -99,11 +102,11 @@ class PointWriter:
             self.checkpoints.refresh()
         raise unavailable("the checkpoints of its shards are outdated, or were being replaced")
 
-    async def note_dropped(self, topic_id: str) -> None:
+    async def note_dropped(self, topic_id: str, at_us: int) -> None:
         """Begins the grace period of a collection."""
         self.saved.pop(topic_id, None)
-        if topic_id in self.stored and self.stored[topic_id][-1].definition != DROPPED:
-            await self._write(topic_id, DROPPED, RestorePoint(), self.log.now_us())
+        if topic_id in self.stored and not points.is_dropped(self.stored[topic_id]):
+            await self._write(topic_id, DROPPED, RestorePoint(), at_us)
 
     async def delete(self, old: Sequence[Point]) -> None:
         """Deletes points, oldest first."""
@@ -154,7 +157,13 @@ class PointWriter:
         definition = contents.hash_of(map(str.encode, parts))
         await self._write(topic_id, definition, point, point.log.time_us or self.log.now_us())
         ends = [one.end for one in point.log.partitions]
-        self.saved[topic_id] = Saved(entries, ids, _objects(topic), ends)
+        positions = cut(
+            PositionVector.from_proto(found[one].parts[0].positions)
+            if one in found
+            else PositionVector()
+            for one in self._folders(entries[:1])
+        )
+        self.saved[topic_id] = Saved(entries, ids, _objects(topic), ends, positions)
         return True
 
     def _entries(self, topic_id: str) -> Sequence[model.Collection]:

@@ -23,7 +23,6 @@ from alder_common.backup.claims import DELETIONS
 from alder_common.backup.manifest import LOG
 from alder_common.backup.ownership import NotOwner, servers_in
 from alder_common.backup.pins import delete_restored_pin
-from alder_common.backup.point_choice import time_text
 from alder_common.backup.pruning import Pruner
 from alder_common.interfaces.health import problem_of
 from alder_common.records.erasures import Offsets
@@ -33,6 +32,7 @@ from alder_log.archive.archiver import Archiver
 from alder_log.archive.reader import ArchiveReader
 from alder_log.topics import Topic
 from alder_server.saving import contents
+from alder_server.saving.drops import Drops
 from alder_server.saving.newest_checkpoints import NewestCheckpoints
 from alder_server.saving.owner import ServerOwner
 from alder_server.saving.point_writer import PointWriter, Saved
@@ -81,7 +81,8 @@ class Saver:
         """The store has all that was acknowledged before this time."""
         self._saved_s: dict[str, float] = {}
         """When the last successful save of each topic began."""
-        self._revision = 0
+        self._seen = 0, -math.inf
+        """The catalog's revision and the last drop, when definitions were last saved."""
         self._checked_s = -math.inf
 
     async def start(self) -> None:
@@ -93,6 +94,7 @@ class Saver:
         self._points = PointWriter(
             reader, owner, self._controller, self._log, self._archiver, checkpoints
         )
+        self._drops = Drops(self._points, self._turns, self._grace_s)
         await self._briefly(self._connect)
         if isinstance(error := self._failures.get(_STORE), NotOwner):
             raise error
@@ -128,6 +130,11 @@ class Saver:
             unsaved_records=records,
             unsaved_s=time.monotonic() - self._complete_s if is_behind else 0,
             other_servers=self._others,
+            positions={
+                entries[0].name: saved.positions.to_proto()
+                for topic_id, entries in self._points.entries.items()
+                if entries[0].has_external_sources and (saved := self._points.saved.get(topic_id))
+            },
         )
 
     async def erase(self, topic_id: str, records: Mapping[int, Offsets]) -> None:
@@ -144,7 +151,7 @@ class Saver:
             await writer.save(topic_id, self._topics().get(topic_id), until)
             async with self._lock:
                 await writer.delete(writer.stored.get(topic_id, [])[:-1])
-                namesakes = await self._dropped_namesakes(collection.name)
+                forerunners = await self._drops.forerunners(collection)
         await self._reader.run(partial(delete_restored_pin, self._store, self._data / LOG))
         await self._wait_for_pruners()
         await self._reader.run(partial(self._pruner.delete_all_unused, logger.debug))
@@ -153,7 +160,7 @@ class Saver:
         return [
             *(f"earlier versions of the objects in {url}",) * self._store.objects.keeps_versions,
             *(f"what the server {one} keeps in {url}" for one in self._others),
-            *namesakes,
+            *forerunners,
         ]
 
     async def lost_records(self, collection: Collection, gives_up: bool) -> int:
@@ -220,7 +227,7 @@ class Saver:
         await self._turns.wait(None if is_last else self._round_s / 3)
         self._saved_s = {one: self._saved_s.get(one, self._complete_s) for one in entries}
         complete_s = min([begun_s, *self._saved_s.values()])
-        await writer.save_catalog()
+        await self._save_catalog()
         await self._advance()
         if points.OF_CATALOG in writer.stored:
             self._complete_s = complete_s
@@ -244,17 +251,21 @@ class Saver:
                 await self._archiver.tidy(topic)
 
     async def _save_definitions(self) -> None:
-        """Saves at once what users have defined, so that a restore to a time has it."""
-        writer, revision = self._points, self._controller.snapshot.revision
-        if revision != self._revision:
-            topics, self._revision = self._topics(), revision
+        """Saves at once what users have defined or dropped, so that a restore to a time has it."""
+        writer, seen = self._points, (self._controller.snapshot.revision, self._drops.latest_s)
+        if seen != self._seen:
+            topics, has_dropped, self._seen = self._topics(), seen[1] != self._seen[1], seen
             writer.checkpoints.refresh()
             for topic_id, entries in writer.entries.items():
                 known, defined = writer.saved.get(topic_id, Saved()).entries, contents.definition_of
-                if known != entries and defined(known) != defined(entries):
+                if has_dropped or (known != entries and defined(known) != defined(entries)):
                     self._start_saving(entries[0], topics.get(topic_id), tidies=False)
         await self._turns.wait(self._round_s / _TICKS_PER_ROUND)
-        await writer.save_catalog()
+        await self._save_catalog()
+
+    async def _save_catalog(self) -> None:
+        await self._points.save_catalog()
+        await self._drops.record(self._topics(), self._saved_s)
 
     async def _save_last(self, topic: Topic) -> None:
         """Saves a topic that is about to be deleted, so that a restore has all its records."""
@@ -267,9 +278,10 @@ class Saver:
                 await self._owner.advance({topic_id: None})
                 writer.saved.pop(topic_id, None)
 
-        is_known = topic_id in writer.stored or topic_id in writer.entries
-        if is_known and _STORE not in self._failures:
-            await self._briefly(save)
+        if topic_id in writer.stored or topic_id in writer.entries:
+            self._drops.begin(topic_id)
+            if _STORE not in self._failures:
+                await self._briefly(save)
 
     async def _advance(self) -> None:
         saved: dict[str, int | None] = dict.fromkeys(self._points.stored.keys() - {*self._topics()})
@@ -277,12 +289,7 @@ class Saver:
         await self._owner.advance(saved)
 
     async def _tidy(self) -> None:
-        writer, known = self._points, {*self._points.stored, *await self._archiver.pinned()}
-        # A catalog from an old backup lacks collections that the log still has.
-        for topic_id in known - {points.OF_CATALOG, *self._topics(), *writer.entries}:
-            if not self._turns.of(topic_id).locked():
-                await writer.note_dropped(topic_id)
-                await self._archiver.release(topic_id)
+        writer = self._points
         async with self._lock:
             since_s = self._owner.store_time_s() - self._grace_s
             await writer.delete(
@@ -300,18 +307,6 @@ class Saver:
             for partition, one in await self._archiver.lost(self._topics().values())
         }
         self._checked_s = time.monotonic()
-
-    async def _dropped_namesakes(self, name: str) -> list[str]:
-        """Describes the dropped collections of this name that can still be restored."""
-        found, living = [], self._points.entries
-        for subject, own in list(self._points.stored.items()):
-            real = [one for one in own if one.definition != points.DROPPED]
-            if real and subject not in (*living, points.OF_CATALOG):
-                last = await self._reader.run(partial(points.read_point, self._store, real[-1]))
-                if last.collections[0].name == name:
-                    at = time_text(real[-1].saved_us)
-                    found.append(f"not checked: the {name} dropped at {at}, in its grace period")
-        return found
 
     async def _wait_for_pruners(self) -> None:
         """A pruner that began earlier may still move an erased segment to ``deleted/``."""

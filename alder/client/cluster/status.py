@@ -98,6 +98,7 @@ class SavedState:
     """What the loss of all disks would cost a server with object storage.
 
     The store lacks ``unsaved_records`` of the log, and has all that is older than ``unsaved_s``.
+    A restored server would need ``source_records`` from files and Kafka topics again.
     """
 
     url: str
@@ -105,13 +106,19 @@ class SavedState:
     unsaved_records: int
     unsaved_s: float
     other_servers: tuple[str, ...]
+    source_records: int = 0
 
     @property
     def cost(self) -> str:
         """The same in words."""
-        if not self.unsaved_s:
-            return "nothing"
-        return f"{self.unsaved_records:,} records, and {self.unsaved_s:,.0f} s of changes at most"
+        costs = []
+        if self.unsaved_s:
+            costs.append(
+                f"{self.unsaved_records:,} records, and {self.unsaved_s:,.0f} s of changes at most"
+            )
+        if self.source_records:
+            costs.append(f"{self.source_records:,} records, unless their files or topics keep them")
+        return "; also ".join(costs) or "nothing"
 
 
 @dataclass(frozen=True, slots=True)

@@ -224,6 +224,45 @@ def test_mistakes_are_undone_by_a_restore_to_an_earlier_time(tmp_path):
         )
 
 
+def test_the_time_of_a_drop_is_not_that_of_the_last_append(tmp_path):
+    store = tmp_path / "store"
+    with serving(tmp_path / "a", store) as connection:
+        connection.execute("CREATE TABLE idle (n INT, s TEXT)")
+        connection.append("idle", documents(0, 5))
+        saved(connection)
+        fill(connection)
+        connection.execute("ALTER TABLE idle RENAME TO renamed")
+        receipt = connection.execute("ERASE FROM renamed WHERE n = 1", timeout_s=WAIT_S_MAX)
+        assert "the idle dropped at" in str(receipt.fetchall())
+        connection.execute("DROP TABLE renamed")
+    (listed,) = json.loads(run("storage", "list", store, "--format", "json"))
+    times = {one["collection"]: one["at"] for one in listed["dropped"]}
+    assert times.keys() == {"idle", "renamed"}
+    run("backup", "restore", store, "--at", times["idle"], "--data", tmp_path / "b/data")
+    with serving(tmp_path / "b", store) as connection:
+        assert numbers(connection, "idle") == list(range(5))
+        assert numbers(connection) == list(range(ROWS))
+    assert "--of" in run("backup", "restore", store, "--data", tmp_path / "c", check=False)
+
+
+def test_the_status_and_a_restore_tell_what_depends_on_files(tmp_path):
+    store = tmp_path / "store"
+    (folder := tmp_path / "files").mkdir()
+    (folder / "a.jsonl").write_text('{"n": 1, "s": "a"}\n')
+    with serving(tmp_path / "a", store, checkpoint_interval_s=3_600) as connection:
+        connection.create_collection("t", shards=1, source_urls=[f"file://{folder}/*.jsonl"])
+        eventually(lambda: list(store.glob("shards/**/*.json")), "a checkpoint")
+        eventually(lambda: connection.status().saved.cost == "nothing", "a point")
+        before = now()
+        (folder / "b.jsonl").write_text('{"n": 2, "s": "b"}\n' * 3)
+        eventually(lambda: connection.status().saved.source_records == 3, "the second file")
+        assert "3 records, unless their files" in connection.status().saved.cost
+    told = run("backup", "restore", store, "--at", before, "--data", tmp_path / "b")
+    assert "t will read its files" in told
+    with serving(tmp_path / "c", "") as other:
+        assert "another server" in other.deployment.alder("backup", "create", str(store)).stderr
+
+
 def test_nothing_stays_after_the_grace_period(tmp_path):
     store = tmp_path / "store"
     with serving(tmp_path, store) as connection:

@@ -97,6 +97,13 @@ def test_a_restore_takes_the_successor_and_never_guesses(lives, at, expected):
             server_at(servers, None, "")
 
 
+def test_a_look_at_an_earlier_state_is_not_taken_for_the_successor():
+    look = OwnerRecord(created_us=3, written_us=4, went_back=True)
+    assert server_at({"look": look}, None, "") == "look"
+    with pytest.raises(AlderError, match="restored to an earlier state"):
+        server_at({"a": OwnerRecord(created_us=1, written_us=2), "look": look}, None, "")
+
+
 @pytest.mark.parametrize("seed", range(5))
 def test_points_cover_the_grace_period_and_are_few(seed):
     chance, grace_s, kept, every = random.Random(seed), 24 * HOUR_S, [], []
