@@ -1,11 +1,13 @@
 """Segments of every earlier release move to object storage, and stored objects open completely.
 
-To create the sample for a new format of objects, pins or manifests, name it in SAMPLE and run:
+To create the sample for a new format of anything in the store, name it in SAVED and run:
 
     PYTHONPATH=tests/models:tests/integration/support:deploy/dev \\
         python tests/releases/test_stored_objects.py
 """
 
+import subprocess
+import sys
 import tarfile
 import tempfile
 from pathlib import Path
@@ -25,12 +27,16 @@ from release_folder import (
 )
 from waiting import WAIT_S_MAX, eventually
 
+from alder.cli.commands.rebuild import building
+from alder.client import Error
 from alder_common.backup.pins import listed_pins, read_pin
 from alder_common.backup.store import BackupStore
+from alder_server.restoring import Request, restore
 
 SAMPLE = FOLDERS / "backup2-object1-pin1"
 ORIGINAL = FOLDERS / "catalog5-connector2-frame8-leaf6-log3-meta1-shared4-state1-tail3"
-"""The sample has the data of this folder, with all segments in object storage."""
+"""The samples have the data of this folder, with all segments in object storage."""
+SAVED = FOLDERS / "archive1-backup3-object1-pin1-point1"
 LEGACY = sorted(
     one.parent for one in FOLDERS.glob(f"*/{ANSWERS}") if "frame8" not in one.parent.name
 )
@@ -86,6 +92,19 @@ def test_stored_objects_pins_and_manifests_open_completely(tmp_path):
         check_indexes(connection)
 
 
+@pytest.mark.parametrize("is_backup", [False, True])
+def test_a_store_alone_restores_its_server(tmp_path, is_backup):
+    unpack(SAVED, tmp_path)
+    store, recorded = BackupStore(str(tmp_path / "store")), read_answers(ORIGINAL)
+    request = Request(store.ids()[-1] if is_backup else None, storage=store.url)
+    assert bool(restore(store, tmp_path / "data", request, len).original) != is_backup
+    with serving(tmp_path, with_storage(ORIGINAL, tmp_path)) as connection:
+        found = eventually(lambda: answers(connection, recorded["before"]), "the start", Error)
+        assert found == recorded["before"]
+        list(building(connection, "items", None))  # It reads the log from the store.
+        assert answers(connection, recorded["before"]) == recorded["before"]
+
+
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as scratch:
         unpack(ORIGINAL, root := Path(scratch))
@@ -94,9 +113,15 @@ if __name__ == "__main__":
                 await_moved(made, objects := BackupStore(f"{root}/store"))
                 if is_again:
                     eventually(lambda: checkpointed(objects), "a checkpoint", FileNotFoundError)
-        SAMPLE.mkdir()
-        with tarfile.open(SAMPLE / DATA, "w:xz") as archive:
-            for name in ("data", "store"):
-                archive.add(
-                    root / name, name, filter=lambda one: None if "LOG" in one.name else one
-                )
+                    eventually(lambda: made.status().saved.cost == "nothing", "the points")
+                    backup = (
+                        "backup",
+                        "create",
+                        objects.location,
+                        "--server",
+                        made._open_channel().address,
+                    )
+                    subprocess.run([sys.executable, "-m", "alder", *backup], check=True)
+        SAVED.mkdir()
+        with tarfile.open(SAVED / DATA, "w:xz") as archive:
+            archive.add(root / "store", "store")
