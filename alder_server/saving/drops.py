@@ -58,24 +58,23 @@ class Drops:
         self._entries = {one: at for one, at in self._entries.items() if one in writer.stored}
         for topic_id in writer.stored.keys() - {points.OF_CATALOG, *writer.entries}:
             own = writer.stored[topic_id]
-            if real := [one for one in own if one.definition != points.DROPPED]:
-                old = self._entries[topic_id] = self._entries.get(topic_id) or await self._read(
-                    real[-1]
-                )
-                # Only a table with declared columns can be renamed, and it may have more by now.
-                columns = old.settings.columns
-                may_be_renamed = columns and columns == collection.settings.columns[: len(columns)]
-                if may_be_renamed or old.name == collection.name:
-                    at_us = (
-                        self._times[topic_id][1] if topic_id in self._times else own[-1].saved_us
-                    )
-                    found[old.name] = max(found.get(old.name, 0), at_us)
+            if not (real := [one for one in own if one.definition != points.DROPPED]):
+                continue
+            old = await self._entry(real[-1])
+            # Only a table with declared columns can be renamed, and it may have more by now.
+            columns = old.settings.columns
+            may_be_renamed = columns and columns == collection.settings.columns[: len(columns)]
+            if may_be_renamed or old.name == collection.name:
+                at_us = self._times[topic_id][1] if topic_id in self._times else own[-1].saved_us
+                found[old.name] = max(found.get(old.name, 0), at_us)
         return [
             f"not checked: the {name} dropped at {time_text(at_us)}, in its grace period"
             for name, at_us in sorted(found.items())
         ]
 
-    async def _read(self, point: points.Point) -> model.Collection:
-        reader = self.writer.reader
-        content = await reader.run(partial(points.read_point, reader.store, point))
-        return model.Collection.from_proto(content.collections[0])
+    async def _entry(self, point: points.Point) -> model.Collection:
+        if point.subject not in self._entries:
+            reader = self.writer.reader
+            content = await reader.run(partial(points.read_point, reader.store, point))
+            self._entries[point.subject] = model.Collection.from_proto(content.collections[0])
+        return self._entries[point.subject]
