@@ -24,6 +24,9 @@ NOT_SUPERVISED = {
     "alder_common/tasks/watchdog.py: _restart_for",
     "alder_server/gateways/http/connections.py: run",
     "alder_server/verify/log_hold.py: renew",
+    # These pass each error on to whoever waits for the work.
+    "alder_common/tasks/daemon_threads.py: _work",
+    "alder_server/saving/turns.py: run",
     # This only waits until a client can be destroyed.
     "alder_common/kafka/client_lifetime.py: own",
     # This is a client of the server, and a restart would append its events again.
