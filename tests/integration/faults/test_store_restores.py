@@ -193,6 +193,22 @@ def test_a_restore_needs_no_segment_and_no_object_of_the_log(tmp_path):
         assert rows(connection, "SELECT count(*) FROM t") == [(ROWS,)]
 
 
+def test_a_drop_from_quarantine_does_not_wait_for_the_next_checkpoint(tmp_path):
+    store = tmp_path / "store"
+    with serving(tmp_path / "a", store, checkpoint_interval_s=3_600) as connection:
+        connection.create_collection("t", shards=1, log_partitions=1)
+        token = connection.append("t", ['{"n": 0}', "{", "["])
+        connection.execute("SELECT count(*) FROM t", min_positions=token).fetchall()
+        first, second = (one.position for one in connection.quarantine("t"))
+        before = eventually(lambda: {*store.glob("shards/*/*.json")}, "the first checkpoint")
+        assert list(connection.drop_quarantined("t", [first])) == [first]
+        eventually(lambda: {*store.glob("shards/*/*.json")} - before, "another one")
+    run("backup", "restore", store, "--data", tmp_path / "b/data")
+    with serving(tmp_path / "b", store) as connection:
+        assert rows(connection, "SELECT count(*) FROM t") == [(1,)]
+        assert [one.position for one in connection.quarantine("t")] == [second]
+
+
 def test_mistakes_are_undone_by_a_restore_to_an_earlier_time(tmp_path):
     store = tmp_path / "store"
     with serving(tmp_path / "a", store) as connection:
