@@ -55,9 +55,12 @@ def _modules(tier: str) -> Iterator[Path]:
 @contextmanager
 def serving(root: Path, config: Path, token: str | None = None) -> Iterator[Connection]:
     """A connection to a server over ``root/data``, which is drained at the end."""
+    # CHECK INDEX of a thousand fields takes up to a minute even on an idle machine.
+    patient, limit = root / "patient.toml", f"check_time_s_max = {WAIT_S_MAX}"
+    patient.write_text(config.read_text().replace("check_time_s_max = 60.0", limit))
     target = f"127.0.0.1:{free_port()}"
     arguments = ["serve", "--data", str(root / "data"), "--listen", target, "--leaves", "2"]
-    arguments += ["--config", str(config), *(["--auth", "required"] if token else [])]
+    arguments += ["--config", str(patient), *(["--auth", "required"] if token else [])]
     server = ManagedProcess("serve", arguments, root / "serve.log")
     try:
         server.start()

@@ -25,7 +25,7 @@ from release_folder import (
     serving,
     unpack,
 )
-from waiting import WAIT_S_MAX, eventually
+from waiting import eventually
 
 from alder.cli.commands.rebuild import building
 from alder.client import Error
@@ -45,8 +45,6 @@ LEGACY = sorted(
 
 def with_storage(folder, root):
     settings = (folder / CONFIG).read_text().replace("[leaf]\n", "[leaf]\ndisk_bytes = 1\n")
-    # Checking hundreds of fields without a disk cache takes half a minute on an idle machine.
-    settings = settings.replace("check_time_s_max = 60.0", f"check_time_s_max = {WAIT_S_MAX}")
     (root / CONFIG).write_text(f'storage = "{root}/store"\n{settings}')
     return root / CONFIG
 

@@ -70,7 +70,7 @@ def without_other_servers(monkeypatch):
     with ThreadPoolExecutor(1) as sealing:
         for name, value in {
             "elected.store_at": lambda *_: store,
-            "controller.log_of": lambda data, _, settings, *__: log_of(data, "", settings),
+            "controller.log_of": lambda data, _, settings, *__, **___: log_of(data, "", settings),
             "controller.check_kind": lambda *_: None,
             "leaf.Leaf": partial(Leaf, seal_executor=sealing),
             "security.is_loopback": lambda _: False,
