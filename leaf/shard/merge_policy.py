@@ -29,6 +29,8 @@ _DISK_SHARE: Final = 4
 """A segment may take 1/N of a disk limit, so that the newest can stay when an older one moves."""
 _BYTES_MIN: Final = 8 << 20
 _SMALL_SHARE: Final = 4
+_GROWTH_MAX: Final = 1.25
+"""The result of a merge may be larger than its inputs together, which decide if it is allowed."""
 _AT_REST_RATIO_MAX: Final = 2
 """When a shard is idle, a segment is merged with smaller ones only if their sizes are close.
 
@@ -62,8 +64,8 @@ class MergePolicy:
         return replace(policy, bytes_max=min(policy.bytes_max, max(share_bytes, _BYTES_MIN)))
 
     def fits(self, entry: SegmentEntry) -> bool:
-        """False for a segment that exceeds a limit, as the result of a merge by time may."""
-        return entry.rows <= self.rows_max and entry.size_bytes <= self.bytes_max
+        """False for a segment too large to come from a merge by size, like one merged by time."""
+        return entry.rows <= self.rows_max and entry.size_bytes <= _GROWTH_MAX * self.bytes_max
 
     def is_small(self, entry: SegmentEntry) -> bool:
         """True if a segment is worth merging even if it has to be fetched from object storage."""

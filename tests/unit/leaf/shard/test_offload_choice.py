@@ -42,4 +42,10 @@ def test_the_newest_rows_stay_however_much_other_data_there_is():
 def test_the_newest_segment_fits_beside_much_other_data():
     size = MergePolicy.on_disk(LeafSettings(disk_bytes=256 * MB)).bytes_max // MB
     assert moved([size] * 3, 256, other_mb=180) == [0, 1]
-    assert moved([5, size + 1, 5], 256) == [1]
+    assert moved([5, size * 5 // 4 + 1, 5], 256) == [1]
+
+
+def test_the_newest_rows_stay_if_their_merge_came_out_larger_than_its_inputs():
+    size = MergePolicy.on_disk(LeafSettings(disk_bytes=256 * MB)).bytes_max // MB
+    assert moved([size + 1], 256) == []
+    assert moved([size, size + 1], 256, other_mb=180) == [0]
