@@ -1,8 +1,9 @@
 """Alder: live analytics on event streams.
 
-Most programs need only :func:`connect`. :class:`CollectionSettings` and :class:`IndexSetting` are
-options for ``create_collection``: how the new collection stores and indexes its documents. The
-other names are those that DB-API 2.0 (PEP 249) requires of a module.
+Most programs need only :func:`connect`, or :func:`connect_async` with asyncio.
+:class:`CollectionSettings` and :class:`IndexSetting` are options for ``create_collection``: how the
+new collection stores and indexes its documents. The other names are those that DB-API 2.0 (PEP 249)
+requires of a module.
 
 The client is loaded when one of these names is first used, because every Alder process imports this
 package and most of them don't need the client.
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
         Warning,
         apilevel,
         connect,
+        connect_async,
         paramstyle,
         threadsafety,
     )
@@ -74,6 +76,7 @@ __all__ = [
     "__version__",
     "apilevel",
     "connect",
+    "connect_async",
     "paramstyle",
     "threadsafety",
 ]

@@ -3,10 +3,13 @@
 ``connect()`` returns a connection. The connection's ``execute`` runs a query and returns a cursor;
 its ``append`` adds documents and returns a position token. Errors are the exceptions of DB-API 2.0;
 each is also an :class:`alder.errors.AlderError`, whose ``reason`` says why the call failed.
+``connect_async()`` returns a connection for asyncio.
 """
 
 from typing import Final
 
+from alder.client.async_connection import AsyncConnection, connect_async
+from alder.client.async_cursor import AsyncCursor
 from alder.client.cluster.calls import Cluster
 from alder.client.connection import Connection, connect
 from alder.client.cursor import Cursor
@@ -37,6 +40,7 @@ from alder.client.values import (
     Timestamp,
     TimestampFromTicks,
 )
+from alder.client.writer import AsyncWriter, Writer
 from alder.conversion.documents import TruncatedDocument
 from alder.dbapi_errors import (
     DatabaseError,
@@ -63,6 +67,9 @@ __all__ = [
     "NUMBER",
     "ROWID",
     "STRING",
+    "AsyncConnection",
+    "AsyncCursor",
+    "AsyncWriter",
     "Binary",
     "Changes",
     "Cluster",
@@ -99,8 +106,10 @@ __all__ = [
     "Token",
     "TruncatedDocument",
     "Warning",
+    "Writer",
     "apilevel",
     "connect",
+    "connect_async",
     "paramstyle",
     "threadsafety",
 ]

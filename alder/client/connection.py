@@ -35,6 +35,8 @@ from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
 from alder.client.subscriptions import Subscription
 from alder.client.token import Token
+from alder.client.write_buffer import BUFFER_BYTES, TIMEOUT_S, WriteBuffer, close_buffers
+from alder.client.writer import Writer
 from alder.conversion.documents import Document, Target
 from alder.conversion.parameters import Parameters
 from alder.conversion.tables import Table
@@ -234,6 +236,24 @@ class Connection(CollectionCalls, QuarantineCalls):
             self._appends = Appends(channel)
         return self._appends.append(Target(collection, partition), docs, timeout_s)
 
+    def writer(
+        self,
+        collection: str,
+        partition: int | None = None,
+        *,
+        buffer_bytes: int = BUFFER_BYTES,
+        timeout_s: float = TIMEOUT_S,
+    ) -> Writer:
+        """Returns a writer, which buffers single documents and appends them in the background.
+
+        All its documents go to one partition, in order. If ``partition`` is None, the server
+        chooses it. ``buffer_bytes`` limits the memory for unacknowledged documents. ``timeout_s``
+        limits how long a send is retried, and how long ``write`` waits while the buffer is full.
+        """
+        self._open_channel()
+        target = Target(collection, partition)
+        return Writer(WriteBuffer(self.append, target, buffer_bytes, timeout_s))
+
     def producer(self, collection: str, name: str | None = None) -> Producer:
         """Returns a producer, which appends documents with sequence numbers.
 
@@ -287,10 +307,16 @@ class Connection(CollectionCalls, QuarantineCalls):
         )
 
     def close(self) -> None:
-        """Cancels running calls and closes the connection permanently."""
-        if self._channel is not None:
-            self._channel.close()
-        self._channel = None
+        """Flushes and closes the writers, cancels running calls, and closes the connection.
+
+        If a writer has failed and has not raised its error yet, this method raises it.
+        """
+        try:
+            close_buffers(self.append)
+        finally:
+            channel, self._channel = self._channel, None
+            if channel is not None:
+                channel.close()
 
     def __enter__(self) -> "Connection":
         return self
