@@ -184,7 +184,7 @@ def from_rpc_error(error: grpc.RpcError) -> AlderError:
         return AlderError(Reason.INTERNAL, str(error) or "the call failed without a message")
     for key, value in error.trailing_metadata() or ():
         if key == DETAILS_KEY and isinstance(value, bytes):
-            restored = _from_details(value)
+            restored = from_details(value)
             if restored is not None:
                 return restored
     return from_code(error.code(), error.details() or "the call failed without a message")
@@ -212,7 +212,8 @@ def from_code(code: grpc.StatusCode, details: str) -> AlderError:
     return AlderError(reason, details)
 
 
-def _from_details(details: bytes) -> AlderError | None:
+def from_details(details: bytes) -> AlderError | None:
+    """Restores an error from its serialized status. Returns None if it is not one of Alder's."""
     try:
         status = Status.FromString(details)
         retry_s = None

@@ -3,19 +3,22 @@
 A payload is a batch of records for one partition.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import chain, groupby
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 
 from alder.catalog.model import LOG_SOURCE
-from alder.common_errors import over_limit
+from alder.common_errors import invalid, over_limit
 from alder.conversion import log_records
+from alder.conversion.documents import MESSAGE_RECORDS_MAX, SMALL_BYTES_MAX
 from alder.errors import AlderError
 from alder.v1 import common_pb2, log_pb2
 from alder_log.budget import ByteBudget
+from alder_log.records import joined
 from alder_log.settings import LogSettings
 from alder_log.topics import Partition
 
@@ -26,24 +29,41 @@ ANY_PARTITION: Final = -1
 class Payload:
     """A batch of appended records for one partition. All of them are stored in the same block.
 
-    ``table`` holds the records, in the form that ``alder.conversion.log_records.decode`` returns.
+    ``content`` holds the records, in the form that ``alder.conversion.log_records.decode`` returns.
+    A few plain documents stay a list, so that a whole block of them needs only one table.
     ``size_bytes`` is the number of bytes that the payload reserves in a ``ByteBudget`` until it is
     written. This number is never 0. If a budget has no reserved bytes, then no payload is waiting.
     """
 
-    table: pa.Table = field(repr=False)
+    content: pa.Table | list[bytes] = field(repr=False)
     size_bytes: int
+
+    @property
+    def table(self) -> pa.Table:
+        """The records as an Arrow table."""
+        return table_of([self])
 
     @property
     def records(self) -> int:
         """Number of records. Only a connector's payload can have none."""
-        count: int = self.table.num_rows
-        return count
+        return len(self.content)
 
     @property
     def has_types(self) -> bool:
         """True if the table has the optional column for value types that JSON can't express."""
-        return log_records.TYPES.name in self.table.column_names
+        content = self.content
+        return not isinstance(content, list) and log_records.TYPES.name in content.column_names
+
+
+def table_of(payloads: Iterable[Payload]) -> pa.Table:
+    """Concatenates the records of payloads."""
+    tables = []
+    for kind, contents in groupby((one.content for one in payloads), type):
+        if kind is list:
+            tables.append(log_records.table_of(list(chain.from_iterable(contents))))
+        else:
+            tables.extend(contents)
+    return joined(tables)
 
 
 class AppendCall:
@@ -103,6 +123,8 @@ class Submission:
     connector_state: bytes | None = field(default=None, repr=False)
     repeated: int = 0
     """How many records at the start of the payload were found to be in the log already."""
+    check: Callable[[], None] | None = field(default=None, repr=False)
+    """Runs just before the write, and may refuse it with AlderError."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:
@@ -113,7 +135,19 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
     Raises AlderError: LIMIT for a message or a record that is too large, INVALID_ARGUMENT for bytes
     that are not an Arrow stream of records.
     """
-    data = request.records
+    if request.documents:
+        if request.records:
+            raise invalid("an append message has both records and documents; send only one of them")
+        if len(request.documents) > MESSAGE_RECORDS_MAX:
+            raise over_limit(
+                f"an append message has {len(request.documents)} documents, the limit is "
+                f"{MESSAGE_RECORDS_MAX}; send them in several messages of one call"
+            )
+        size_bytes = log_records.request_bytes(request)
+        limits = settings.record_bytes_max, settings.message_bytes_max, settings.block_bytes_max
+        if size_bytes <= min(2 * SMALL_BYTES_MAX, *limits):
+            return [Payload(list(request.documents), size_bytes)]
+    data = log_records.as_arrow(request).records
     if len(data) > settings.message_bytes_max:
         raise over_limit(
             f"an append message has {len(data)} bytes, the limit is {settings.message_bytes_max}; "

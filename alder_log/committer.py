@@ -123,6 +123,8 @@ class GroupCommitter:
             try:
                 # After a failed payload, reject the rest of its call, so that the log has no gap.
                 entry.call.check()
+                if entry.check:
+                    entry.check()
                 if entry.partition.topic.deleted:
                     raise _deleted(entry)
                 self.check_name(entry.partition.topic.spec.name)

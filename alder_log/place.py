@@ -10,10 +10,9 @@ import pyarrow as pa
 
 from alder.errors import AlderError
 from alder.v1.storage_pb2 import LogObject
-from alder_log.appending import Payload
+from alder_log.appending import Payload, table_of
 from alder_log.block import Block, payload_of
 from alder_log.history import Bounds, History
-from alder_log.records import joined
 from alder_log.topics import TopicSpec
 
 
@@ -39,7 +38,7 @@ class PlacedBlock:
     @cached_property
     def table(self) -> pa.Table:
         """The records of the block as one Arrow table."""
-        return joined([payload.table for payload in self.payloads])
+        return table_of(self.payloads)
 
     def block(self) -> Block:
         """Encodes the records as a block for the store."""

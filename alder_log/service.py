@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, TypeVar, TypeVarTuple
 
 from alder.common_errors import invalid
+from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2
 from alder.v1.storage_pb2 import LogObject, SavedLog
@@ -23,7 +24,15 @@ from alder_common.store.sizes import directory_bytes
 from alder_common.tasks.supervisor import keep_running
 from alder_common.telemetry import metrics
 from alder_common.telemetry.latency import LATENCIES, Timed
-from alder_log.appending import ANY_PARTITION, AppendCall, Payload, Submission, payloads, token_of
+from alder_log.appending import (
+    ANY_PARTITION,
+    AppendCall,
+    Payload,
+    Submission,
+    payloads,
+    table_of,
+    token_of,
+)
 from alder_log.archive.reader import ArchiveReader
 from alder_log.budget import ByteBudget
 from alder_log.committer import GroupCommitter
@@ -34,7 +43,6 @@ from alder_log.newest_blocks import NewestBlocks
 from alder_log.place import Place
 from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
-from alder_log.records import joined
 from alder_log.registry import Topics
 from alder_log.repeats import Repeats
 from alder_log.reservations import Reservations
@@ -367,14 +375,7 @@ class EmbeddedLog:
                 staged_id = request.topic_id if request.statement.reservation else ""
                 topic = self.topics.get(request.topic, staged_id)
                 if request.HasField("statement"):
-                    log = (
-                        self.settings,
-                        self.reads,
-                        self._writes,
-                        self.exclusively,
-                        self._check_open,
-                    )
-                    return await StatementCall(topic, request, *log).run(aiter(requests))
+                    return await self._statement(topic, request, aiter(requests))
             elif request.topic not in ("", topic.spec.name):
                 raise invalid(
                     f"an append call can write to only one topic, not to {topic.spec.name} and "
@@ -384,6 +385,22 @@ class EmbeddedLog:
         await call.budget.emptied()
         call.check()
         return call.response()
+
+    async def _statement(
+        self,
+        topic: Topic,
+        first: log_pb2.AppendRequest,
+        others: AsyncIterator[log_pb2.AppendRequest],
+    ) -> log_pb2.AppendResponse:
+        log = self.settings, self.reads, self._writes, self.exclusively, self._check_open
+        return await StatementCall(topic, first, *log, self._commit_in_group).run(others)
+
+    async def _commit_in_group(self, entry: Submission) -> None:
+        await entry.call.budget.take(entry.payload.size_bytes)
+        await self._pending.take(entry.payload.size_bytes)
+        self._committer.submit(entry)
+        await entry.call.budget.emptied()
+        entry.call.check()
 
     async def _reserve(self, request: log_pb2.AppendRequest) -> None:
         name = request.topic
@@ -404,7 +421,7 @@ class EmbeddedLog:
     async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
         self._check_open(topic, request)
         if request.partition == ANY_PARTITION:
-            partition = topic.partition_for(len(request.records))
+            partition = topic.partition_for(request_bytes(request))
         else:
             partition = topic.partition(request.partition)
         if (sequence := request.sequence) < 0:
@@ -452,7 +469,7 @@ class EmbeddedLog:
         if key not in producers and ownerless in producers:
             earlier = producers.get(ownerless)
             repeats = Repeats(self.reads, producers, spec, request.producer, ownerless)
-            await repeats.check_ownerless(request.sequence, joined([one.table for one in batches]))
+            await repeats.check_ownerless(request.sequence, table_of(batches))
             await self.exclusively(self._writes.adopt, key, earlier)
         return key
 

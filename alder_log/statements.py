@@ -13,6 +13,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -71,7 +72,8 @@ class StatementCall:
     """One append call with the records of a statement.
 
     ``alone`` runs a change while no other write runs. ``check_open`` raises the error with which
-    the topic refuses a message, if there is one.
+    the topic refuses a message, if there is one. ``commit_in_group`` stores a payload together with
+    those of other appends.
     """
 
     topic: Topic
@@ -81,6 +83,7 @@ class StatementCall:
     writes: Writes
     alone: Callable[[Callable[[], Awaitable[None]]], Awaitable[None]]
     check_open: Callable[[Topic, log_pb2.AppendRequest], None]
+    commit_in_group: Callable[[Submission], Awaitable[None]]
     _keys: _WrittenKeys = field(default_factory=_WrittenKeys)
     _waiting: list[Submission] = field(default_factory=list)
     _parts_received: int = 0
@@ -110,7 +113,7 @@ class StatementCall:
     ) -> None:
         request = self.first
         # All parts go to one partition unless they name their own, so that they stay in order.
-        usual = self.topic.partition_for(len(request.records))
+        usual = self.topic.partition_for(log_records.request_bytes(request))
         while True:
             await self._receive(request, usual)
             size_bytes = sum(one.payload.size_bytes for one in self._waiting)
@@ -118,7 +121,7 @@ class StatementCall:
                 is_ordered = self._parts_stored or self._read.number or self._read.reservation
                 if is_last and size_bytes and not is_ordered:
                     # It has read nothing and is stored at once, so it is like any other append.
-                    await self.alone(self._write)
+                    await self._append()
                 else:
                     if not self._parts_stored:
                         await held.enter_async_context(self.topic.statement_lock)
@@ -139,6 +142,15 @@ class StatementCall:
         self._waiting += [Submission(self._call, partition, payload) for payload in batches]
         self._parts_received += bool(batches)
         self._truncates = request.statement.last and request.statement.truncates
+
+    async def _append(self) -> None:
+        # A group commit could split several payloads, and a statement must be stored as a whole.
+        if len(self._waiting) > 1 or self._truncates:
+            await self.alone(self._write)
+        else:
+            [entry] = self._waiting
+            entry.check = partial(self.check_open, self.topic, self.first)
+            await self.commit_in_group(entry)
 
     async def _commit(self) -> None:
         for _ in range(_ROUNDS_MAX):

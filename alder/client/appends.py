@@ -17,16 +17,17 @@ from itertools import accumulate, chain, islice
 from typing import Final
 
 from alder.catalog.positions import PositionVector
+from alder.client.append_stream import timed_out
 from alder.client.channel import Channel, deadline_of, left_s
 from alder.client.producers import InDoubt, Limit, Producer
 from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.documents import Batch, Document, Target
 from alder.conversion.tables import Table
-from alder.dbapi_errors import Error, OperationalError
+from alder.dbapi_errors import Error
 from alder.errors import Reason
 
-SMALL_BYTES_MAX: Final = 64 << 10
+SMALL_BYTES_MAX: Final = documents.SMALL_BYTES_MAX
 """An append that is larger than this is never combined with others."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
 """The error reasons with which the log rejects a whole message because of one bad record.
@@ -189,10 +190,7 @@ def _awaited(waiting: _Waiting) -> Token | None:
     try:
         return waiting.token.result(left_s(waiting.deadline_s))
     except TimeoutError:
-        raise OperationalError(
-            Reason.DEADLINE,
-            "the append timed out before it was acknowledged; the documents may be in the log",
-        ) from None
+        raise timed_out() from None
     finally:
         # An append that timed out before it was sent must not reach the log later.
         waiting.token.cancel()

@@ -14,6 +14,7 @@ from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
 
+from alder.client.append_route import AppendRoute
 from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
@@ -97,6 +98,7 @@ class Channel:
             Endpoint(one, len(addresses) > 1, credentials_for(one, **credentials))
             for one in addresses
         ]
+        self._routes = {os.getpid(): {one: AppendRoute(one) for one in self._endpoints}}
         self._current = 0
         self._down_since_s = math.inf
 
@@ -183,6 +185,12 @@ class Channel:
                 self._down_since_s = down_since_s
             self.closed.wait(_RETRY_EVERY_S)
 
+    def append_route(self, endpoint: Endpoint) -> AppendRoute:
+        """Returns the sender of the appends for one of the addresses."""
+        if (pid := os.getpid()) not in self._routes:  # A forked child lacks the streams' threads.
+            self._routes.setdefault(pid, {one: AppendRoute(one) for one in self._endpoints})
+        return self._routes[pid][endpoint]
+
     def leave(self, endpoint: Endpoint) -> None:
         """Switches away from a failed endpoint, so that later calls try the next address first."""
         self._current = (self._endpoints.index(endpoint) + 1) % len(self._endpoints)
@@ -192,6 +200,7 @@ class Channel:
         self.closed.set()
         for endpoint in self._endpoints:
             endpoint.close()
+            self.append_route(endpoint).close()
 
 
 def _only_reads(method: str, request: Message) -> bool:

@@ -71,24 +71,35 @@ class Endpoint:
 
     def __init__(self, address: str, has_spare: bool, security: ChannelSecurity = PLAIN) -> None:
         self.was_reached = False
+        self.target = address
         self._address = address
+        """The address that error messages name."""
         self._closed = False
         options = dict(_OPTIONS) | (_FAILOVER_KEEPALIVE if has_spare else {})
         self._channel = security.open_blocking_channel(address, list(options.items()))
         # It connects only when it is first used. A subscription never times out, so it needs pings.
         options |= _SMALL_WINDOW | _FAILOVER_KEEPALIVE
         self._for_subscriptions = security.open_blocking_channel(address, list(options.items()))
+        self._token = security.token
         self._metadata = security.metadata
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
         for module, name in (
             (query_pb2, "Query"),
             (log_pb2, "Log"),
+            (log_pb2, "Appends"),
             (catalog_pb2, "Catalog"),
             (cluster_pb2, "Cluster"),
             (access_pb2, "Access"),
         ):
             self._add(module.DESCRIPTOR.services_by_name[name])
+
+    def through(self, socket: str) -> "Endpoint":
+        """Returns an endpoint for another process of this server, at a Unix socket."""
+        # Pings reveal a process that hangs, and the server's port is the spare address.
+        endpoint = Endpoint(socket, True, ChannelSecurity(self._token))
+        endpoint._address = self._address
+        return endpoint
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
         """Calls a method such as ``Query.status`` and returns its response."""
@@ -126,6 +137,21 @@ class Endpoint:
             # Cancel first, or the server would mistake an incomplete stream for a complete one.
             call.cancel()
             feed.abandon()
+
+    def exchange(
+        self, method: str, requests: Iterator[Message]
+    ) -> tuple[Iterator[Any], Callable[[], object]]:
+        """Starts a call that streams in both directions. gRPC's thread iterates ``requests``.
+
+        Returns the responses, and a function that cancels the call.
+        """
+        if self._closed:
+            raise closed_error()
+        try:
+            call = self._uploads[method](requests, metadata=self._metadata)
+        except ValueError as error:  # Another thread has just closed the channel.
+            raise closed_error() from error
+        return iter(partial(self._outcome, next, call, None), None), call.cancel
 
     def close(self) -> None:
         """Cancels running calls and closes the channel."""

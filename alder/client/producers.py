@@ -20,6 +20,7 @@ from alder.client.endpoint import Endpoint, NotSent, closed_error
 from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.documents import Batch, Document, Target
+from alder.conversion.log_records import request_bytes
 from alder.conversion.tables import Table
 from alder.dbapi_errors import Error, NotSupportedError, OperationalError
 from alder.errors import Reason
@@ -127,7 +128,7 @@ class Producer:
         self, batches: Iterable[Batch], sequence: int, target: Target
     ) -> Iterator[log_pb2.AppendRequest]:
         for batch in batches:
-            message = documents.message(target, batch)
+            message = documents.small_message(target, batch)
             message.producer, message.sequence = self._name, sequence
             sequence += len(batch.values)
             yield message
@@ -139,15 +140,13 @@ class Producer:
             nonlocal doubt
             if doubt is not None and not self._has_counted(endpoint, window.first, limit):
                 raise _in_doubt(doubt)
+            route = self._channel.append_route(endpoint)
             try:
-                response: log_pb2.AppendResponse = endpoint.upload(
-                    "Log.append", window.messages(), left_s(limit.deadline_s)
-                )
+                return route.append(window.messages(), left_s(limit.deadline_s))
             except Error as error:
                 if error.reason in _TRANSIENT and not isinstance(error, NotSent):
                     doubt = error
                 raise
-            return response
 
         try:
             return _retried(self._channel, limit, attempt)
@@ -181,6 +180,7 @@ class Producer:
             raise NotSupportedError(
                 Reason.UNSUPPORTED, "this server is too old to support producers; upgrade it"
             ) from error
+        self._channel.append_route(endpoint).note(response)
         token = Token({self._collection: PositionVector.from_proto(response.token)})
         return Progress(response.next_sequence, token, response.topic_id)
 
@@ -209,7 +209,7 @@ class _Window:
             for message in rest:
                 self._kept.append(message)
                 yield message
-                size_bytes += len(message.records)
+                size_bytes += request_bytes(message)
                 if size_bytes >= WINDOW_BYTES:
                     return
         except Error as error:

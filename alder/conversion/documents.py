@@ -27,6 +27,8 @@ PREFIX_BYTES: Final = 4 << 10
 """If a document exceeds the size limit, only this many of its first bytes are sent."""
 MESSAGE_BYTES_MAX: Final = 1 << 20
 MESSAGE_RECORDS_MAX: Final = 10_000
+SMALL_BYTES_MAX: Final = 64 << 10
+"""Up to this size, the fixed costs of an append exceed those of its documents."""
 _ANY_PARTITION: Final = -1
 
 
@@ -136,6 +138,18 @@ def message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
     data = log_records.encode(values, sizes if any(sizes) else (), types if any(types) else ())
     partition = _ANY_PARTITION if target.partition is None else target.partition
     return log_pb2.AppendRequest(topic=target.collection, partition=partition, records=data)
+
+
+def small_message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
+    """Like :func:`message`, but a few plain documents are sent as they are, without Arrow.
+
+    Earlier releases don't understand the result; see :func:`log_records.as_arrow`.
+    """
+    values, sizes, types, size_bytes = batch
+    if size_bytes > SMALL_BYTES_MAX or not isinstance(values, list) or any(sizes) or any(types):
+        return message(target, batch)
+    partition = _ANY_PARTITION if target.partition is None else target.partition
+    return log_pb2.AppendRequest(topic=target.collection, partition=partition, documents=values)
 
 
 def batches_of_rows(texts: pa.Array, types: str | None) -> Iterator[Batch]:

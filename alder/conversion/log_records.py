@@ -18,6 +18,7 @@ from alder.common_errors import invalid
 from alder.conversion import arrow_ipc
 from alder.conversion.sent_types import SIZE_BYTES_MAX, declared_types
 from alder.errors import AlderError
+from alder.v1.log_pb2 import AppendRequest
 
 VALUE: Final = "value"
 KEY: Final = "key"
@@ -39,6 +40,7 @@ EMPTY_KEY: Final = b"\xffalder empty key"
 """The key of a record that deletes the empty string, because an empty key means none."""
 FIXED_BYTES: Final = 24
 """Fixed bytes per record: the Arrow offsets of value and key, original size and timestamp."""
+_OPTIONAL: Final = list(SCHEMA)[1:]
 _ALLOWED: Final = {field.name: field.type for field in (*SCHEMA, TYPES)}
 _NAMES: Final = ", ".join(f"{name} {kind}" for name, kind in _ALLOWED.items())
 _MESSAGE_HEADER: Final = 2
@@ -93,6 +95,29 @@ def decode(data: bytes | memoryview) -> pa.Table:
         return table
     _check_types(types)
     return table.append_column(TYPES, _whole(types, TYPES, table.num_rows))
+
+
+def table_of(values: Sequence[bytes]) -> pa.Table:
+    """The table with :data:`SCHEMA` for records that have only a value."""
+    others = [pa.nulls(len(values), field.type) for field in _OPTIONAL]
+    return pa.Table.from_arrays([pa.array(values, pa.binary()), *others], schema=SCHEMA)
+
+
+def request_bytes(request: AppendRequest) -> int:
+    """The size of the records in an append message, in whichever field they are."""
+    documents = request.documents
+    return len(request.records) + sum(map(len, documents)) + FIXED_BYTES * len(documents)
+
+
+def as_arrow(request: AppendRequest) -> AppendRequest:
+    """Returns the message with its documents as Arrow records, which all releases understand."""
+    if not request.documents or request.records:
+        return request
+    converted = AppendRequest()
+    converted.CopyFrom(request)
+    converted.ClearField("documents")
+    converted.records = encode(list(request.documents))
+    return converted
 
 
 def sizes_bytes(table: pa.Table) -> NDArray[np.int64]:

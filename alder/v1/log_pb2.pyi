@@ -36,7 +36,7 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement", "documents")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -45,6 +45,7 @@ class AppendRequest(_message.Message):
     CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_FIELD_NUMBER: _ClassVar[int]
+    DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     records: bytes
@@ -53,7 +54,8 @@ class AppendRequest(_message.Message):
     connector_state: bytes
     topic_id: str
     statement: StatementPart
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ...) -> None: ...
+    documents: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ..., documents: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StatementPart(_message.Message):
     __slots__ = ("last", "number", "read_to", "key_path", "keys", "reservation", "reserve_s", "truncates")
@@ -76,16 +78,60 @@ class StatementPart(_message.Message):
     def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records", "statement_number", "repeated")
+    __slots__ = ("token", "records", "statement_number", "repeated", "route")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     REPEATED_FIELD_NUMBER: _ClassVar[int]
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
     statement_number: int
     repeated: int
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ...) -> None: ...
+    route: AppendRoute
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ...) -> None: ...
+
+class AppendRoute(_message.Message):
+    __slots__ = ("socket", "port")
+    SOCKET_FIELD_NUMBER: _ClassVar[int]
+    PORT_FIELD_NUMBER: _ClassVar[int]
+    socket: str
+    port: int
+    def __init__(self, socket: _Optional[str] = ..., port: _Optional[int] = ...) -> None: ...
+
+class AppendEntries(_message.Message):
+    __slots__ = ("entries",)
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[AppendEntry]
+    def __init__(self, entries: _Optional[_Iterable[_Union[AppendEntry, _Mapping]]] = ...) -> None: ...
+
+class AppendEntry(_message.Message):
+    __slots__ = ("id", "request", "timeout_s", "on_behalf_of")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_S_FIELD_NUMBER: _ClassVar[int]
+    ON_BEHALF_OF_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    request: AppendRequest
+    timeout_s: float
+    on_behalf_of: bytes
+    def __init__(self, id: _Optional[int] = ..., request: _Optional[_Union[AppendRequest, _Mapping]] = ..., timeout_s: _Optional[float] = ..., on_behalf_of: _Optional[bytes] = ...) -> None: ...
+
+class AppendResults(_message.Message):
+    __slots__ = ("results",)
+    RESULTS_FIELD_NUMBER: _ClassVar[int]
+    results: _containers.RepeatedCompositeFieldContainer[AppendResult]
+    def __init__(self, results: _Optional[_Iterable[_Union[AppendResult, _Mapping]]] = ...) -> None: ...
+
+class AppendResult(_message.Message):
+    __slots__ = ("id", "response", "error")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    RESPONSE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    id: int
+    response: AppendResponse
+    error: bytes
+    def __init__(self, id: _Optional[int] = ..., response: _Optional[_Union[AppendResponse, _Mapping]] = ..., error: _Optional[bytes] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types", "generation")
@@ -190,13 +236,15 @@ class ProducerRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ..., connector: _Optional[bool] = ...) -> None: ...
 
 class ProducerResponse(_message.Message):
-    __slots__ = ("next_sequence", "token", "topic_id", "connector_state")
+    __slots__ = ("next_sequence", "token", "topic_id", "connector_state", "route")
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
+    ROUTE_FIELD_NUMBER: _ClassVar[int]
     next_sequence: int
     token: _common_pb2.PositionVector
     topic_id: str
     connector_state: bytes
-    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ..., connector_state: _Optional[bytes] = ...) -> None: ...
+    route: AppendRoute
+    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ..., connector_state: _Optional[bytes] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ...) -> None: ...

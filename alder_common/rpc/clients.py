@@ -13,6 +13,7 @@ from typing import Any, Final, cast
 
 import grpc.aio
 
+from alder.conversion.log_records import as_arrow
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
 from alder.rpc.methods import methods
 from alder.rpc.security import tls_mistake
@@ -40,10 +41,12 @@ from alder_common.interfaces.tiers import (
 )
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
+from alder_common.rpc.append_forwarder import AppendForwarder
 from alder_common.rpc.uploads import Upload
 
 _PEERS: Final = {
     "Access": "the controller",
+    "Appends": "the controller",
     "Catalog": "the controller",
     "Cluster": "the controller",
     "Log": "the controller",
@@ -56,6 +59,9 @@ _PREAMBLES: Final = re.compile(
     r"|Failed to connect to remote host: "
 )
 """The boilerplate that gRPC writes around the address and the cause of a connection failure."""
+_APPEND: Final = next(
+    one for one in methods(log_pb2.DESCRIPTOR.services_by_name["Log"]) if one.name == "append"
+)
 _TIMED_OUT: Final = re.compile("timeout|timed out", re.IGNORECASE)
 _WRITE_FAILED: Final = "Internal error from Core"
 """The text that replaces the real status if a call ends while gRPC is sending a request."""
@@ -78,7 +84,17 @@ def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:
     """A client for the embedded log."""
-    return cast(LogClient, _client(channel, log_pb2, "Log"))
+    client = _client(channel, log_pb2, "Log", {"append": _serialized_as_arrow})
+    single = replace(_APPEND, client_streaming=False).on(channel, _serialized_as_arrow)
+    streams = _client(channel, log_pb2, "Appends")
+    forwarder = AppendForwarder(_unary(single, _PEERS["Log"]), streams.stream)
+    client.append = Upload(forwarder.send, client.append).send
+    return cast(LogClient, client)
+
+
+def _serialized_as_arrow(request: log_pb2.AppendRequest) -> bytes:
+    """The log may be of an earlier release, which would ignore plain documents."""
+    return as_arrow(request).SerializeToString()
 
 
 def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
@@ -138,11 +154,8 @@ def _client(
     peer, calls = _PEERS.get(service, "the node"), {}
     for method in methods(module.DESCRIPTOR.services_by_name[service]):
         codecs = serializers.get(method.name), parsers.get(method.name)
-        call = (_stream if method.server_streaming else _unary)(method.on(channel, *codecs), peer)
-        if method.kind == "stream_unary":
-            single = replace(method, client_streaming=False).on(channel, *codecs)
-            call = Upload(_unary(single, peer), call).send
-        calls[method.name] = call
+        wrap = _stream if method.server_streaming else _unary
+        calls[method.name] = wrap(method.on(channel, *codecs), peer)
     return SimpleNamespace(**calls)
 
 

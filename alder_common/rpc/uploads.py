@@ -7,7 +7,7 @@ after each request and after the end, and on a busy loop each of these steps wai
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final, TypeVar
+from typing import Any, Final, Generic, Self, TypeVar
 
 from alder.errors import AlderError
 
@@ -29,6 +29,8 @@ class Upload:
 
         An exception of the iterator reaches the caller. gRPC would only report a cancelled call.
         """
+        if isinstance(requests, Single):
+            return await self.unary(requests.request, timeout_s)
         first = asyncio.ensure_future(anext(requests, None))
         failures: list[Exception] = []
 
@@ -65,6 +67,23 @@ class Upload:
             second.cancel()
 
 
-async def as_stream(request: T) -> AsyncIterator[T]:
+class Single(Generic[T]):
+    """A stream of one request. Its receiver can tell that without waiting for the stream's end."""
+
+    def __init__(self, request: T) -> None:
+        self.request = request
+        self._is_read = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        if self._is_read:
+            raise StopAsyncIteration
+        self._is_read = True
+        return self.request
+
+
+def as_stream(request: T) -> AsyncIterator[T]:
     """A stream of one request, for a call such as the log's ``append``."""
-    yield request
+    return Single(request)

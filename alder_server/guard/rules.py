@@ -57,10 +57,11 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
     if request.statement.reservation:
         caller.require(DEFINE, name)
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
-    if MARKER in request.records or request.statement.truncates:
+    contents = (request.records, *request.documents)
+    if any(MARKER in one for one in contents) or request.statement.truncates:
         note_action("Log.Delete", name, is_change=False)
         caller.require(Right.DELETE, name)
-    if ERASURE in request.records:
+    if any(ERASURE in one for one in contents):
         raise forbidden("only the server may append erasure records; use ERASE")
 
 

@@ -18,12 +18,14 @@ from google.protobuf.descriptor import ServiceDescriptor
 from alder.auth.model import Identity, Principal, ScramVerifier
 from alder.auth.settings import AuthSettings
 from alder.catalog.model import Snapshot
+from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError
 from alder.rpc.methods import methods
 from alder.v1 import access_pb2, cluster_pb2, log_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.rpc.caller import CALLER, CREDENTIALS
+from alder_common.rpc.uploads import Single
 from alder_common.tasks.supervisor import Supervisor
 from alder_server.guard.append_quotas import AppendQuotas
 from alder_server.guard.audit import TEXT_CHARACTERS_MAX, AuditLog, Event
@@ -150,20 +152,28 @@ class Guard:
         call = await self._begin(rpc)
         deadline_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
 
-        async def admitted() -> AsyncIterator[Any]:
-            async for request in requests:
-                call.admit(request)
-                self._allowed(call)
-                quotas, is_append = call.identity.quotas, isinstance(request, log_pb2.AppendRequest)
-                if quotas.stored_bytes and is_append:
-                    await self._storage_quotas.check(call.identity, self._snapshot())
-                if quotas.append_bytes_per_s and is_append:
-                    await self._append_quotas.take(call, len(request.records), deadline_s)
-                yield request
+        async def admit(request: Any) -> Any:
+            call.admit(request)
+            self._allowed(call)
+            quotas, is_append = call.identity.quotas, isinstance(request, log_pb2.AppendRequest)
+            if quotas.stored_bytes and is_append:
+                await self._storage_quotas.check(call.identity, self._snapshot())
+            if quotas.append_bytes_per_s and is_append:
+                await self._append_quotas.take(call, request_bytes(request), deadline_s)
+            return request
+
+        async def serve_admitted() -> Any:
+            if not isinstance(requests, Single):
+                return await serve(
+                    (await admit(one) async for one in requests), timeout_s=timeout_s
+                )
+            await admit(requests.request)
+            left_s = None if timeout_s is None else max(0.0, deadline_s - time.monotonic())
+            return await serve(requests, timeout_s=left_s)
 
         self._watch(call)
         try:
-            return await call.step(partial(serve, admitted(), timeout_s=timeout_s))
+            return await call.step(serve_admitted)
         except AlderError as error:
             self._failed(call, error)
             raise

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from alder.catalog.model import Node, Snapshot
 from alder.common_errors import invalid, unavailable
@@ -29,6 +29,7 @@ from alder_common.cluster.lease import Lease
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.health import Keeper
 from alder_common.interfaces.tiers import CatalogClient, LogClient, TailerClient
+from alder_common.rpc.append_server import AppendServer
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import catalog_client, log_client
 from alder_common.rpc.leader import Controllers
@@ -49,6 +50,7 @@ SNAPSHOT_S_MAX: Final = 120.0
 
 QUERY: Final = query_pb2.DESCRIPTOR.services_by_name["Query"]
 LOG: Final = log_pb2.DESCRIPTOR.services_by_name["Log"]
+APPENDS: Final = log_pb2.DESCRIPTOR.services_by_name["Appends"]
 CATALOG: Final = catalog_pb2.DESCRIPTOR.services_by_name["Catalog"]
 ACCESS: Final = access_pb2.DESCRIPTOR.services_by_name["Access"]
 CLUSTER: Final = cluster_pb2.DESCRIPTOR.services_by_name["Cluster"]
@@ -144,14 +146,25 @@ async def announce(
 
 
 async def serve(
-    stack: AsyncExitStack, listen: str, services: Services, server: Server | None = None
+    stack: AsyncExitStack,
+    listen: str,
+    services: Services,
+    server: Server | None = None,
+    log_socket: str = "",
 ) -> str:
-    """Starts a gRPC server. Returns its address, with the actual port if port 0 was requested."""
+    """Starts a gRPC server. Returns its address, with the actual port if port 0 was requested.
+
+    A server with the log also serves streams of appends, and tells clients about ``log_socket``.
+    """
     server = server or Server()
+    appends = AppendServer(cast(LogClient, services.get(LOG)), log_socket)
+    if LOG in services:
+        services = {**services, LOG: appends, APPENDS: appends}
     for service, implementation in services.items():
         server.add(service, implementation)
-    port = await server.start(listen)
+    port = appends.route.port = await server.start(listen)
     stack.push_async_callback(server.stop, GRACE_S)
+    stack.callback(appends.close)
     await server.ready()
     return f"{listen.rpartition(':')[0]}:{port}"
 

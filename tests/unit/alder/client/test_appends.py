@@ -10,6 +10,7 @@ from waiting import WAIT_S_MAX, eventually
 
 from alder.catalog.positions import PositionVector
 from alder.client import InternalError, OperationalError, Token, TruncatedDocument
+from alder.client.append_route import AppendRoute
 from alder.client.appends import SMALL_BYTES_MAX, Appends
 from alder.conversion import log_records
 from alder.conversion.documents import MESSAGE_BYTES_MAX, Target, TypedDocument
@@ -35,6 +36,9 @@ class Scene:
 
     def at_any(self, call, may_repeat) -> object:
         return call(self)
+
+    def append_route(self, endpoint) -> AppendRoute:
+        return AppendRoute(endpoint)
 
     def leave(self, endpoint) -> None:
         pass
