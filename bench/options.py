@@ -40,8 +40,8 @@ _CODES: Final = {
     "t9": "load-shippers",
     "t10": "load-access-log",
     "l1": "live-queries",
-    "l2": "append-cost",
-    "l3": "producers",
+    "l2": "application",
+    "l3": "application",
     "l4": "live-freshness",
     "l5": "top-n",
     "l6": "dashboard-memory",
@@ -63,14 +63,13 @@ _CODES: Final = {
 }
 """The rows, under the codes of earlier releases, which ``--only`` still accepts."""
 ROWS: Final = (
-    *_CODES.values(),
+    *dict.fromkeys(_CODES.values()),
     "sparse-fields",
     "rare-words",
     "many-segments",
     "replaced-rows",
     "narrow-events",
     "selective-queries",
-    "busy-appends",
     "postgres-source",
     "object-storage",
     "object-storage-ingest",
@@ -140,6 +139,8 @@ class Options:
         60.0,
         "seconds per rate in `live-queries`; also sets the duration of the other live rows",
     )
+    application_events: int = _size(500_000, "events that `application` loads first")
+    application_s: float = _size(8.0, "seconds of each phase of `application`")
     collections: int = _size(1_000, "collections in `many-collections`")
     subscribers: int = _size(1_000, "subscribers in `subscriptions`")
     clients_s: float = _size(
@@ -207,6 +208,8 @@ SHORT: Final = Options(
     upsert_keys=60_000,
     parquet_events=60_000,
     live_s=3.0,
+    application_events=10_000,
+    application_s=1.0,
     collections=40,
     clients_s=3.0,
     web_rows=20_000,
@@ -265,7 +268,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         "--beside",
         type=Path,
         metavar="CHECKOUT",
-        help="another checkout, with its own .venv, for the rows that compare versions",
+        help="a commit, or another checkout with its own .venv, for rows that compare versions",
     )
     parser.add_argument(
         "--scratch",

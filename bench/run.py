@@ -17,7 +17,8 @@ from typing import Final
 from rich.console import Console
 
 from bench import options, page, report
-from bench.live import collections, newest, producers, restart, small_appends, subscriptions
+from bench.harness import commits
+from bench.live import application, collections, newest, restart, small_appends, subscriptions
 from bench.report import Row
 from bench.rows import (
     analytics,
@@ -85,9 +86,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "postgres-protocol": protocol.postgres,
     "authentication": clients.authenticated,
     "live-queries": small_appends.queries_during_ingest,
-    "busy-appends": small_appends.appends_on_a_busy_core,
-    "append-cost": small_appends.cost_of_an_append,
-    "producers": producers.producers,
+    "application": application.application,
     "live-freshness": small_appends.visibility_during_queries,
     "dashboard-memory": clients.shared_memory,
     "many-collections": collections.collections,
@@ -127,7 +126,12 @@ def main() -> None:
         scratch.chmod(0o755)
         files = (given.scratch or scratch / "files").resolve()
         files.mkdir(parents=True, exist_ok=True)
-        world = World(given.options, scratch, files, console, given.peers, given.beside)
+        beside = given.beside
+        if beside is not None and not beside.is_dir():
+            beside = commits.unpack(str(beside), scratch / "earlier")
+            for checkout in (commits.ROOT, beside):
+                commits.precompile(checkout)
+        world = World(given.options, scratch, files, console, given.peers, beside)
         try:
             rows = [run(world, row, about, given.results) for row in ORDER if row in given.rows]
         finally:

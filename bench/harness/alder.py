@@ -83,12 +83,7 @@ class Alder:
 
     def processor_s(self) -> float:
         """The CPU seconds used by all server processes, including those that have exited."""
-        root, total = psutil.Process(self.pid), 0.0
-        for process in (root, *root.children(recursive=True)):
-            with suppress(psutil.NoSuchProcess):
-                spent = process.cpu_times()
-                total += spent.user + spent.system + spent.children_user + spent.children_system
-        return total
+        return processor_s(self.pid)
 
     def await_idle(self) -> None:
         """Waits until the server uses less than a third of a core."""
@@ -171,6 +166,16 @@ class Alder:
         self.plain.close()
         self.memoising.close()
         self._server.stop()
+
+
+def processor_s(pid: int) -> float:
+    """The CPU seconds of a process and its descendants, including those that have exited."""
+    root, total = psutil.Process(pid), 0.0
+    for process in (root, *root.children(recursive=True)):
+        with suppress(psutil.NoSuchProcess):
+            spent = process.cpu_times()
+            total += spent.user + spent.system + spent.children_user + spent.children_system
+    return total
 
 
 def await_rows(

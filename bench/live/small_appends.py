@@ -1,4 +1,4 @@
-"""Query latency during small appends, and the cost of such an append.
+"""Query latency during small appends, and the time until they are visible.
 
 With ``--beside``, another checkout runs the same workloads, alternating with this one.
 """
@@ -11,7 +11,6 @@ from typing import Final
 from bench import figures
 from bench.generators import rockbench, varied
 from bench.harness.alder import SEAL_ROWS, Alder, await_rows, await_settled
-from bench.harness.busy import busy_core
 from bench.harness.versions import OTHER, OURS, labelled, versions
 from bench.harness.writer import Writer
 from bench.queries.aggregations import NAMES
@@ -25,10 +24,6 @@ _LIMITS: Final = 2.0, 3.0
 """How many times slower than on an idle server the p50 and the p95 may be."""
 _HALF_LIMITS: Final = 2.5, 6.0
 _ENOUGH_MS: Final = 10.0, 25.0
-_BUSY_PROCESSES: Final = 2
-_BUSY_ROUNDS: Final = 3
-SINGLES: Final = 200
-_STREAM: Final = "rockbench"
 _NEWEST: Final = f"SELECT did, kind, time_us FROM {COLLECTION} ORDER BY time_us DESC LIMIT 20"
 
 
@@ -80,36 +75,6 @@ def queries_during_ingest(world: World) -> Row:
     return row
 
 
-def appends_on_a_busy_core(world: World) -> Row:
-    """The share of its rate that one producer keeps, beside queries and busy processes."""
-    options, rate = world.options, RATES[-1]
-    row = Row(
-        "busy-appends", f"{rate:,} events/s beside the queries of `live-queries`, on a busy core"
-    )
-    row.notes.append(f"server and clients share one core with {_BUSY_PROCESSES} endless loops")
-    seconds = options.live_s / _BUSY_ROUNDS
-    events, late_s = round(rate * seconds), dict[str, float]()
-    with versions(world) as servers:
-        for alder in servers.values():
-            alder.load_file(world.file, options.events, COLLECTION)
-            _time_idle_queries(alder, 0)
-        for sent in range(0, _BUSY_ROUNDS * events, events):
-            for name, alder in servers.items():
-                writer = Writer(alder.target, COLLECTION, world.more_events(sent, events), rate)
-                with busy_core(_BUSY_PROCESSES):
-                    writer.begin()
-                    _time_queries_until(alder, writer.over)
-                late_s[name] = late_s.get(name, 0.0) + max(writer.late_s(), 0.0) / _BUSY_ROUNDS
-                await_rows(alder.plain, COLLECTION, options.events + sent + events)
-                await_settled(alder.plain, COLLECTION, SEAL_ROWS)
-    kept = {name: seconds / (seconds + late) for name, late in late_s.items()}
-    ours = kept.pop(OURS)
-    row.compare(
-        "share that the producer achieved", "", ours, kept, [Verdict(">= 0.9", ours, ours >= 0.9)]
-    )
-    return row
-
-
 def _mean_ms(runs: Mapping[str, Sequence[float]], share: float) -> float:
     """The geometric mean of one percentile of each query."""
     return figures.geometric_mean([figures.percentile(run, share) for run in runs.values()]) * 1e3
@@ -134,35 +99,6 @@ def _compare(
     verdict = Verdict(">= 0.95", kept, kept >= 0.95)
     what = labelled(name, f"share of {load} that the producer achieved")
     row.compare(what, "", kept, {}, [verdict] if name == OURS else [])
-
-
-def cost_of_an_append(world: World) -> Row:
-    """The server's CPU time for a single-document append, until it is visible."""
-    row = Row("append-cost", "server CPU time per single-document append, until visible")
-    with versions(world) as servers:
-        for partitions, limit in ((4, 1 / 5), (1, 1 / 3)):
-            name = f"{_STREAM}{partitions}"
-            spent: dict[str, float] = {}
-            for version, alder in servers.items():
-                alder.plain.create_collection(name, log_partitions=partitions)
-                append_singly(alder, name)  # Warms up.
-                _, spent[version] = append_singly(alder, name)
-            ours = spent.pop(OURS)
-            verdict = at_most(f"<= {limit:.2g} x", ours, spent.get(OTHER), limit)
-            verdicts = [verdict] if spent else []
-            row.compare(f"log partitions: {partitions}", "ms", ours, spent, verdicts)
-    return row
-
-
-def append_singly(alder: Alder, name: str) -> tuple[float, float]:
-    """Appends documents one by one. Returns the elapsed and the server's CPU ms for each."""
-    bodies, first_us = rockbench.bodies(SINGLES), time.time_ns() // 1_000
-    before_s, begun_s = alder.processor_s(), time.perf_counter()
-    for number in range(SINGLES):
-        token = alder.plain.append(name, rockbench.stamped(bodies, number, 1, first_us + number))
-    alder.plain.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
-    taken_s, cpu_s = time.perf_counter() - begun_s, alder.processor_s() - before_s
-    return taken_s / SINGLES * 1e3, cpu_s / SINGLES * 1e3
 
 
 def visibility_during_queries(world: World) -> Row:

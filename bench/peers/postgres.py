@@ -77,6 +77,11 @@ class Postgres:
             cursor.execute("CREATE INDEX ON stream USING gin (doc jsonb_path_ops)")
             cursor.execute("CREATE TABLE upserts (id bigint PRIMARY KEY, doc jsonb)")
 
+    @property
+    def pid(self) -> int:
+        """The root of the server's process tree."""
+        return int(Path(self._data, "postmaster.pid").read_text().partition("\n")[0])
+
     def connect_by_tcp(self) -> Any:
         """Opens a connection that commits each statement. The server must have a port."""
         return self._psycopg.connect(

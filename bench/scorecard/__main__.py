@@ -1,11 +1,8 @@
 """Compares this checkout with an earlier commit, and prints one table of ratios."""
 
 import argparse
-import io
 import shutil
-import subprocess
 import sys
-import tarfile
 import tempfile
 import time
 from collections import defaultdict
@@ -15,11 +12,11 @@ from pathlib import Path
 from typing import Final
 
 from bench.harness.alder import Alder
+from bench.harness.commits import ROOT, precompile, unpack
 from bench.scorecard.table import format_table
 from bench.scorecard.workloads import WORKLOADS, Files, write_files
 
 LAST_RELEASE: Final = "e8fd053"
-_ROOT: Final = Path(__file__).parents[2]
 
 
 def main() -> None:
@@ -31,11 +28,11 @@ def main() -> None:
     deadline_s = time.monotonic() + given.minutes * 60
     with tempfile.TemporaryDirectory(prefix="alder-scorecard-") as name:
         scratch = Path(name)
-        earlier = _unpack(given.beside, scratch / "earlier")
-        checkouts, files = [_ROOT, earlier], write_files(scratch)
+        earlier = unpack(given.beside, scratch / "earlier")
+        checkouts, files = [ROOT, earlier], write_files(scratch)
         samples = {one: defaultdict[str, list[float]](list) for one in checkouts}
         for checkout in checkouts:
-            _compile(checkout)
+            precompile(checkout)
         longest_s = 0.0
         while not longest_s or time.monotonic() + 1.1 * longest_s < deadline_s:
             begun_s = time.monotonic()
@@ -44,24 +41,7 @@ def main() -> None:
             longest_s = max(longest_s, taken_s := time.monotonic() - begun_s)
             print(f"a round took {taken_s:.0f} s", file=sys.stderr)
             checkouts.reverse()
-    print(format_table(samples[_ROOT], samples[earlier], given.beside))
-
-
-def _unpack(commit: str, folder: Path) -> Path:
-    """Extracts a commit, which runs with this environment's packages."""
-    packed = subprocess.check_output(["git", "archive", commit], cwd=_ROOT)
-    with tarfile.open(fileobj=io.BytesIO(packed)) as archive:
-        archive.extractall(folder, filter="data")
-    (folder / ".venv").symlink_to(sys.prefix)
-    return folder
-
-
-def _compile(checkout: Path) -> None:
-    """Otherwise one version's first round would pay for its bytecode and its compiled loops."""
-    packages = [str(one.parent) for one in checkout.glob("*/__init__.py")]
-    subprocess.run([sys.executable, "-m", "compileall", "-q", "-j0", *packages], check=True)
-    if (checkout / "leaf/compiled/compiler.py").exists():
-        subprocess.run([sys.executable, "-m", "leaf.compiled.compiler"], cwd=checkout, check=True)
+    print(format_table(samples[ROOT], samples[earlier], given.beside))
 
 
 def _run_round(

@@ -3,16 +3,16 @@
 Each yields samples for one server. In every measure, lower is better.
 """
 
+import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from bench import figures
-from bench.generators import jsonbench, logs, narrow
+from bench.generators import jsonbench, logs, narrow, rockbench
 from bench.harness import clients
 from bench.harness.alder import Alder
 from bench.harness.memory import Peak
-from bench.live.small_appends import append_singly
 from bench.peers.base import tree_bytes
 from bench.queries import aggregations, dashboards
 from bench.queries.narrow import TABLE, queries
@@ -25,6 +25,7 @@ EVENTS: Final = 400_000
 LOG_LINES: Final = 2_000_000
 NARROW_EVENTS: Final = 1_000_000
 _VALUES: Final = 20
+_SINGLES: Final = 200
 _DASHBOARD_S: Final = 2.0
 _PATIENT_S: Final = 60.0
 
@@ -97,10 +98,16 @@ def _dashboards(alder: Alder, files: Files, turn: int) -> Samples:
 
 
 def _appends(alder: Alder, files: Files, turn: int) -> Samples:
+    """One client appends documents one by one. The time ends when all are visible."""
     alder.plain.create_collection(name := f"singles{turn}")
-    elapsed_ms, cpu_ms = append_singly(alder, name)
-    yield "append-cost: one event, ms", elapsed_ms
-    yield "append-cost: its server CPU, ms", cpu_ms
+    bodies, first_us = rockbench.bodies(_SINGLES), time.time_ns() // 1_000
+    before_s, begun_s = alder.processor_s(), time.perf_counter()
+    for number in range(_SINGLES):
+        token = alder.plain.append(name, rockbench.stamped(bodies, number, 1, first_us + number))
+    alder.plain.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
+    taken_s, cpu_s = time.perf_counter() - begun_s, alder.processor_s() - before_s
+    yield "application: one event, ms", taken_s / _SINGLES * 1e3
+    yield "application: its server CPU, ms", cpu_s / _SINGLES * 1e3
 
 
 def _aggregations_ms(alder: Alder) -> float:

@@ -10,9 +10,10 @@ import orjson
 import pyarrow.parquet as pq
 import pytest
 
+import alder
 from bench import figures, options, page, report, run
 from bench.generators import evolving, files, jsonbench, rockbench, ssb, strings, typed
-from bench.harness import clients, pace
+from bench.harness import callers, clients, pace
 from bench.harness.server import server
 from bench.queries import aggregations, dashboards
 from bench.scorecard.table import format_table
@@ -315,6 +316,19 @@ def test_clients_distinguish_results_refusals_and_failures(tmp_path: Path) -> No
     assert not outcome.refused_ms
     assert "nothing" in outcome.messages[0]
     assert outcome.rate == len(outcome.completed_ms) / 0.5
+
+
+@pytest.mark.slow
+def test_callers_count_exactly_the_events_that_they_write(tmp_path: Path) -> None:
+    with server(tmp_path / "data") as target, alder.connect(target) as connection:
+        connection.create_collection(callers.TABLE)
+        threads = callers.Caller(callers.Role.APPEND, target, threads=3)
+        with callers.started([threads, callers.Caller(callers.Role.BUFFERED, target)]) as running:
+            running.begin(0.3)
+            outcomes = running.outcomes()
+        end = connection.log_end(callers.TABLE).positions[callers.TABLE]
+    assert [one.errors for one in outcomes] == [[], []]
+    assert sum(end.offsets.values()) == sum(len(one.latencies_s) + 1 for one in outcomes)
 
 
 def test_the_scorecard_marks_a_slowdown_but_not_a_busy_moment() -> None:
