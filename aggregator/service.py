@@ -25,6 +25,7 @@ from aggregator.commands.registry import command_of
 from aggregator.commands.rules import check_privileges
 from aggregator.commands.saved_queries import Execute, execute_request
 from aggregator.commands.slow_log import SlowLog
+from aggregator.commands.writes.quick_insert import PlainInsert, QuickInserts
 from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
@@ -122,6 +123,7 @@ class Aggregator:
             self.subscriptions,
             webhooks,
         )
+        self._quick_inserts = QuickInserts(self._server, wall_clock_us)
         self.prover = VerifyRouter(self._queries, directory)
         # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
@@ -132,6 +134,7 @@ class Aggregator:
     async def start(self) -> None:
         """Warms up the engines so that the first query is not slow, and starts background tasks."""
         await self._queries.start()
+        await self._queries.inserts.recover(self._log)
         self._loops.supervise("view acceleration", self._accelerator.run_forever)
         self._loops.supervise("view binding", self._late_binder.run_forever)
         if self._alerts:
@@ -171,17 +174,21 @@ class Aggregator:
         ):
             check_size(request.sql)
             run.now_us = _fixed_now_us(request)
-            command = self._command(request)
+            plain = self._quick_inserts.recognize(request)
+            command = self._checked(plain.command) if plain else self._command(request)
             free = self._bypasses_admission(request.sql, command)
             with (
                 self._quotas.enforced(limit_s, exempt=free and command is not None),
                 _owned(run, exempt=free),
             ):
-                place = None if free else self._gate.place(client, limit_s)
+                place = None if free or plain else self._gate.place(client, limit_s)
                 try:
                     async with asyncio.timeout(limit_s) as deadline:
                         query.runs_until(deadline)
-                        answer = await self._run_admitted(place, run, command)
+                        if plain:
+                            answer = await self._run_plain(plain, run, limit_s)
+                        else:
+                            answer = await self._run_admitted(place, run, command)
                         await self._late_binder.after_query(run)
                     query.runs_until(None)
                 except TimeoutError as error:
@@ -336,8 +343,10 @@ class Aggregator:
         if request.HasField("saved_query"):
             return execute_request(request)
         command = None if self._queries.knows(request.sql) else command_of(request.sql)
-        if command is not None:
-            check_privileges(command, IDENTITY.get(), self._follower.snapshot)
+        return None if command is None else self._checked(command)
+
+    def _checked(self, command: Command) -> Command:
+        check_privileges(command, IDENTITY.get(), self._follower.snapshot)
         return command
 
     def _bypasses_admission(self, sql: str, command: Command | None) -> bool:
@@ -346,6 +355,16 @@ class Aggregator:
 
     def _limit(self, timeout_s: float | None) -> float:
         return self._settings.timeout_s_default if timeout_s is None else timeout_s
+
+    async def _run_plain(self, insert: PlainInsert, run: Run, limit_s: float) -> Answer:
+        """A plain INSERT needs an execution slot only on the general path."""
+        begun_s = time.monotonic()
+        if answer := await self._quick_inserts.run(run, insert):
+            LATENCIES.observe(Timed.QUERY_TOTAL, time.monotonic() - begun_s)
+            return answer
+        command = self._command(run.request)
+        place = self._gate.place(CALLER.get(), limit_s - (time.monotonic() - begun_s))
+        return await self._run_admitted(place, run, command)
 
     async def _run_admitted(self, place: Place | None, run: Run, command: Command | None) -> Answer:
         """Waits for an execution slot, then runs the statement.
@@ -432,4 +451,5 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         references=() if run.lent_by else answer.references,
         warnings=() if run.lent_by else answer.warnings,
         now_us=run.prepared.plan.now_us if run.prepared and not run.lent_by else None,
+        inserted=run.inserted,
     )

@@ -1,12 +1,13 @@
 """The commands ``SHOW TABLES`` and ``DESCRIBE NAME``, which list collections and columns."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
+from aggregator.execution.recent_inserts import has_reached, unindexed_warning
 from aggregator.gather.routing import Route
 from aggregator.reads.plan import State
 from aggregator.statement import member_schema
@@ -63,9 +64,12 @@ class Describe:
             return Answer.of_rows(
                 self.result, ((one.name, one.metadata[SQL_TYPE_KEY].decode(), []) for one in schema)
             )
-        queries = server.queries
+        queries, warnings = server.queries, []
+        inserted = queries.inserts.position(await queries.collection(self.name))
 
         async def columns(route: Route, state: State) -> list[tuple[str, str, list[str]]]:
+            if not has_reached(state, inserted):
+                warnings[:] = [unindexed_warning(self.name)]
             fields = state.schema.fields
             keys = {path: structure_key(path) for path, tags in fields.items() if "json" in tags}
             keys = {} if state.schema.overflow else keys
@@ -85,7 +89,7 @@ class Describe:
 
         rows = await queries.on_replicas(self.name, queries.left_s(run), columns)
         rows += [(name, sql_type, []) for name, sql_type in SYSTEM_TYPES.items()]
-        return Answer.of_rows(self.result, rows)
+        return replace(Answer.of_rows(self.result, rows), warnings=warnings)
 
 
 def parse(sql: str, first: Sequence[Token]) -> Command | None:

@@ -16,6 +16,7 @@ from typing import Final
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.database_cut import database_cut
 from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
+from aggregator.execution.recent_inserts import Needs, RecentInserts
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.execution.table_copies import check_in_copy
 from aggregator.gather import decisions
@@ -56,6 +57,7 @@ class CutSelector:
     settings: AggregatorSettings
     wall_clock_us: Callable[[], int]
     lag_sources: Callable[[], LagSources]
+    inserts: RecentInserts
     _newest: LruCache[tuple[str, ...], tuple[list[object], Cut]] = field(
         default_factory=partial(LruCache, _CUTS_MAX), init=False
     )
@@ -72,9 +74,12 @@ class CutSelector:
         begin = time.monotonic()
         names, stamps = tuple(collections), self._stamps(run, collections)
         known = self._newest.get(names) if stamps else None
+        inserted = {name: self.inserts.position(one) for name, one in collections.items()}
         found = known[1] if known and known[0] == stamps else None
+        if found and (found.unindexed or _unindexed(found.positions, inserted)):
+            found = None
         while found is None:
-            found = await self._try_select(run, collections)
+            found = await self._try_select(run, collections, inserted)
             if found and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, found))
         run.scatter_us += since_us(begin)
@@ -104,8 +109,13 @@ class CutSelector:
         worst_us = max(lags_us, default=math.inf)
         return None if math.isinf(worst_us) else round(worst_us)
 
-    async def _try_select(self, run: Run, collections: Mapping[str, Collection]) -> Cut | None:
-        """Makes one attempt to select the cut.
+    async def _try_select(
+        self,
+        run: Run,
+        collections: Mapping[str, Collection],
+        inserted: Mapping[str, PositionVector],
+    ) -> Cut | None:
+        """Makes one attempt to select the cut. ``inserted``: the end of each table's inserts.
 
         Returns None if some replicas lag more than the query allows. These replicas are then
         excluded, so that the next attempt uses other replicas.
@@ -120,10 +130,12 @@ class CutSelector:
         ends = await self._log_ends(run, collections, as_of_cuts) if run.writes_to else {}
         for key, end in ends.items():
             wanted[key] = wanted[key].merged(end.positions)
+        inserted = {name: at for name, at in inserted.items() if name not in as_of_cuts}
+        awaited = {collections[name].collection_id: at for name, at in inserted.items()}
         await self.scatter.surveyor.refresh(unique.values())
         routes = self.scatter.router.routes(unique.values(), run.coverage)
         responses = await gather(
-            [self._state(run, one, wanted[key]) for key, one in routes.items()]
+            [self._state(run, one, wanted[key], awaited.get(key)) for key, one in routes.items()]
         )
         routes = {route.collection.collection_id: route for route, _ in responses}
         states = {route.collection.collection_id: state for route, state in responses}
@@ -170,7 +182,10 @@ class CutSelector:
             if positions[name] != newest[covered[name].collection_id]
         )
         shares = all(map(self.scatter.shares_memory, covered.values()))
-        return Cut(covered, routes, states, positions, missing, lags_us, own_end, earlier, shares)
+        late = () if run.writes_to else _unindexed(positions, inserted)
+        return Cut(
+            covered, routes, states, positions, missing, lags_us, own_end, earlier, shares, late
+        )
 
     async def _log_ends(
         self, run: Run, collections: Mapping[str, Collection], as_of_cuts: Mapping[str, AsOfCut]
@@ -234,7 +249,9 @@ class CutSelector:
             if one.collection_id in found
         }
 
-    async def _state(self, run: Run, route: Route, wanted: PositionVector) -> tuple[Route, State]:
+    async def _state(
+        self, run: Run, route: Route, wanted: PositionVector, inserted: PositionVector | None
+    ) -> tuple[Route, State]:
         left = left_s(run, self.settings.margin_s)
         wait_s = left - self.settings.margin_s if wanted.offsets else 0.0
         # Read the served positions before calling the leaves: a query need not be as fresh as
@@ -248,6 +265,9 @@ class CutSelector:
                 left = left_s(run, self.settings.margin_s)
                 wait_s = left - self.settings.margin_s
                 route, state = await self.scatter.state(route, wanted, left, wait_s)
+        if inserted is not None and inserted.offsets:
+            left = left_s(run, self.settings.margin_s)
+            route, state = await self.inserts.wait(route, state, inserted, Needs.ROWS, left)
         if behind := served.behind(route.collection, state):
             later = reduce(PositionVector.merged, behind.values(), wanted)
             with suppress(AlderError):
@@ -265,6 +285,13 @@ class CutSelector:
             stored = (await self._log_end(run, collection)).positions
             ends = [min(end, stored[LOG_SOURCE, number]) for number, end in enumerate(ends)]
         return log_positions(ends)
+
+
+def _unindexed(
+    positions: Mapping[str, PositionVector], inserted: Mapping[str, PositionVector]
+) -> tuple[str, ...]:
+    """The tables whose positions lack rows of an acknowledged INSERT."""
+    return tuple(name for name, at in inserted.items() if not positions[name].reaches(at))
 
 
 def _min_positions(

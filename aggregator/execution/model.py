@@ -9,6 +9,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import EngineSettings, Input
+from aggregator.execution.recent_inserts import unindexed_warning
 from aggregator.execution.table_copies import copy_warnings
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
@@ -102,6 +103,8 @@ class Run:
     """The plan is for a subscription, which runs it over changed rows if it can."""
     now_us: int | None = None
     """The value of now(); None for the current time."""
+    inserted: query_pb2.Inserted | None = None
+    """What an INSERT has stored, if later queries wait for its rows by themselves."""
 
     @property
     def zone(self) -> str:
@@ -155,7 +158,8 @@ class Cut:
     ``lags_us``: how far the cut is behind the end of the log; set only if the query's policy limits
     the lag. ``log_end``: set if a statement reads the collection that it writes to. ``earlier``:
     the tables that a query reads AS OF an earlier position than the newest. ``shares_memory``: all
-    leaves are in this process.
+    leaves are in this process. ``unindexed``: the tables that lack rows of an acknowledged INSERT,
+    because the query could not wait any longer.
     """
 
     collections: Mapping[str, Collection]
@@ -167,6 +171,7 @@ class Cut:
     log_end: LogEnd | None = None
     earlier: frozenset[str] = frozenset()
     shares_memory: bool = False
+    unindexed: tuple[str, ...] = ()
 
     def of(self, names: Sequence[str]) -> "Cut":
         """Returns the same cut, restricted to the given collections."""
@@ -226,6 +231,7 @@ class Answered:
         plan, at = self.prepared.plan, self.prepared.at
         found = [*plan.warnings, *copy_warnings(at.collections, at.positions, at.states)]
         found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
+        found += [unindexed_warning(name) for name in at.unindexed]
         if not at.earlier:
             return found
         reads = (read for read in plan.reads if read.collection in at.earlier)

@@ -8,7 +8,7 @@ cut, and a new field never causes a retry.
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, TypeVar
@@ -29,6 +29,7 @@ from aggregator.execution.model import (
     left_s,
     since_us,
 )
+from aggregator.execution.recent_inserts import Needs, RecentInserts, has_reached
 from aggregator.execution.run_plan import PlanRunner
 from aggregator.execution.staleness import LagSources
 from aggregator.execution.subqueries import Subqueries
@@ -60,10 +61,12 @@ from alder.v1 import catalog_pb2, query_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
+from alder_common.lru import LruCache
 from alder_common.syntax.nodes import Query
 from alder_common.tasks.lanes import Workers
 
 T = TypeVar("T")
+_WRITTEN_MAX: Final = 256
 _VALUE_ERRORS: Final = frozenset(
     {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
     | {Reason.SYNTAX, Reason.UNKNOWN_COLUMN}
@@ -98,8 +101,17 @@ class Queries:
             tailers = follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
             return LagSources(log, directory, [node.node_id for node in tailers])
 
+        self._written: LruCache[int, tuple[Hashable, Collection, State]] = LruCache(_WRITTEN_MAX)
+        """By collection id, the last state that an INSERT has fetched, with its stamp."""
+        self.inserts = RecentInserts(follower, self.scatter)
         self._cut_selector = CutSelector(
-            self.scatter, log, self.poison_statements, settings, wall_clock_us, lag_sources
+            self.scatter,
+            log,
+            self.poison_statements,
+            settings,
+            wall_clock_us,
+            lag_sources,
+            self.inserts,
         )
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
@@ -262,13 +274,17 @@ class Queries:
         return (await self._metadata.collections([name]))[name]
 
     async def on_replicas(
-        self, name: str, timeout_s: float, call: Callable[[Route, State], Awaitable[T]]
+        self,
+        name: str,
+        timeout_s: float,
+        call: Callable[[Route, State], Awaitable[T]],
+        needs: Needs = Needs.ROWS,
     ) -> T:
         """Calls ``call`` with a route to one replica of each shard of the collection ``name``.
 
         If ``call`` raises LeafError, it is retried with other replicas. This method is for requests
         other than queries. Unlike a query, it falls back to an incomplete replica if the shard has
-        no other replica.
+        no other replica. Like a query, it first waits for the inserts that it ``needs``.
         """
         coverage = Coverage()
 
@@ -279,7 +295,8 @@ class Queries:
             for one in route.collection.shards:
                 if one.shard in state.incomplete and route.spares(one.shard, one.leaf):
                     raise unavailable(route.collection, one, state.incomplete[one.shard])
-            return await call(route, state)
+            inserted = self.inserts.position(route.collection, needs)
+            return await call(*await self.inserts.wait(route, state, inserted, needs, timeout_s))
 
         return await self._attempts.run("", [name], coverage, time.monotonic() + timeout_s, attempt)
 
@@ -290,6 +307,21 @@ class Queries:
             return state.schema
 
         return await self.on_replicas(name, timeout_s, schema_of)
+
+    async def schema_to_insert(self, collection: Collection, timeout_s: float) -> Schema:
+        """Like :meth:`schema`, but waits only for the inserts that may have changed the schema."""
+        stamp, known = self.scatter.stamp(collection), self._written.get(collection.collection_id)
+        is_current = stamp and known and known[0] == stamp and known[1] is collection
+        inserted = self.inserts.position(collection, Needs.FIELDS)
+        if known and is_current and has_reached(known[2], inserted):
+            return known[2].schema
+
+        async def state_of(_: Route, state: State) -> State:
+            return state
+
+        state = await self.on_replicas(collection.name, timeout_s, state_of, Needs.FIELDS)
+        self._written.put(collection.collection_id, (stamp, collection, state))
+        return state.schema
 
     def left_s(self, run: Run) -> float:
         """Returns the timeout for calls to leaves, in seconds.

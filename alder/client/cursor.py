@@ -6,8 +6,9 @@ towards the query's time limit.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
 from importlib.util import find_spec
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final, Protocol
 
 import pyarrow as pa
@@ -37,6 +38,9 @@ if TYPE_CHECKING:
     import polars
 
 Description = list[tuple[str, pa.DataType, None, None, None, None, bool | None]]
+_SETS_MAX: Final = 2_000
+_SETS_BYTES_MAX: Final = 512 << 10
+"""The limits for the sets of parameters that ``executemany`` sends in one request."""
 _CONSISTENCIES: Final = {
     "cut": query_pb2.CONSISTENCY_CUT,
     "latest": query_pb2.CONSISTENCY_LATEST,
@@ -157,18 +161,53 @@ class Cursor:
         return params
 
     def executemany(self, sql: str, params: Sequence[parameters.Parameters]) -> None:
-        """Runs a write once for each set of values. The connection's ``append`` is far faster.
+        """Runs a write once for each set of values.
 
-        Raises NotSupportedError for any other statement.
+        The server stores many sets of an ``INSERT ... VALUES`` at once. If a set fails, all earlier
+        ones are stored, and no later one is. Raises NotSupportedError for any other statement.
         """
         if verb_of(sql) not in ROW_VERBS:
             raise NotSupportedError(
                 Reason.UNSUPPORTED,
                 "executemany runs only writes; use execute for queries and append for documents",
             )
-        for values in params:
-            self.execute(sql, values)
+        if verb_of(sql) == "INSERT":
+            self._insert_many(sql, params)
+        else:
+            for values in params:
+                self.execute(sql, values)
         self._forget()
+
+    def _insert_many(self, sql: str, params: Iterable[parameters.Parameters]) -> None:
+        self._check_open()
+        self._forget()
+        waiting: list[query_pb2.ParameterList] = []
+        size_bytes = 0
+        try:
+            for values in params:
+                waiting.append(query_pb2.ParameterList(elements=parameters.to_proto(values)))
+                size_bytes += waiting[-1].ByteSize()
+                if len(waiting) == _SETS_MAX or size_bytes > _SETS_BYTES_MAX:
+                    full, waiting, size_bytes = waiting, [], 0
+                    self._insert_sets(sql, full)
+        except Exception:
+            self._insert_sets(sql, waiting)  # The sets before one that can't be converted.
+            raise
+        self._insert_sets(sql, waiting)
+
+    def _insert_sets(self, sql: str, sets: Sequence[query_pb2.ParameterList]) -> None:
+        """A result has a row for each set that was used. Earlier releases use only the first."""
+        settings, done, count = self.connection.settings, 0, len(sets)
+        while done < len(sets):
+            request = request_of(settings, None)
+            request.sql = _sendable(sql)
+            request.parameters.extend(sets[done].elements)
+            more = sets[done + 1 : done + count]
+            request.more_parameters.extend(takewhile(_is_small, more))
+            with closing(self.connection.run(request, settings.timeout_s)) as result:
+                used = max(1, sum(batch.num_rows for batch in result))
+            # Sets that the server did not use were sent in vain, so the next offer is smaller.
+            done, count = done + used, 2 * used
 
     @property
     def description(self) -> Description | None:
@@ -335,6 +374,10 @@ def request_of(
         time_zone="" if settings.timezone == "UTC" else settings.timezone,
         policy=(settings.policy if policy is None else policy_of(policy)).to_proto(),
     )
+
+
+def _is_small(values: query_pb2.ParameterList) -> bool:
+    return values.ByteSize() <= _SETS_BYTES_MAX
 
 
 def _moment(as_of: Token | str) -> Token:

@@ -18,7 +18,7 @@ from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import invalid
-from alder.conversion.documents import Target, message
+from alder.conversion.documents import Batch, Target, message, small_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 from alder_common.rpc.uploads import as_stream
@@ -28,6 +28,9 @@ ROWS_STORED: Final = "rows_stored"
 """The key in an error's metadata that tells clients not to repeat the statement."""
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time a statement waits for its rows to become visible."""
+UNAWAITED_ROWS: Final = 20_000
+"""One INSERT in so many records of a partition waits, so that inserts can't outrun indexing."""
+_NOT_VISIBLE: Final = "the rows are stored, but queries may not see them yet"
 _RELEASE_S_MAX: Final = 5.0
 RENEW_S: Final = 15.0
 """How often a reservation is renewed, which the log keeps for at most a minute."""
@@ -239,18 +242,40 @@ async def commit(
             _messages(header, records), timeout_s=server.queries.left_s(run)
         )
     except AlderError as error:
-        stored = sum(records.rows[: int(error.metadata.get("parts_stored", 0))])
-        # Only the log can say how far a statement of several messages has come.
-        is_known = "parts_stored" in error.metadata or len(records.rows) <= 1
-        if is_known and not stored and error.reason not in {Reason.UNAVAILABLE, Reason.DEADLINE}:
-            raise
+        _raise_if_partly_stored(error, records.rows)
+        raise
+    return Stored(total, PositionVector.from_proto(response.token), records.warnings)
+
+
+async def commit_batch(
+    run: Run, server: Server, collection: Collection, batch: Batch
+) -> PositionVector:
+    """Like :func:`commit`, for one message of a statement that has read nothing."""
+    request = small_message(Target(collection.name, None), batch)
+    request.topic_id = collection.source(LOG_SOURCE).topic_id
+    request.statement.last = True
+    try:
+        response = await server.guarded_log.append(
+            as_stream(request), timeout_s=server.queries.left_s(run)
+        )
+    except AlderError as error:
+        _raise_if_partly_stored(error, [len(batch.values)])
+        raise
+    return PositionVector.from_proto(response.token)
+
+
+def _raise_if_partly_stored(error: AlderError, rows: Sequence[int]) -> None:
+    """Explains a failed append that may have stored rows. ``rows`` counts those of each part."""
+    stored = sum(rows[: int(error.metadata.get("parts_stored", 0))])
+    # Only the log can say how far a statement of several messages has come.
+    is_known = "parts_stored" in error.metadata or len(rows) <= 1
+    if stored or not is_known or error.reason in {Reason.UNAVAILABLE, Reason.DEADLINE}:
         raise AlderError(
             error.reason,
-            f"{error.message}; at least {stored} of {total} rows were written, so check "
+            f"{error.message}; at least {stored} of {sum(rows)} rows were written, so check "
             "before you repeat the statement",
             rows_stored=str(stored),
         ) from error
-    return Stored(total, PositionVector.from_proto(response.token), records.warnings)
 
 
 async def _messages(
@@ -292,5 +317,30 @@ async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer
         await server.queries.prepare(probe)
     except AlderError:
         # An error would make the client repeat a statement that has succeeded.
-        warnings = [*warnings, "the rows are stored, but queries may not see them yet"]
+        warnings = [*warnings, _NOT_VISIBLE]
     return replace(answer, warnings=warnings)
+
+
+async def inserted(
+    run: Run,
+    server: Server,
+    collection: Collection,
+    stored: Stored,
+    adds_fields: bool,
+    sets: int = 1,
+) -> Answer:
+    """The result of INSERT ... VALUES, with a row for each set of parameters.
+
+    Later queries wait for the stored rows, so the statement usually does not have to.
+    """
+    rows, at, warnings = stored
+    if not rows:
+        return await written(run, server, collection.name, stored)
+    position = vectors_text({collection.name: at})
+    if server.queries.inserts.record(collection, at, adds_fields):
+        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position)
+    if run.inserted is not None and collection.source(LOG_SOURCE).paused:
+        warnings = [*warnings, _NOT_VISIBLE]
+    elif run.inserted is None or any(end % UNAWAITED_ROWS < rows for end in at.offsets.values()):
+        warnings = (await written(run, server, collection.name, stored)).warnings
+    return replace(Answer.of_rows(WRITTEN, [(rows // sets, position)] * sets), warnings=warnings)

@@ -15,7 +15,7 @@ from alder.common_errors import conflict
 from alder.errors import AlderError, Reason
 
 ATTEMPTS_MAX: Final = 30
-_RACES: Final = frozenset({Reason.CONFLICT, Reason.IDENTITY_CHANGED})
+RACES: Final = frozenset({Reason.CONFLICT, Reason.IDENTITY_CHANGED})
 _PAUSE_S_MAX: Final = 0.005
 """A short random pause keeps two aggregators from racing in the same order again and again."""
 
@@ -58,7 +58,7 @@ async def repeated(
             try:
                 return await attempt()
             except AlderError as error:
-                if error.reason not in _RACES or ROWS_STORED in error.metadata:
+                if error.reason not in RACES or ROWS_STORED in error.metadata:
                     raise
                 lacks_time = server.queries.left_s(run) < 2 * (time.monotonic() - begun_s)
                 if number == ATTEMPTS_MAX or lacks_time:

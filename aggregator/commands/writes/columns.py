@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Final, NamedTuple
 
 import pyarrow as pa
@@ -149,6 +149,7 @@ def sql_type(field: pa.Field) -> str:
     return str(field.metadata[SQL_TYPE_KEY].decode())
 
 
+@lru_cache(maxsize=256)
 def plain_type(name: str) -> str:
     """A type that is safe inside SQL. A nested one becomes JSON, and any other "", for any type."""
     if name.startswith(("STRUCT", "MAP")) or name.endswith("[][]"):

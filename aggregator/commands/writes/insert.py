@@ -13,8 +13,15 @@ import pyarrow.compute as pc
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns, literals
-from aggregator.commands.writes.appending import WRITTEN, Records, Stored, commit, read_end
-from aggregator.commands.writes.attempts import until_stored
+from aggregator.commands.writes.appending import (
+    WRITTEN,
+    Records,
+    Stored,
+    commit,
+    inserted,
+    read_end,
+)
+from aggregator.commands.writes.attempts import repeated, until_stored
 from aggregator.commands.writes.kept_types import NOT_IN_JSON
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
@@ -36,6 +43,7 @@ _FORM: Final = "INSERT INTO NAME [(COLUMNS) | BY NAME] VALUES (...) or SELECT ..
 _QUERY_STARTS: Final = frozenset({"SELECT", "WITH", "VALUES", "FROM", "("})
 _LOCAL_TIME: Final = re.compile(r"TIMESTAMP(_\w+)?([,)\[]|$)")
 """Finds a timestamp without a zone, where no conversion has reached it."""
+NO_SCHEMA: Final = Schema()
 _CLAUSES: Final = ("RETURNING", "ON CONFLICT", "DEFAULT")
 
 
@@ -57,12 +65,22 @@ class Insert:
         except AlderError as error:
             raise _explained(error, self.sql) from None
         attempt = partial(self._attempt, run, server, parsed.statement.node)
-        return await until_stored(run, server, self.name, attempt, self.name in parsed.tables)
+        if parsed.tables or not columns.rows_of(parsed.statement.node):
+            return await until_stored(run, server, self.name, attempt, self.name in parsed.tables)
+        collection = await server.queries.collection(self.name)
+
+        async def on_newest() -> Stored:
+            nonlocal collection
+            collection = await server.queries.collection(collection.name)
+            return await attempt(collection)
+
+        stored = await repeated(run, server, collection.name, on_newest, takes_turns=False)
+        return await inserted(run, server, collection, stored, adds_fields=True)
 
     async def _attempt(
         self, run: Run, server: Server, query: Query, collection: Collection
     ) -> Stored:
-        fields, written = await fields_of(run, server, collection), None
+        fields, written = await fields_to_insert(run, server, collection), None
         values = columns.rows_of(query)
         if values and not (self.by_name or query.has_modifiers):
             keys = fields.keys_of(self.listed, len(values[0]))
@@ -85,7 +103,7 @@ class Insert:
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole value of a VALUES list."""
-        fields = await fields_of(run, server, await server.queries.collection(self.name))
+        fields = await fields_to_insert(run, server, await server.queries.collection(self.name))
         values = columns.rows_of((await server.queries.statement(self.sql)).statement.node)
         keys = fields.keys_of(self.listed, len(values[0])) if values else []
         return columns.parameter_types(values, fields.of_keys(keys))
@@ -115,11 +133,27 @@ async def source_rows(run: Run, server: Server, sql: str) -> Answer:
 
 async def fields_of(run: Run, server: Server, collection: Collection) -> columns.Fields:
     """The declared columns, and the other fields if the caller may know them."""
-    settings, schema = collection.settings, Schema()
-    if not settings.converts_records and run.rights.may(Right.QUERY, collection.name):
+    schema = NO_SCHEMA
+    if _sees_fields(run, collection):
         schema = await server.queries.schema(collection.name, server.queries.left_s(run))
-    declared = {one.name: columns.plain_type(one.sql_type) for one in settings.columns}
-    return columns.Fields(declared, schema)
+    return columns.Fields(declared_types(collection), schema)
+
+
+async def fields_to_insert(run: Run, server: Server, collection: Collection) -> columns.Fields:
+    """Like :func:`fields_of`, but members of objects may be missing, which saves waiting."""
+    schema = NO_SCHEMA
+    if _sees_fields(run, collection):
+        schema = await server.queries.schema_to_insert(collection, server.queries.left_s(run))
+    return columns.Fields(declared_types(collection), schema)
+
+
+def _sees_fields(run: Run, collection: Collection) -> bool:
+    return not collection.settings.converts_records and run.rights.may(Right.QUERY, collection.name)
+
+
+def declared_types(collection: Collection) -> dict[str, str]:
+    """The type of each declared column; empty if it takes any type."""
+    return {one.name: columns.plain_type(one.sql_type) for one in collection.settings.columns}
 
 
 async def converted(

@@ -82,7 +82,7 @@ def _rewritten(
 ) -> tuple[Hashable, Expression]:
     """The expression to compute, and a form that only expressions of its type have."""
     given = values.get(node.name) if isinstance(node, nodes.Parameter) else None
-    kind, text = _scalar(given) if given else tree.literal(node) or ("", "")
+    kind, text = scalar_of(given) if given else tree.literal(node) or ("", "")
     if kind == "NULL":
         return None, tree.NULL
     if target.is_declared:
@@ -129,7 +129,7 @@ def _form_of_literal(kind: str, text: str) -> Hashable:
     return "float" if "e" in text.lower() else len(text.partition(".")[2])
 
 
-def _scalar(parameter: Parameter) -> tuple[str, str]:
+def scalar_of(parameter: Parameter) -> tuple[str, str]:
     """The kind and text of the literal for a parameter; empty if it has no plain one."""
     match parameter.WhichOneof("value"):
         case "null_value":
@@ -201,7 +201,7 @@ def _list(texts: Sequence[str | None]) -> str | None:
 def _of_parameter(parameter: Parameter, is_nested: bool) -> str | None:
     if parameter.HasField("list_value"):
         return _list([_of_parameter(one, True) for one in parameter.list_value.elements])
-    return _of_literal(*_scalar(parameter), is_nested)
+    return _of_literal(*scalar_of(parameter), is_nested)
 
 
 def _of_literal(kind: str, text: str, is_nested: bool) -> str | None:

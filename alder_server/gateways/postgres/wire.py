@@ -72,6 +72,20 @@ class Wire(asyncio.Protocol):
         """The type byte of the next message, or empty if that byte has not arrived yet."""
         return bytes(self._received[:1])
 
+    def peek(self) -> Iterator[tuple[bytes, bytes, int]]:
+        """Yields the type byte, payload and end of each whole message that is still unread."""
+        received, begin = self._received, 0
+        while begin + 5 <= len(received):
+            end = begin + 1 + int.from_bytes(received[begin + 1 : begin + 5])
+            if not begin + 5 <= end <= len(received):
+                return
+            yield bytes(received[begin : begin + 1]), bytes(received[begin + 5 : end]), end
+            begin = end
+
+    def skip(self, end: int) -> None:
+        """Discards the messages up to an end that :meth:`peek` has reported."""
+        del self._received[:end]
+
     async def first_message(self) -> bytes:
         """Reads a startup-phase message, which has a 4-byte request code instead of a type byte."""
         return (await self._take(0, LOGIN_BYTES_MAX))[1]

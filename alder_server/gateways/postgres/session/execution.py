@@ -1,7 +1,7 @@
 """Executes a session's statements, for both the simple and the extended query protocol."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -13,6 +13,7 @@ from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
 from alder.conversion.documents import Target
 from alder.errors import AlderError
 from alder.sql.tokens import ROW_VERBS
+from alder.v1.query_pb2 import Parameter
 from alder_common.sql.postgres_dialect import DATABASE
 from alder_server.gateways.postgres.copying.incoming import Reader
 from alder_server.gateways.postgres.copying.outgoing import Writer
@@ -114,6 +115,20 @@ class Executor:
             end = messages.CommandComplete(tag)
         else:
             end = messages.EmptyQueryResponse()
+        self._complete(statement, end)
+
+    async def insert(self, portal: Portal, more: Sequence[Sequence[Parameter]]) -> tuple[str, int]:
+        """Executes an INSERT, and in the same append for the first sets of ``more`` if it can.
+
+        Sends only the portal's own command tag. Returns that tag, and the number of further sets.
+        """
+        query = portal.prepared.statement
+        assert isinstance(query, Query)
+        tag, runs = await self._write(query, portal, more)
+        self._complete(query, messages.CommandComplete(tag))
+        return tag, runs - 1
+
+    def _complete(self, statement: Statement | None, end: messages.PGMessage) -> None:
         if isinstance(statement, Query) and statement.difference and self._owes_notice:
             self._owes_notice = False
             self._wire.send(
@@ -146,7 +161,7 @@ class Executor:
         """Executes a statement that is not a query, and returns its command tag."""
         match statement := portal.prepared.statement:
             case Query():
-                return await self._write(statement, portal)
+                return (await self._write(statement, portal))[0]
             case Control():
                 return await self._control(statement)
             case Set(name, value, local, tag):
@@ -169,19 +184,25 @@ class Executor:
                 return f"COPY {await self._copy_in(statement)}"
         return ""
 
-    async def _write(self, query: Query, portal: Portal) -> str:
+    async def _write(
+        self, query: Query, portal: Portal, more: Sequence[Sequence[Parameter]] = ()
+    ) -> tuple[str, int]:
+        """Returns the command tag, and how many times the statement ran."""
         self._transaction.check_writable()
         self._transaction.changes += 1  # A statement that is cancelled may have had an effect.
         try:
-            rows = await self._queries.write(query, portal.values, self.in_transaction)
+            rows, runs = await self._queries.write(query, portal.values, self.in_transaction, more)
         except AlderError as error:
             self._transaction.changes -= not may_have_written(error)
             raise
         if query.change in ROW_VERBS:
-            self._transaction.changes -= not rows
-            return f"INSERT 0 {rows}" if query.change == "INSERT" else f"{query.change} {rows}"
+            self._transaction.changes += runs * bool(rows) - 1
+            return (
+                f"INSERT 0 {rows}" if query.change == "INSERT" else f"{query.change} {rows}",
+                runs,
+            )
         self._transaction.changes -= query.change == "REFRESH MATERIALIZED VIEW"  # Does nothing.
-        return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change
+        return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change, runs
 
     async def _control(self, statement: Control) -> str:
         transaction = self._transaction

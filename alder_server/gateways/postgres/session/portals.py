@@ -25,13 +25,14 @@ class Prepared:
     """A prepared statement. ``statement`` is None if the SQL text was empty.
 
     ``described`` holds the result columns that the server last reported to the client in response
-    to a Describe message.
+    to a Describe message. ``request`` is the Parse message of an unnamed INSERT.
     """
 
     statement: Statement | None
     oids: Sequence[int] = ()
     size_bytes: int = 0
     described: pa.Schema | None = None
+    request: bytes = b""
 
 
 @dataclass(slots=True)

@@ -17,6 +17,7 @@ from alder_server.gateways.backend import Login
 from alder_server.gateways.postgres.errors import ColumnsChanged, Fatal, PgError, State, translated
 from alder_server.gateways.postgres.session import parameters
 from alder_server.gateways.postgres.session.execution import Executor
+from alder_server.gateways.postgres.session.pipelines import Pipeline, is_insert
 from alder_server.gateways.postgres.session.portals import Portal, Prepared
 from alder_server.gateways.postgres.session.queries import Queries
 from alder_server.gateways.postgres.session.statements import (
@@ -50,6 +51,7 @@ class Session:
         self._login = login
         self._queries = queries
         self._executor = Executor(wire, queries)
+        self._pipeline = Pipeline(wire, self._executor, queries.settings)
         self._running: asyncio.Timeout | None = None
 
     async def run(self) -> None:
@@ -160,6 +162,8 @@ class Session:
         prepared = Prepared(
             statements[0] if statements else None, oids, len(payload) + 8 * len(oids)
         )
+        if not message.statement and is_insert(prepared):
+            prepared.request = payload
         self._executor.statements.add(message.statement, prepared)
         self._wire.send(messages.ParseComplete())
 
@@ -212,6 +216,7 @@ class Session:
         if not isinstance(query, Query):
             return self._executor.columns(statement)
         found, columns = await self._queries.describe(query, parameters.examples(declared))
+        prepared.request = b""  # Parsing it again would forget the inferred types.
         prepared.oids = [
             oid or found.get(str(number)) or Oid.TEXT for number, oid in enumerate(declared, 1)
         ]
@@ -230,6 +235,9 @@ class Session:
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)
         portal = self._executor.portals.get(message.portal)
+        if not message.portal and is_insert(portal.prepared):
+            await self._pipeline.insert(portal)
+            return
         begun, described = portal.result is not None, portal.prepared.described
         await self._executor.start(portal)
         if not begun and described is not None and portal.result is not None:

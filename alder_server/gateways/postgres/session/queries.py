@@ -1,9 +1,9 @@
 """A session's calls to the server: running queries, describing them, and appending documents."""
 
 import itertools
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
@@ -14,7 +14,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.client.token import Token
 from alder.conversion import documents
-from alder.conversion.arrow_ipc import from_bytes
+from alder.conversion.arrow_ipc import from_bytes, join_chunks
 from alder.conversion.parameters import Parameters, Value, to_proto
 from alder.errors import AlderError, Reason
 from alder.rpc.subscriptions import subscription_of
@@ -38,6 +38,13 @@ from alder_server.gateways.postgres.wire import Wire
 
 _LOG_S_MAX: Final = 10.0
 _FIELDS_S_MAX: Final = 30.0
+
+
+class Written(NamedTuple):
+    """The rows that each run of a statement wrote, and how many times it ran."""
+
+    rows: int
+    runs: int = 1
 
 
 class Queries:
@@ -69,18 +76,14 @@ class Queries:
         """For read-your-writes: the positions of appends that no query result has included yet."""
         self._topic_ids: dict[str, str] = {}
 
-    async def run(self, query: Query, values: Sequence[Value], no_wait: bool = False) -> Result:
+    async def run(self, query: Query, values: Sequence[Value]) -> Result:
         """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
             await self.await_own_writes()
             return Result(
                 await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
             )
-        request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))
-        request.MergeFrom(self.settings.request)
-        request.return_when_stored = no_wait
-        if values:
-            request.parameters.extend(to_proto(values))
+        request = self._request(query, values)
         if self._unread:
             request.min_positions.extend((await self._own_writes()).to_proto())
         tables = self._tables(request, self.settings.timeout_s)
@@ -103,17 +106,38 @@ class Queries:
         request, is_postgres = subscription_of(query), self.settings.is_postgres
         await send_changes(wire, self._backend, request, statement.options, is_postgres)
 
-    async def write(self, query: Query, values: Sequence[Value], in_transaction: bool) -> int:
-        """Runs a statement that changes something, and returns the number of rows that it wrote.
+    async def write(
+        self,
+        query: Query,
+        values: Sequence[Value],
+        in_transaction: bool,
+        more: Iterable[Sequence[query_pb2.Parameter]] = (),
+    ) -> Written:
+        """Runs a statement that changes something, and perhaps again for the first of ``more``.
 
         In a transaction, it does not wait for its rows to be indexed, because many may follow.
         """
-        result = await self.run(query, values, in_transaction and query.change in ROW_VERBS)
-        try:
-            batch = await result.take(None)
-        finally:
-            await result.close()
-        written = {} if batch is None else batch.to_pylist()[0]
+        request = self._request(query, values)
+        request.return_when_stored = in_transaction and query.change in ROW_VERBS
+        for parameters in more:
+            request.more_parameters.add(elements=parameters)
+        # An INSERT reads all acknowledged appends anyway.
+        if self._unread and query.change != "INSERT":
+            request.min_positions.extend((await self._own_writes()).to_proto())
+        responses = [
+            one async for one in self._backend.query.execute(request, self.settings.timeout_s)
+        ]
+        if not (responses and responses[-1].HasField("trailer")):
+            raise _incomplete()
+        trailer = responses[-1].trailer
+        self._note(trailer)
+        runs = trailer.rows if request.more_parameters else 1
+        if trailer.HasField("inserted"):
+            with suppress(PgError):
+                self.settings.report_position(trailer.inserted.position)
+            return Written(trailer.inserted.rows, runs)
+        rows = join_chunks([one.arrow for one in responses]).slice(0, 1).to_pylist()
+        written = rows[0] if rows else {}
         if position := written.get("position"):
             # The statement has succeeded, so nothing here may make the client repeat it.
             with suppress(AlderError, PgError):
@@ -121,8 +145,15 @@ class Queries:
                 if name not in self._unread:
                     self._topic_ids[name] = await self._topic_id(name)
                 self._unread[name] = self._unread.get(name, token).merged(token)
-                self.settings.change("alder.position", position)
-        return int(written.get("rows", 0))
+                self.settings.report_position(position)
+        return Written(int(written.get("rows", 0)), runs)
+
+    def _request(self, query: Query, values: Sequence[Value]) -> query_pb2.ExecuteRequest:
+        request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))
+        request.MergeFrom(self.settings.request)
+        if values:
+            request.parameters.extend(to_proto(values))
+        return request
 
     async def describe(self, query: Query, values: Parameters) -> tuple[dict[str, int], pa.Schema]:
         """Returns a query's parameter types and result schema, without running the query.
@@ -232,9 +263,7 @@ class Queries:
             if isinstance(responses, AsyncGenerator):
                 await responses.aclose()
         if not last:
-            raise AlderError(
-                Reason.INTERNAL, "the result ended before it was complete; retry the query"
-            )
+            raise _incomplete()
         # Yield the last rows only now, so the query ends even if the client fetches no more.
         yield self._labelled(table)
 
@@ -256,3 +285,7 @@ class Queries:
 
     def _info(self) -> SessionInfo:
         return SessionInfo(*self._who, self.settings.values)
+
+
+def _incomplete() -> AlderError:
+    return AlderError(Reason.INTERNAL, "the result ended before it was complete; retry the query")

@@ -45,6 +45,7 @@ _SAME: Final = {
 _UNITS_S: Final = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _OFFSET: Final = re.compile(r"(?:interval|utc|gmt|<.*>)?[+-]?([\d:.]+)[a-z ]*", re.IGNORECASE)
+_POSITION: Final = "alder.position"
 _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 
@@ -121,6 +122,13 @@ class Settings:
             others = {key: text for key, text in self._local.items() if key != name}
             self._apply(self._session | {name: value}, others)
         return True
+
+    def report_position(self, position: str) -> None:
+        """Sets ``alder.position``. Every write does, so this avoids rebuilding all settings."""
+        if _POSITION in self._local or _POSITION not in self._session:
+            self.change(_POSITION, position)
+        elif len(_POSITION) + len(position) <= SETTING_CHARACTERS_MAX:
+            self._session[_POSITION] = self.values[_POSITION] = position
 
     def end_transaction(self) -> None:
         """Discards the values set by SET LOCAL."""
