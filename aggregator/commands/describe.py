@@ -64,7 +64,7 @@ class Describe:
             return Answer.of_rows(
                 self.result, ((one.name, one.metadata[SQL_TYPE_KEY].decode(), []) for one in schema)
             )
-        queries, warnings = server.queries, []
+        queries, warnings = server.queries, list[str]()
         inserted = queries.inserts.position(await queries.collection(self.name))
 
         async def columns(route: Route, state: State) -> list[tuple[str, str, list[str]]]:

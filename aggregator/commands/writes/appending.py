@@ -337,10 +337,12 @@ async def inserted(
     if not rows:
         return await written(run, server, collection.name, stored)
     position = vectors_text({collection.name: at})
-    if server.queries.inserts.record(collection, at, adds_fields):
-        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position)
-    if run.inserted is not None and collection.source(LOG_SOURCE).paused:
-        warnings = [*warnings, _NOT_VISIBLE]
-    elif run.inserted is None or any(end % UNAWAITED_ROWS < rows for end in at.offsets.values()):
+    is_recorded = server.queries.inserts.record(collection, at, adds_fields)
+    is_paused = collection.source(LOG_SOURCE).paused
+    must_wait = not is_paused and any(end % UNAWAITED_ROWS < rows for end in at.offsets.values())
+    if must_wait or not is_recorded:
         warnings = (await written(run, server, collection.name, stored)).warnings
+    else:
+        warnings = [*warnings, _NOT_VISIBLE] if is_paused else warnings
+        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position)
     return replace(Answer.of_rows(WRITTEN, [(rows // sets, position)] * sets), warnings=warnings)

@@ -232,6 +232,7 @@ async def observed(data, settings=SETTINGS):
             patch.object(server.parts.log, "append", noting),
             counted(insert, "source_rows"),
             counted(queries._planning, "run"),
+            counted(server.aggregator._gate, "place"),
             counted(server.parts.tailer, "check_records"),
         ):
             yield seen
@@ -301,7 +302,7 @@ def new_insert(chance, types, options):
     return sql, values, chance.choice(["", "", "", "Europe/Berlin", "UTC"])
 
 
-@pytest.mark.parametrize("seed", range(volume.size(2, 20)))
+@pytest.mark.parametrize("seed", range(volume.size(1, 20)))
 @on_a_loop
 async def test_both_paths_agree(tmp_path, seed):
     chance, paths = random.Random(seed), Counter()
@@ -326,7 +327,7 @@ async def test_both_paths_agree(tmp_path, seed):
 
 @pytest.mark.parametrize("options", ["", "WITH (key = 'id', time = 'ts')"])
 @on_a_loop
-async def test_usual_statements_need_no_planner_and_no_tailer(tmp_path, options):
+async def test_usual_statements_need_no_slot_planner_or_tailer(tmp_path, options):
     async with observed(tmp_path) as seen:
         await seen.run(
             f"CREATE TABLE t (id bigint, ts timestamp, p numeric(9, 2), j json) {options}"

@@ -123,6 +123,30 @@ def test_rows_that_one_connection_has_seen_are_visible_to_the_other(server, both
         assert (seen, asked.result()) == ([(20 * count,) * 2], [(20 * count, 20 * count**2)])
 
 
+def test_every_process_knows_an_insert_whichever_is_restarted(server, both):
+    def lacks_rows(connection):
+        cursor = connection.execute("FROM inserted")
+        rows, warnings = cursor.fetchall(), cursor.trailer.warnings
+        assert any("not indexed yet" in one for one in warnings) == (len(rows) < count)
+        return len(rows) < count
+
+    one, other = both
+    one.execute("CREATE TABLE inserted (n int)")
+    for count in range(1, 21):
+        one.execute("INSERT INTO inserted VALUES (?)", [count])
+        assert not lacks_rows(other)
+    one.change_sources("inserted", paused=True)
+    while not lacks_rows(other):  # The pause takes a moment to reach the tailer.
+        one.execute("INSERT INTO inserted VALUES (0)")
+        count += 1
+    with server.without("query-1"):
+        assert lacks_rows(other)
+    with server.connect("query-1") as restarted:
+        assert lacks_rows(restarted)
+        restarted.change_sources("inserted", paused=False)
+        assert not lacks_rows(restarted)
+
+
 def test_queries_are_listed_and_cancelled_in_all_processes(both):
     one, other = both
     with ThreadPoolExecutor(1) as threads:
