@@ -4,7 +4,7 @@ Records are on disk before they are acknowledged. They are never rewritten, and 
 verified before they are served.
 """
 
-from alder_log.service import EmbeddedLog, InProcessLogReader
+from alder_log.service import EmbeddedLog
 from alder_log.settings import LogSettings
 
-__all__ = ["EmbeddedLog", "InProcessLogReader", "LogSettings"]
+__all__ = ["EmbeddedLog", "LogSettings"]

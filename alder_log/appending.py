@@ -89,6 +89,11 @@ class AppendCall:
         """Notes that a batch of records may not have been written. Keeps only the first error."""
         self.error = self.error or error
 
+    def abandon(self, error: AlderError) -> None:
+        """Ends the call with an error, without waiting for the outcome of its payloads."""
+        self.failed(error)
+        self.budget.give_up()
+
     def check(self) -> None:
         """Raises the first write error of this append call, if there was one."""
         if self.error is not None:

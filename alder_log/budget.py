@@ -1,6 +1,7 @@
 """Backpressure for appends: limits the bytes that are waiting to be written to disk."""
 
 import asyncio
+import sys
 
 
 class ByteBudget:
@@ -16,7 +17,7 @@ class ByteBudget:
 
     async def take(self, size_bytes: int) -> None:
         """Waits until the bytes fit into the budget, then reserves them."""
-        while self._used_bytes and self._used_bytes + size_bytes > self._limit_bytes:
+        while self._used_bytes > 0 and self._used_bytes + size_bytes > self._limit_bytes:
             await self._wait()
         self._used_bytes += size_bytes
 
@@ -25,9 +26,13 @@ class ByteBudget:
         self._used_bytes -= size_bytes
         self._freed.set()
 
+    def give_up(self) -> None:
+        """Ends all waits, now and later."""
+        self.give_back(sys.maxsize)
+
     async def emptied(self) -> None:
         """Waits until all reserved bytes have been released."""
-        while self._used_bytes:
+        while self._used_bytes > 0:
             await self._wait()
 
     async def _wait(self) -> None:

@@ -7,16 +7,27 @@ acknowledged, only after the fsync, so a crash can't lose them.
 """
 
 import asyncio
+import logging
+import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from typing import Final
 
 from alder.common_errors import unavailable
+from alder.conversion.documents import SMALL_BYTES_MAX
 from alder.errors import AlderError, Reason
 from alder_common.tasks.signal import Signal
 from alder_log.appending import Submission
 from alder_log.group import Group
 from alder_log.place import Refusal
+
+logger = logging.getLogger(__name__)
+GATHER_FACTOR: Final = 2.0
+GATHER_S_MAX: Final = 0.005
+"""A group waits for more appends for a multiple of the last commit's time, up to this limit."""
+STALL_S: Final = 60.0
+"""Appends fail if a group commit takes this long, and until it ends."""
 
 
 class Timestamps:
@@ -68,16 +79,26 @@ class GroupCommitter:
     _queue: deque[Submission] = field(default_factory=deque)
     _arrived: asyncio.Event = field(default_factory=asyncio.Event)
     _closing: bool = False
+    _is_gathering: bool = False
+    _expected: int = 0
+    """How many appends were in progress at the end of the last commit."""
+    _commit_s: float = 0.0
+    stall: AlderError | None = None
+    """The error for appends while a write has taken longer than ``STALL_S``."""
 
     def submit(self, submission: Submission) -> None:
         """Queues a batch of records for writing. The outcome is reported to its append call."""
         if self._closing:
             self._fail(submission, unavailable("the log is closing; try again later"))
             return
+        if self.stall:
+            self._fail(submission, self.stall)
+            return
         self._queue.append(submission)
         if submission.producer:
             self._newest[submission.producer] = submission
-        self._arrived.set()
+        if not self._is_gathering or self._is_group_complete():
+            self._arrived.set()
 
     def overlaps(self, submission: Submission) -> bool:
         """True if queued records of the same producer may have the same sequence numbers."""
@@ -91,23 +112,71 @@ class GroupCommitter:
                 self._arrived.clear()
                 await self._arrived.wait()
                 continue
-            async with self.exclusive:
-                group = self._take_group()
-                self._unsettled = {id(entry): entry for entry in group}
-                try:
-                    await self._commit(group)
-                except Exception as error:
-                    # The store may have records that the state in memory lacks. Their offsets must
-                    # not be assigned again, so nothing is written until that state is reloaded.
-                    failure = self.fail_store(AlderError(Reason.INTERNAL, repr(error)))
-                    for entry in list(self._unsettled.values()):
-                        self._fail(entry, failure)
-                    raise
+            await self._gather()
+            begun_s = time.monotonic()
+            alarm = asyncio.get_running_loop().call_later(STALL_S, self._note_stall)
+            try:
+                async with self.exclusive:
+                    await self._commit_next()
+            finally:
+                alarm.cancel()
+                self.stall = None
+            self._commit_s = time.monotonic() - begun_s
 
     def close(self) -> None:
         """Rejects new records, and makes :meth:`run` return once the queue is empty."""
         self._closing = True
         self._arrived.set()
+
+    async def _gather(self) -> None:
+        """Waits briefly for the clients of the last group, who usually append again at once.
+
+        Otherwise the first of them would get a commit of its own, which costs as much as ten
+        appends. A single client never waits.
+        """
+        if not self._is_group_complete():
+            self._arrived.clear()
+            wait_s = min(GATHER_FACTOR * self._commit_s, GATHER_S_MAX)
+            timer = asyncio.get_running_loop().call_later(wait_s, self._arrived.set)
+            self._is_gathering = True
+            try:
+                await self._arrived.wait()
+            finally:
+                self._is_gathering = False
+                timer.cancel()
+
+    def _is_group_complete(self) -> bool:
+        if self._closing or len(self._queue) >= self._expected:
+            return True
+        return self._queue[-1].payload.size_bytes > SMALL_BYTES_MAX
+
+    async def _commit_next(self) -> None:
+        group = self._take_group() if self._queue else []
+        self._unsettled = {id(entry): entry for entry in group}
+        try:
+            await self._commit(group)
+        except Exception as error:
+            # The store may have records that the state in memory lacks. Their offsets must not be
+            # assigned again, so nothing is written until that state is reloaded.
+            failure = self.fail_store(AlderError(Reason.INTERNAL, repr(error)))
+            for entry in list(self._unsettled.values()):
+                self._fail(entry, failure)
+            raise
+        self._expected = len({entry.call for entry in (*group, *self._queue)})
+
+    def _note_stall(self) -> None:
+        """Fails the waiting appends, so that their callers and their memory are set free."""
+        self.stall = unavailable(
+            f"the log has not been able to write for {STALL_S:g} s; check its disk, or its Kafka "
+            "brokers. Records that were being written may still be stored"
+        )
+        logger.error("%s", self.stall)
+        # The write may yet succeed, so its producers' retries must still wait for its outcome.
+        for entry in self._unsettled.values():
+            entry.call.abandon(self.stall)
+        while self._queue:
+            self._fail(self._queue.popleft(), self.stall)
+        self.settled.notify()
 
     def _take_group(self) -> list[Submission]:
         group = [self._queue.popleft()]

@@ -1,7 +1,6 @@
 """One group commit of the log: assigns offsets to the records in the group. Does no I/O."""
 
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import replace
 from typing import Final
 
 from alder.common_errors import conflict, unavailable
@@ -99,7 +98,7 @@ class Group:
             self._place(partition, entry.payload)
         end = self.ends.get(partition, partition.bounds.end)
         after = before.advanced(1, partition.number, end, self._now_us)
-        after = replace(after, ends={partition.number: end}, state=entry.connector_state)
+        after = after._replace(ends={partition.number: end}, state=entry.connector_state)
         self.producers[entry.producer] = after.encode()
         return after.ends
 

@@ -61,6 +61,7 @@ class LogGuard:
         self._snapshot = snapshot
         self._directory = directory
         self._waiting: set[str] = set()
+        self._comparing = asyncio.Lock()
         self._tried = asyncio.Event()
         self._loops = Supervisor()
 
@@ -73,6 +74,14 @@ class LogGuard:
         self._loops.supervise("log comparison", self._compare_all)
         with suppress(TimeoutError):
             await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
+
+    async def compare_now(self) -> None:
+        """Compares the collections that still wait for it, as far as their leaves respond."""
+        async with self._comparing:
+            await self.replacements.settle_all()
+            silent: dict[str, AlderError] = {}
+            for name in sorted({*self._waiting, *self._topics.rolled_back}):
+                await self._try(name, silent)
 
     async def close(self) -> None:
         """Stops the background comparison of the log with the shards."""
@@ -112,10 +121,7 @@ class LogGuard:
 
     async def _compare_all(self) -> None:
         while True:
-            await self.replacements.settle_all()
-            silent: dict[str, AlderError] = {}
-            for name in sorted({*self._waiting, *self._topics.rolled_back}):
-                await self._try(name, silent)
+            await self.compare_now()
             self._tried.set()
             if not self._waiting and not self._topics.rolled_back:
                 with suppress(AlderError):

@@ -6,10 +6,11 @@ thread would have to find, verify and decompress those records, which costs more
 
 from typing import Final, NamedTuple
 
-import pyarrow as pa
+import numpy as np
 
 from alder.conversion.log_records import FIXED_BYTES
 from alder_common.lru import LruCache
+from alder_log.appending import Payload, table_of
 from alder_log.place import PlacedBlock, ReadRange
 from alder_log.records import as_response, with_timestamps
 
@@ -19,12 +20,14 @@ RESPONSE_BYTES_MAX: Final = 1 << 20
 
 Cached reads run on the event loop, and copying more data would stall the loop.
 """
-_BLOCK_BYTES: Final = 4 << 10
-"""The estimated memory overhead of a block, in addition to its records."""
+_TABLE_BYTES: Final = 4 << 10
+_LIST_BYTES: Final = 512
+"""The estimated memory overheads of a payload in either form, in addition to its records."""
 
 
 class _Kept(NamedTuple):
-    table: pa.Table
+    payloads: tuple[Payload, ...]
+    records: int
     first_timestamp_us: int
     size_bytes: int
 
@@ -40,13 +43,12 @@ class NewestBlocks:
 
     def add(self, block: PlacedBlock) -> None:
         """Caches a block that was just written, unless it is large."""
-        size_bytes = block.table.get_total_buffer_size() + FIXED_BYTES * block.records
-        # A table may share memory with its whole append message, which then stays allocated.
-        size_bytes = max(size_bytes, sum(one.size_bytes for one in block.payloads)) + _BLOCK_BYTES
+        size_bytes = FIXED_BYTES * block.records + sum(map(_held, block.payloads))
         if size_bytes > RESPONSE_BYTES_MAX:
             return
         key = block.topic.key, block.partition, block.first_offset
-        self._blocks.put(key, _Kept(block.table, block.first_timestamp_us, size_bytes), size_bytes)
+        kept = _Kept(block.payloads, block.records, block.first_timestamp_us, size_bytes)
+        self._blocks.put(key, kept, size_bytes)
 
     def clear(self) -> None:
         """Forgets all blocks."""
@@ -62,7 +64,7 @@ class NewestBlocks:
         topic, partition, offset, end, size_bytes_max, types = wanted
         first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:
-            record = first.table.slice(0, 1)
+            record = first.payloads[0].table.slice(0, 1)
             return as_response([with_timestamps(record, first.first_timestamp_us, types)])
         room = min(size_bytes_max, RESPONSE_BYTES_MAX)
         found: list[_Kept] = []
@@ -72,7 +74,15 @@ class NewestBlocks:
                 return None
             found.append(kept)
             room -= kept.size_bytes
-            offset += kept.table.num_rows
-        return as_response(
-            [with_timestamps(one.table, one.first_timestamp_us, types) for one in found]
-        )
+            offset += kept.records
+        table = table_of(payload for one in found for payload in one.payloads)
+        counts = np.array([one.records for one in found])
+        firsts_us = np.array([one.first_timestamp_us for one in found]) - counts.cumsum() + counts
+        return as_response([with_timestamps(table, firsts_us.repeat(counts), types)])
+
+
+def _held(payload: Payload) -> int:
+    """A table may share memory with its whole append message, which then stays allocated."""
+    if isinstance(payload.content, list):
+        return payload.size_bytes + _LIST_BYTES
+    return max(payload.size_bytes, int(payload.content.get_total_buffer_size())) + _TABLE_BYTES

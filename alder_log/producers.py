@@ -10,8 +10,9 @@ import re
 import struct
 from collections import OrderedDict
 from collections.abc import Mapping
-from dataclasses import dataclass, field
-from typing import Final
+from itertools import starmap
+from types import MappingProxyType
+from typing import Final, NamedTuple
 
 from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
@@ -45,8 +46,7 @@ CONNECTOR_FORMAT: Final = 2
 """The format version of a connector's entry: the header, one partition's end, then the state."""
 
 
-@dataclass(frozen=True, slots=True)
-class Producer:
+class Producer(NamedTuple):
     """The progress of one producer in one topic.
 
     ``ends`` maps each partition to the offset after the producer's last record there. The other
@@ -59,7 +59,7 @@ class Producer:
     next_sequence: int = 0
     last_sequence: int = 0
     last_partition: int = 0
-    ends: Mapping[int, int] = field(default_factory=dict)
+    ends: Mapping[int, int] = MappingProxyType({})
     state: bytes | None = None
 
     def stored(self, sequence: int, records: int) -> int:
@@ -106,7 +106,7 @@ class Producer:
         header = _HEADER.pack(
             version, self.used_us, self.next_sequence, self.last_sequence, self.last_partition
         )
-        return header + b"".join(_END.pack(*one) for one in self.ends.items()) + (self.state or b"")
+        return header + b"".join(starmap(_END.pack, self.ends.items())) + (self.state or b"")
 
     @classmethod
     def decode(cls, data: bytes) -> "Producer":

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
 from alder.conversion import arrow_ipc, log_records
 from alder.errors import AlderError
@@ -76,12 +77,12 @@ def _records(
     return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped, types)
 
 
-def with_timestamps(table: pa.Table, first_us: int, types: bool) -> pa.Table:
-    """Adds the timestamp column to a block's records.
+def with_timestamps(table: pa.Table, first_us: int | NDArray[np.int64], types: bool) -> pa.Table:
+    """Adds the timestamp column, in which the record at index i has ``first_us + i``.
 
     Drops the optional column of value types unless ``types`` is set.
     """
-    times = pa.array(np.arange(first_us, first_us + table.num_rows, dtype=np.int64))
+    times = pa.array(np.arange(table.num_rows, dtype=np.int64) + first_us)
     wanted = table if types else table.select(log_records.SCHEMA.names)
     return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
 

@@ -18,7 +18,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2
 from alder.v1.storage_pb2 import LogObject, SavedLog
 from alder_common.interfaces.health import LOG_PART, problem_of
-from alder_common.messages.log_read import message_of
+from alder_common.messages.log_read import Read
 from alder_common.rpc.caller import IDENTITY
 from alder_common.store.sizes import directory_bytes
 from alder_common.tasks.supervisor import keep_running
@@ -235,11 +235,9 @@ class EmbeddedLog:
                 "the deadline passed before the records were on disk; some may be in the log",
             ) from error
 
-    async def read(
-        self, request: log_pb2.ReadRequest, timeout_s: float | None = None
-    ) -> log_pb2.ReadResponse:
-        """Returns consecutive records, starting at an offset, as a protobuf message."""
-        return message_of(await self.reads.read(request, timeout_s))
+    async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
+        """Returns consecutive records, starting at an offset; see :meth:`Reads.read`."""
+        return await self.reads.read(request, timeout_s)
 
     async def offsets(
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
@@ -449,6 +447,8 @@ class EmbeddedLog:
         while True:
             while self._committer.overlaps(entry):
                 await self._committer.settled.wait()
+                if stall := self._committer.stall:
+                    raise stall.with_traceback(None)
             stored = min(producers.get(key).next_sequence - entry.sequence, entry.payload.records)
             if stored <= entry.repeated:
                 return
@@ -474,7 +474,8 @@ class EmbeddedLog:
         return key
 
     def _refusal(self, name: str) -> AlderError | None:
-        return self.topics.refusal(name) or self._disk.shortage or self._disk.failure
+        disk = self._disk
+        return self.topics.refusal(name) or disk.shortage or disk.failure or self._committer.stall
 
     def _problem(self, name: str) -> common_pb2.Problem | None:
         error = (
@@ -517,13 +518,3 @@ class EmbeddedLog:
                     await self.truncate_expired()
                 except AlderError as error:
                     logger.error("expired records could not be removed: %s", error)
-
-
-class InProcessLogReader:
-    """A :class:`alder_common.interfaces.tiers.LogReader` for readers in the log's own process.
-
-    It returns records without copying them into a protobuf message.
-    """
-
-    def __init__(self, log: EmbeddedLog) -> None:
-        self.read = log.reads.read

@@ -229,7 +229,7 @@ class Writes:
             await self._disk.write(lambda store: store.truncate(*asked))
 
     async def _put_producer(self, key: bytes, progress: Producer) -> None:
-        entry = {key: replace(progress, used_us=self._clock_us()).encode()}
+        entry = {key: progress._replace(used_us=self._clock_us()).encode()}
         await self._disk.write(lambda store: store.write((), {}, entry))
         self.producers.update(entry)
 

@@ -82,6 +82,7 @@ class CatalogFollower:
         self._node = node
         self._lease = lease or Lease()
         self._changed = Signal()
+        self._outage = _Outage("following the catalog")
         self._loops = Supervisor()
 
     async def start(self) -> None:
@@ -102,8 +103,15 @@ class CatalogFollower:
             except AlderError as error:
                 logger.info("could not notify the controller that this node is stopping: %s", error)
 
+    @property
+    def is_cut_off(self) -> bool:
+        """True while the controller can't be reached, so that no new snapshot is to be expected."""
+        return self._outage.since_s is not None
+
     async def wait_until(self, condition: Callable[[Snapshot], bool], timeout_s: float) -> bool:
         """Waits until a snapshot meets the condition. Returns False on timeout."""
+        if condition(self.snapshot):
+            return True
         try:
             async with asyncio.timeout(timeout_s):
                 while not condition(self.snapshot):
@@ -131,8 +139,7 @@ class CatalogFollower:
         return found
 
     async def _follow(self) -> None:
-        decoder = SnapshotDecoder()
-        outage = _Outage("following the catalog")
+        decoder, outage = SnapshotDecoder(), self._outage
         while True:
             try:
                 # After a failure, ask for any snapshot: it shows that the controller is back.

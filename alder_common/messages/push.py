@@ -8,6 +8,9 @@ directly in protobuf's wire format.
 
 from dataclasses import dataclass
 
+import pyarrow as pa
+
+from alder.conversion.arrow_ipc import to_memory
 from alder.v1 import common_pb2, leaf_pb2
 from alder_common.messages.wire_format import before
 
@@ -16,14 +19,25 @@ from alder_common.messages.wire_format import before
 class ShardRows:
     """The rows for one shard in a push. Like the message ``ShardRows``, but copies no data.
 
-    ``rows`` and ``quarantine`` are each an Arrow IPC stream, or empty.
+    ``content`` and ``quarantine`` are each an Arrow IPC stream, or empty. A few rows may also be a
+    table, which is encoded only for a leaf in another process.
     """
 
     shard: int
     from_offset: int
     to_offset: int
-    rows: bytes | memoryview
+    content: bytes | memoryview | pa.Table
     quarantine: bytes | memoryview
+
+    @property
+    def rows(self) -> bytes | memoryview:
+        """The rows as an Arrow IPC stream, or empty."""
+        return to_memory(self.content) if isinstance(self.content, pa.Table) else self.content
+
+
+def content_of(part: ShardRows | leaf_pb2.ShardRows) -> bytes | memoryview | pa.Table:
+    """The rows for a shard, in the form in which they have arrived."""
+    return part.content if isinstance(part, ShardRows) else part.rows
 
 
 @dataclass(frozen=True, slots=True)

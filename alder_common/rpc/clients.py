@@ -39,6 +39,7 @@ from alder_common.interfaces.tiers import (
     TailerClient,
     VerifyClient,
 )
+from alder_common.messages.log_read import parsed_read
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
 from alder_common.rpc.append_forwarder import AppendForwarder
@@ -84,7 +85,9 @@ def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
 
 def log_client(channel: grpc.aio.Channel) -> LogClient:
     """A client for the embedded log."""
-    client = _client(channel, log_pb2, "Log", {"append": _serialized_as_arrow})
+    client = _client(
+        channel, log_pb2, "Log", {"append": _serialized_as_arrow}, {"read": parsed_read}
+    )
     single = replace(_APPEND, client_streaming=False).on(channel, _serialized_as_arrow)
     streams = _client(channel, log_pb2, "Appends")
     forwarder = AppendForwarder(_unary(single, _PEERS["Log"]), streams.stream)

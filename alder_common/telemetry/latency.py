@@ -14,7 +14,8 @@ from enum import IntEnum
 from itertools import accumulate
 from typing import Final
 
-PROCESSES_MAX: Final = 65
+PROCESSES_MAX: Final = 74
+"""The writer process, 64 query processes, the log process and 8 tailer processes."""
 BOUNDS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 10, 60)
 _ROW: Final = len(BOUNDS_S) + 2
 

@@ -16,11 +16,15 @@ from alder.cli.options import (
 from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
 from alder.rpc.ports import check_ports
 from alder_common.host.machine import THIS_HOST
-from alder_common.telemetry.latency import PROCESSES_MAX
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.serve.separated import run_separated
-from alder_server.serve.shares import default_query_processes, server_budget, within_budget
+from alder_server.serve.shares import (
+    default_query_processes,
+    server_budget,
+    tailer_processes_for,
+    within_budget,
+)
 from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
 
 
@@ -46,9 +50,15 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
 )
 @click.option(
     "--query-processes",
-    type=click.IntRange(0, PROCESSES_MAX - 1),
-    help="Number of processes that run queries, beside the one that ingests. With 0, one process "
-    "does both.  [default: 1 to 4 on Linux, by the number of cores; 0 elsewhere]",
+    type=click.IntRange(0, 64),
+    help="Number of processes that run queries, beside those for the log and for indexing. With 0, "
+    "one process does everything.  [default: 1 to 4 on Linux, by cores and memory; 0 elsewhere]",
+)
+@click.option(
+    "--tailer-processes",
+    type=click.IntRange(0, 8),
+    help="Number of further processes that read and decode records.  [default: 0, or 1 to 3 with "
+    "more than 12 cores]",
 )
 @click.option(
     "--checkpoints",
@@ -74,6 +84,7 @@ def serve(
     shards: int | None,
     config: Path | None,
     query_processes: int | None,
+    tailer_processes: int | None,
     checkpoints: str | None,
     storage: str | None,
     pg_port: str,
@@ -104,12 +115,25 @@ def serve(
         check_ports(listen, metrics_port or 0)
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         if query_processes is None:
-            query_processes = default_query_processes()
-        budget = server_budget(settings.memory_bytes, query_processes)
+            query_processes = default_query_processes(settings.memory_bytes)
+        if tailer_processes and not query_processes:
+            raise click.UsageError("--tailer-processes needs at least one query process")
+        if tailer_processes is None:
+            whole = server_budget(settings.memory_bytes, query_processes)
+            fitting = tailer_processes_for(whole.cores, whole.size_bytes)
+            tailer_processes = fitting if query_processes else 0
+        budget = server_budget(settings.memory_bytes, query_processes, tailer_processes)
         settings = within_budget(settings, table, budget, query_processes, leaves)
         with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
             server = Standalone(
-                data, listen, leaves, settings, metrics_port or 0, listeners, budget
+                data,
+                listen,
+                leaves,
+                settings,
+                metrics_port or 0,
+                listeners,
+                budget,
+                tailer_processes,
             )
             if query_processes:
                 run_separated(server, query_processes)

@@ -1,14 +1,19 @@
 """Starts an aggregator of a cluster."""
 
+from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
+
+from google.protobuf.descriptor import ServiceDescriptor
 
 from aggregator.service import Aggregator, AggregatorSettings, NodeAccess
 from alder.config import NodeConfig, settings_from
 from alder.v1 import catalog_pb2
 from alder_common.backup.checkpoints import CheckpointRouter
+from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.checkpoints import CONTROLLER
+from alder_common.interfaces.tiers import LogClient, QueryService
 from alder_common.rpc.clients import access_client, checkpoint_client, cluster_client
 from alder_server.nodes.budget import (
     AGGREGATOR_WEIGHT,
@@ -36,11 +41,45 @@ from alder_server.nodes.parts import (
     metrics,
     start,
 )
-from alder_server.nodes.security import auth_of, secure_node, warnings_of
+from alder_server.nodes.security import Security, auth_of, secure_node, warnings_of
 from alder_server.nodes.watched_process import watch_process
 
 SPILL: Final = "spill"
 """The directory for data that does not fit into an aggregator's memory. Wiped at each start."""
+
+
+async def start_aggregator(
+    stack: AsyncExitStack,
+    settings: AggregatorSettings,
+    security: Security,
+    control: Mapping[ServiceDescriptor, Any],
+    follower: CatalogFollower,
+    directory: Directory,
+    spill: Path | None,
+    *,
+    reader: LogClient | None = None,
+    siblings: Sequence[QueryService] = (),
+) -> Aggregator:
+    """Starts an aggregator of a cluster or of ``alder serve``.
+
+    ``control`` has the controller's services, or clients for them. ``reader`` reads the log if the
+    controller is not needed for that. ``siblings`` are the other query processes of a server.
+    """
+    guarded = {one: security.service(one, control[one]) for one in (CATALOG, LOG, CLUSTER)}
+    aggregator = Aggregator(
+        follower,
+        directory,
+        reader or control[LOG],
+        settings,
+        catalog=guarded[CATALOG],
+        node=NodeAccess(control[CATALOG], requires_auth=security.guard is not None),
+        guarded_log=guarded[LOG],
+        cluster=guarded[CLUSTER],
+        spill=spill,
+        siblings=siblings,
+    )
+    await start(stack, aggregator.start, aggregator.close)
+    return aggregator
 
 
 async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
@@ -54,40 +93,31 @@ async def aggregator_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     security = await secure_node(stack, config)
     controllers = controllers_of(stack, config, security)
     catalog, log = controller_clients(controllers)
-    cluster = controllers.client(CLUSTER, cluster_client)
     settings = settings_from(AggregatorSettings, config.settings, "settings")
     budget = memory_budget(config.memory_bytes, PROCESS_RESERVE_BYTES, AGGREGATOR_WEIGHT)
     defaults = aggregator_defaults(budget, config.settings)
     settings = with_defaults(settings, config.settings, defaults)
     follower, directory = await join(stack, catalog, security)
-    aggregator = Aggregator(
-        follower,
-        directory,
-        with_kafka(stack, config.log, log, follower),
-        settings,
-        catalog=security.service(CATALOG, catalog),
-        node=NodeAccess(catalog, requires_auth=security.guard is not None),
-        guarded_log=security.service(LOG, log),
-        cluster=security.service(CLUSTER, cluster),
-        spill=Path(config.data) / SPILL if config.data else None,
-    )
-    await start(stack, aggregator.start, aggregator.close)
-    await metrics(stack, config)
     directory.add_checkpoints(
         CONTROLLER, controllers.client(CHECKPOINTS, checkpoint_client, bulk=True)
     )
-    warnings = warnings_of(config.listen, auth_of(config), config.tls)
-    services = {
-        QUERY: WithWarnings(
-            aggregator, warnings, follower, config.node_id, ControllerStates(controllers)
-        ),
-        PROOF: aggregator.prover,
+    control = {
         LOG: log,
         CATALOG: catalog,
         ACCESS: controllers.client(ACCESS, access_client),
-        CLUSTER: cluster,
+        CLUSTER: controllers.client(CLUSTER, cluster_client),
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
+    spill = Path(config.data) / SPILL if config.data else None
+    reader = with_kafka(stack, config.log, log, follower)
+    aggregator = await start_aggregator(
+        stack, settings, security, control, follower, directory, spill, reader=reader
+    )
+    await metrics(stack, config)
+    warnings = warnings_of(config.listen, auth_of(config), config.tls)
+    states = ControllerStates(controllers)
+    queries = WithWarnings(aggregator, warnings, follower, config.node_id, states)
+    services = {QUERY: queries, PROOF: aggregator.prover, **control}
     address = await serve_users(
         stack, config.listen, listeners, services, security, follower, settings
     )

@@ -3,8 +3,9 @@
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -19,9 +20,10 @@ from alder_common.backup.checkpoints import CheckpointRouter, Checkpoints, held_
 from alder_common.backup.ownership import NOTE_FILE, forgotten_option
 from alder_common.backup.points import as_chunk
 from alder_common.backup.store import BackupStore
+from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.cluster.source_reach import TailersReach
 from alder_common.interfaces.checkpoints import CONTROLLER
-from alder_common.interfaces.tiers import NodeDirectory
+from alder_common.interfaces.health import Keeper
 from alder_common.records.erasures import Offsets
 from alder_log import EmbeddedLog, LogSettings
 from alder_log.archive.reader import ArchiveReader
@@ -44,7 +46,7 @@ from alder_server.nodes.parts import (
     without_table,
 )
 from alder_server.nodes.process import FAIL
-from alder_server.nodes.security import Security, secure_node
+from alder_server.nodes.security import Security, Services, secure_node
 from alder_server.saving.contents import erased_until
 from alder_server.saving.saver import Saver
 from controller.catalog import Store
@@ -93,14 +95,44 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     return f"alder controller {config.node_id} ready on {address}"
 
 
+@dataclass(frozen=True, slots=True)
+class ControllerParts:
+    """What a leading controller runs. Its ``services`` don't check privileges."""
+
+    services: Services
+    keepers: Sequence[Keeper]
+    cluster: Cluster
+    checkpoints: CheckpointRouter
+    log_guard: LogGuard
+
+
 async def _lead(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog, security: Security
 ) -> Leading:
     follower, directory = await join(stack, controller, security, controller.aggregators_have)
+    parts = await lead(stack, data, controller, log, follower, directory)
+    controller.renew_leases()
+    return Leading(security.services(parts.services), parts.keepers)
+
+
+async def lead(
+    stack: AsyncExitStack,
+    data: Path,
+    controller: Controller,
+    log: EmbeddedLog,
+    follower: CatalogFollower,
+    directory: Directory,
+) -> ControllerParts:
+    """Starts the controller's work with other nodes: the log's guard, trimming, jobs, erasures."""
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
-    await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
-    cluster = await start_jobs(stack, data, controller, log, directory, reach)
+    log_guard = LogGuard(log, lambda: controller.snapshot, directory)
+    await controller.guard_log(log_guard)
+    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory, controller.grace_us)
+    cluster = controller.cluster(directory, reach)
+    erase_log = partial(_erase, log.eraser, data) if log.eraser else None
+    for one in (trimmer, cluster, controller.erasure_jobs(cluster, erase_log)):
+        await start(stack, one.start, one.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
     services = {
@@ -110,26 +142,7 @@ async def _lead(
         CLUSTER: cluster,
         CHECKPOINTS: checkpoints,
     }
-    controller.renew_leases()
-    return Leading(security.services(services), [log, cluster])
-
-
-async def start_jobs(
-    stack: AsyncExitStack,
-    data: Path,
-    controller: Controller,
-    log: EmbeddedLog,
-    directory: NodeDirectory,
-    reach: TailersReach,
-) -> Cluster:
-    """Starts the controller's background work: trimming, jobs for shards, and erasures."""
-    trimmer = LogTrimmer(log, lambda: controller.snapshot, directory, controller.grace_us)
-    cluster = controller.cluster(directory, reach)
-    erase_log = partial(_erase, log.eraser, data) if log.eraser else None
-    erasures = controller.erasure_jobs(cluster, erase_log)
-    for one in (trimmer, cluster, erasures):
-        await start(stack, one.start, one.close)
-    return cluster
+    return ControllerParts(services, [log, cluster], cluster, checkpoints, log_guard)
 
 
 async def _erase(log: Eraser, data: Path, topic_id: str, records: Mapping[int, Offsets]) -> None:

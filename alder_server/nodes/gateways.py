@@ -98,10 +98,11 @@ async def serve_users(
     follower: CatalogFollower,
     settings: AggregatorSettings,
     shared_port: bool = False,
+    log_socket: str = "",
 ) -> str:
     """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
 
-    Returns the gRPC address.
+    Returns the gRPC address. ``log_socket`` is where local clients can reach the log directly.
     """
     guarded: Any = security.services(services)
     tls = security.channels.tls
@@ -124,7 +125,7 @@ async def serve_users(
             )
     server = security.server(shared_port)
     otlp.add_services(server, backend)
-    address = await serve(stack, listen, guarded, server)
+    address = await serve(stack, listen, guarded, server, log_socket)
     # Subscriptions end first, or the servers would wait for them in vain.
     stack.push_async_callback(cast(Any, services[QUERY]).subscriptions.close)
     return address

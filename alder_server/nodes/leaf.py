@@ -1,11 +1,15 @@
 """Starts a leaf of a cluster."""
 
 from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import NamedTuple
 
 from alder.config import NodeConfig, settings_from
 from alder.v1 import catalog_pb2
+from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.cluster.source_history import SourceHistory
 from alder_common.cluster.source_reach import TailersReach
+from alder_common.interfaces.tiers import LogClient
 from alder_server.nodes.budget import (
     INGEST_RESERVE_BYTES,
     LEAF_WEIGHT,
@@ -38,6 +42,41 @@ from tailer.decode import DecodeLimits
 from tailer.rows.patched_documents import merged_documents
 
 
+class LeafPlace(NamedTuple):
+    """The name of a leaf, and where it keeps its shards, checkpoints and old segments."""
+
+    node_id: str
+    data: Path
+    checkpoints: str
+    storage: str
+
+
+async def start_leaf(
+    stack: AsyncExitStack,
+    place: LeafPlace,
+    settings: LeafSettings,
+    limits: DecodeLimits,
+    log: LogClient,
+    follower: CatalogFollower,
+    directory: Directory,
+) -> Leaf:
+    """Starts a leaf of a cluster or of ``alder serve``."""
+    leaf = Leaf(
+        place.node_id,
+        place.data,
+        follower,
+        settings,
+        history=SourceHistory(log, TailersReach(follower, directory)),
+        documents=merged_documents(limits),
+        peers=directory,
+        checkpoints=place.checkpoints,
+        storage=place.storage,
+        fail=FAIL.get(),
+    )
+    await start(stack, leaf.start, leaf.close)
+    return leaf
+
+
 async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     """Starts a leaf node, and returns the "ready" message for the process to print."""
     security = await secure_node(stack, config)
@@ -48,19 +87,8 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     settings = with_defaults(settings, own, leaf_defaults(budget, own))
     limits = settings_from(DecodeLimits, decode, "settings.decode")
     follower, directory = await join(stack, catalog, security)
-    leaf = Leaf(
-        config.node_id,
-        data_of(config),
-        follower,
-        settings,
-        history=SourceHistory(log, TailersReach(follower, directory)),
-        documents=merged_documents(limits),
-        peers=directory,
-        checkpoints=config.checkpoints,
-        storage=config.storage,
-        fail=FAIL.get(),
-    )
-    await start(stack, leaf.start, leaf.close)
+    place = LeafPlace(config.node_id, data_of(config), config.checkpoints, config.storage)
+    leaf = await start_leaf(stack, place, settings, limits, log, follower, directory)
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)
     await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}

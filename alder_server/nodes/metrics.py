@@ -6,7 +6,9 @@ so the metrics and that command always agree.
 
 import asyncio
 import hmac
+import mmap
 import os
+import struct
 from collections import defaultdict
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
@@ -43,7 +45,7 @@ from alder_common.interfaces.health import Keeper
 from alder_common.interfaces.tiers import TailerClient
 from alder_common.tasks.supervisor import keep_running
 from alder_common.telemetry import metrics
-from alder_common.telemetry.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed, shared_cells
+from alder_common.telemetry.latency import BOUNDS_S, LATENCIES, PROCESSES_MAX, Timed
 from alder_common.telemetry.metrics import Sample, Shared
 from alder_server.nodes.metrics_server import MetricsServer
 
@@ -56,8 +58,9 @@ All further partitions share one series. The limit is needed because each file o
 partition.
 """
 TOKEN_BYTES_MIN: Final = 16
-_PIDS: Final = shared_cells(PROCESSES_MAX)
-"""The process ids of the query processes, indexed by process number."""
+_PROCESS: Final = struct.Struct("i12s")
+_PROCESSES: Final = mmap.mmap(-1, _PROCESS.size * PROCESSES_MAX)
+"""The id and name of the server's other processes, in shared memory, by process number."""
 _OF_PROCESSES: Final = {
     "process_resident_memory_bytes": metrics.PROCESS_MEMORY,
     "process_cpu_seconds_total": metrics.PROCESS_CPU,
@@ -100,6 +103,11 @@ async def serve_metrics(
     stack.push_async_callback(asyncio.to_thread, server.close)
 
 
+def share_process_id(name: str) -> None:
+    """Lets the writer process report the memory, CPU time and open files of this process."""
+    _PROCESS.pack_into(_PROCESSES, _PROCESS.size * LATENCIES.process, os.getpid(), name.encode())
+
+
 def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:
     """Periodically copies a query process's metrics to shared memory.
 
@@ -120,7 +128,6 @@ def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[S
             await asyncio.sleep(SHARE_EVERY_S)
 
     if port:
-        _PIDS[LATENCIES.process] = os.getpid()
         metrics.ACTIVE_QUERIES.set(0)  # A killed process may have left a stale count.
         stack.callback(asyncio.create_task(keep_running("metrics sharing", share_forever)).cancel)
 
@@ -207,7 +214,9 @@ class DeclaredMetrics(Collector):
 
         A family has no samples if its metric does not apply to this node.
         """
-        kept = asyncio.run_coroutine_threadsafe(self._of_keepers(), self._loop).result(SCRAPE_S_MAX)
+        kept = asyncio.run_coroutine_threadsafe(samples_of(self._keepers), self._loop).result(
+            SCRAPE_S_MAX
+        )
         counted = (
             one
             for metric in metrics.DECLARED
@@ -226,13 +235,15 @@ class DeclaredMetrics(Collector):
                 family.add_metric(labels, value)
             yield family
 
-    async def _of_keepers(self) -> list[Sample]:
-        problems = {
-            metrics.PROBLEM.of(1, one.collection, one.part, one.state)
-            for keeper in self._keepers
-            for one in keeper.problems()
-        }
-        return [*problems, *[one for keeper in self._keepers for one in await keeper.samples()]]
+
+async def samples_of(keepers: Sequence[Keeper]) -> list[Sample]:
+    """The samples of some services, and one for each of their problems."""
+    problems = {
+        metrics.PROBLEM.of(1, one.collection, one.part, one.state)
+        for keeper in keepers
+        for one in keeper.problems()
+    }
+    return [*problems, *[one for keeper in keepers for one in await keeper.samples()]]
 
 
 def _of_machine(machine: common_pb2.Machine) -> Iterator[Sample]:
@@ -249,7 +260,8 @@ def _of_machine(machine: common_pb2.Machine) -> Iterator[Sample]:
 
 
 def _of_processes() -> Iterator[Sample]:
-    pids = {f"query-{number}": pid for number, pid in enumerate(_PIDS) if pid}
+    others = _PROCESS.iter_unpack(_PROCESSES)
+    pids = {name.rstrip(b"\0").decode(): pid for pid, name in others if pid}
     for process, pid in {"main": os.getpid(), **pids}.items():
         for family in ProcessCollector(pid=partial(int, pid), registry=None).collect():
             for one in family.samples:

@@ -4,29 +4,24 @@ The query process updates these copies with changes from the writer process.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Iterator, Sequence
-from contextlib import AsyncExitStack, aclosing, contextmanager
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
-import grpc.aio
-
-from aggregator.service import Aggregator, NodeAccess
-from alder.common_errors import unavailable
-from alder.errors import Unreachable
-from alder.rpc.security import PLAIN, ChannelSecurity
+from aggregator.service import Aggregator
 from alder.v1 import query_pb2
+from alder_common.backup.checkpoints import CheckpointRouter
 from alder_common.cluster.membership import CatalogFollower, Directory
+from alder_common.interfaces.checkpoints import CONTROLLER
 from alder_common.rpc import clients
-from alder_common.rpc.channels import open_channel
 from alder_common.rpc.wrapping import wrapped
 from alder_common.tasks.supervisor import keep_running
-from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.aggregator import SPILL, start_aggregator
 from alder_server.nodes.budget import process_limit_bytes
 from alder_server.nodes.gateways import WithWarnings, serve_users
-from alder_server.nodes.metrics import share_metrics
+from alder_server.nodes.metrics import share_metrics, share_process_id
 from alder_server.nodes.parts import (
     ACCESS,
     CATALOG,
@@ -40,39 +35,11 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.watched_process import watch_process
-from alder_server.serve.standalone import TAILER_ID, Standalone, remove_leftovers
+from alder_server.serve.siblings import LOG_PROCESS, UPDATES, Siblings, calling_log, calling_writer
+from alder_server.serve.standalone import Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
 from leaf.following.subscriber import SILENT_S
 from leaf.following.watermark import Watermark
-
-WRITER: Final = "applying"
-UPDATES: Final = "updates"
-
-
-@dataclass(frozen=True, slots=True)
-class Siblings:
-    """The Unix sockets and shared counters through which the processes of a server communicate.
-
-    ``names`` contains the name of each query process.
-    """
-
-    sockets: Path
-    names: Sequence[str]
-    watermark: Watermark
-    revisions: Watermark
-    """The catalog revision that each query process has reached, if authentication is on."""
-
-    def address(self, name: str) -> str:
-        """Returns the Unix socket address on which a process or leaf accepts internal calls."""
-        return f"unix:{self.sockets / name}"
-
-    def channel(
-        self, stack: AsyncExitStack, name: str, security: ChannelSecurity = PLAIN
-    ) -> grpc.aio.Channel:
-        """Opens a gRPC channel to the named process or leaf. It is closed when ``stack`` closes."""
-        channel = open_channel(self.address(name), security=security)
-        stack.push_async_callback(channel.close)
-        return channel
 
 
 async def query_process(
@@ -86,12 +53,10 @@ async def query_process(
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
     security = await server.security(stack)
-    writer, bulk = (
-        siblings.channel(stack, WRITER, security.without_tls().channels) for _ in range(2)
+    channel, bulk = (
+        siblings.channel(stack, LOG_PROCESS, security.without_tls().channels) for _ in range(2)
     )
-    catalog = wrapped(clients.catalog_client(writer), _forwarding)
-    cluster = wrapped(clients.cluster_client(writer), _forwarding)
-    log = wrapped(clients.log_client(writer), _forwarding)
+    catalog = wrapped(clients.catalog_client(channel), calling_log)
     follower = await follow(stack, catalog)
     security.follow(follower)
     if security.guard:
@@ -103,36 +68,35 @@ async def query_process(
     )
     await start(stack, leaves.start, leaves.close)
     share_metrics(stack, server.metrics_port, leaves.samples)
+    share_process_id(name)
     directory = Directory(follower)
-    directory.add_tailer(TAILER_ID, clients.tailer_client(writer))
+    siblings.add_leaves(stack, directory, server.leaf_ids)
+    siblings.add_tailers(stack, directory, server.tailer_ids)
     for leaf in server.leaf_ids:
-        channel = siblings.channel(stack, leaf)
-        following = leaves.leaf(wrapped(clients.leaf_client(channel), _forwarding))
-        directory.add_leaf(leaf, following, clients.verify_client(channel))
-    others = [siblings.channel(stack, other) for other in siblings.names if other != name]
-    aggregator = Aggregator(
-        follower,
-        directory,
-        log,
-        settings.aggregator,
-        catalog=security.service(CATALOG, catalog),
-        node=NodeAccess(catalog, requires_auth=security.guard is not None),
-        guarded_log=security.service(LOG, log),
-        cluster=security.service(CLUSTER, cluster),
-        spill=spill,
-        siblings=[clients.query_client(channel) for channel in others],
+        following = leaves.leaf(wrapped(directory.leaf(leaf), calling_writer))
+        directory.add_leaf(leaf, following, directory.prover(leaf))
+    directory.add_checkpoints(CONTROLLER, clients.checkpoint_client(bulk))
+    control = {
+        LOG: wrapped(clients.log_client(channel), calling_log),
+        CATALOG: catalog,
+        ACCESS: wrapped(clients.access_client(channel), calling_log),
+        CLUSTER: wrapped(clients.cluster_client(channel), calling_log),
+        CHECKPOINTS: CheckpointRouter(directory.checkpoints),
+    }
+    others = [
+        clients.query_client(siblings.channel(stack, other))
+        for other in siblings.names
+        if other != name
+    ]
+    aggregator = await start_aggregator(
+        stack, settings.aggregator, security, control, follower, directory, spill, siblings=others
     )
-    await start(stack, aggregator.start, aggregator.close)
     await serve(stack, siblings.address(name), {QUERY: aggregator})
-    queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, number)
+    queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, siblings.catalog, number)
     services = {
         QUERY: WithWarnings(queries, server.warnings, follower),
         PROOF: aggregator.prover,
-        LOG: log,
-        CATALOG: catalog,
-        ACCESS: wrapped(clients.access_client(writer), _forwarding),
-        CLUSTER: cluster,
-        CHECKPOINTS: clients.checkpoint_client(bulk),
+        **control,
     }
     watch_process(process_limit_bytes([settings.leaf], settings.aggregator, ingests=False))
     await serve_users(
@@ -144,6 +108,8 @@ async def query_process(
         follower,
         settings.aggregator,
         shared_port=True,
+        # The socket has no TLS, so a client could not show its certificate there.
+        log_socket="" if settings.tls.cert else str(siblings.sockets / LOG_PROCESS),
     )
     return name
 
@@ -152,22 +118,6 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
     while True:
         revisions.raise_to(place, follower.snapshot.revision)
         await follower.changed()
-
-
-@contextmanager
-def _forwarding() -> Iterator[None]:
-    """Wraps a call to the writer process, and turns a lost connection into a "restarting" error.
-
-    The original error would make the aggregator treat the leaf as unreachable and stop querying it.
-    That would be wrong, because this query process can still read its own copies of the shards.
-    """
-    try:
-        yield
-    except Unreachable as error:
-        raise unavailable(
-            "the server's writer process is restarting; try again in a moment, and check the "
-            "server's output if this persists"
-        ) from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,6 +133,7 @@ class CaughtUp:
     leaves: FollowingLeaves
     follower: CatalogFollower
     watermark: Watermark
+    catalog: Watermark
     process: int
 
     def __getattr__(self, method: str) -> Any:
@@ -238,6 +189,6 @@ class CaughtUp:
     async def _catch_up(self) -> None:
         subscriber = self.leaves.subscriber
         await subscriber.reach(self.watermark.version)
-        revision = self.leaves.shards.revision
-        if self.follower.snapshot.revision < revision and not subscriber.stale_s:
-            await self.follower.wait_until(lambda known: known.revision >= revision, SILENT_S)
+        revision, follower = max(self.leaves.shards.revision, self.catalog.version), self.follower
+        if follower.snapshot.revision < revision and not follower.is_cut_off:
+            await follower.wait_until(lambda known: known.revision >= revision, SILENT_S)

@@ -1,39 +1,28 @@
-"""Runs a server as one writer process and one or more query processes.
+"""Runs a server as several processes: for the log, for indexing and for queries.
 
-Query processes share the server's port. They forward appends and catalog changes to the writer
-process, which runs the log, the catalog, the tailer and the shard stores.
+Query processes share the server's port. They forward appends and catalog changes to the log
+process. The writer process reads the log, and publishes its shards to the query processes.
 """
 
 import socket
 import sys
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, closing, contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from alder_common.rpc.server import address_taken
-from alder_common.rpc.wrapping import wrapped
-from alder_server.nodes.parts import (
-    ACCESS,
-    CATALOG,
-    CHECKPOINTS,
-    CLUSTER,
-    LEAF,
-    LOG,
-    PROOF,
-    TAILER,
-    serve,
-    start,
-)
 from alder_server.nodes.process import say_ready
-from alder_server.nodes.watched_process import offences_file, watch_process
-from alder_server.serve.query_process import UPDATES, WRITER, Siblings, query_process
+from alder_server.nodes.watched_process import offences_file
+from alder_server.serve.log_process import log_process
+from alder_server.serve.query_process import query_process
 from alder_server.serve.shares import share_of, writer_share
-from alder_server.serve.standalone import Standalone, ingest_parts, remove_leftovers
+from alder_server.serve.siblings import LOG_PROCESS, WRITER, Siblings
+from alder_server.serve.standalone import Standalone, remove_leftovers
 from alder_server.serve.supervisor import Child, Supervisor
-from leaf.following.publisher import Publisher
+from alder_server.serve.writer_process import tailer_process, writer_process
 from leaf.following.watermark import Watermark
 
 
@@ -50,56 +39,24 @@ def run_separated(server: Standalone, processes: int) -> None:
         server = replace(server, listen=listen, settings=share_of(whole, processes))
         writer = replace(server, settings=writer_share(whole, processes, server.leaves))
         names = [f"query-{number}" for number in range(1, processes + 1)]
-        siblings = Siblings(Path(sockets), names, Watermark(processes + 1), Watermark(processes))
-        supervisor.start([Child(0, WRITER, partial(_writer_process, writer, siblings))])
+        counters = Watermark(processes + 1), Watermark(processes), Watermark(1)
+        siblings = Siblings(Path(sockets), names, *counters)
+        log_number = processes + 1
+        supervisor.start([Child(log_number, LOG_PROCESS, partial(log_process, server, siblings))])
+        supervisor.start([Child(0, WRITER, partial(writer_process, writer, siblings))])
         remove_leftovers(server.data)
-        supervisor.start(
-            [
-                Child(number, name, partial(query_process, server, siblings, number))
-                for number, name in enumerate(names, 1)
-            ]
-        )
+        tailers = [
+            Child(number, name, partial(tailer_process, server, siblings, name))
+            for number, name in enumerate(server.tailer_ids[1:], log_number + 1)
+        ]
+        queries = [
+            Child(number, name, partial(query_process, server, siblings, number))
+            for number, name in enumerate(names, 1)
+        ]
+        supervisor.start(tailers)
+        supervisor.start(queries)
         say_ready(server.warnings, server.ready_line(listen))
         supervisor.run_until_signal()
-
-
-async def _writer_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
-    security = (await server.security(stack)).without_tls()
-    parts = await ingest_parts(stack, server)
-    security.follow(parts.follower, siblings.revisions.all_have)
-    publisher = Publisher(
-        siblings.sockets / UPDATES,
-        lambda: (one for leaf in parts.leaves.values() for one in leaf.open_shards().items()),
-        lambda: parts.controller.snapshot,
-    )
-
-    @contextmanager
-    def publishing() -> Iterator[None]:
-        """Wraps a call, and afterwards publishes a snapshot of the shards to the query processes.
-
-        The next query then sees everything that the call changed or reported.
-        """
-        yield
-        siblings.watermark.raise_to(0, publisher.publish())
-
-    for name, leaf in parts.leaves.items():
-        leaf.watch(publisher.publish)
-        await serve(
-            stack, siblings.address(name), {LEAF: wrapped(leaf, publishing), PROOF: leaf.prover}
-        )
-    services = {
-        LOG: parts.log,
-        CHECKPOINTS: parts.checkpoints,
-        CATALOG: wrapped(parts.controller, publishing),
-        ACCESS: wrapped(parts.controller.access, publishing),
-        CLUSTER: wrapped(parts.cluster, publishing),
-        TAILER: wrapped(parts.tailer, publishing),
-    }
-    await serve(stack, siblings.address(WRITER), security.services(services), security.server())
-    stack.push_async_callback(parts.controller.drain)
-    await start(stack, publisher.start, publisher.close)
-    watch_process(server.limit_bytes, has_tailer=True)
-    return WRITER
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Chooses the default number of query processes, and divides memory and threads among them."""
+"""Chooses the default numbers of processes, and divides memory and threads among them."""
 
 import sys
 from dataclasses import replace
@@ -23,6 +23,11 @@ from alder_server.serve.standalone import StandaloneSettings
 
 PROCESSES_DEFAULT_MAX: Final = 4
 """With more processes, each would get too small a share of the default caches and threads."""
+TAILERS_DEFAULT_MAX: Final = 3
+"""All tailers push to the one writer process, so more of them would wait for each other."""
+_CORES_PER_TAILER: Final = 3
+_BYTES_PER_QUERY_PROCESS: Final = 1 << 30
+_BYTES_PER_TAILER: Final = 8 << 30
 WRITER_CACHE_DIVISOR: Final = 16
 """The caches of the writer process are this many times smaller than those of the query processes.
 
@@ -31,26 +36,36 @@ It reads segments only for upserts, accelerated views, index checks and rare for
 _WRITER_WEIGHT: Final = -(-sum(LEAF_CACHE_WEIGHTS.values()) // WRITER_CACHE_DIVISOR)
 
 
-def default_query_processes() -> int:
-    """Returns the default number of query processes for this machine.
+def default_query_processes(memory_bytes: int = 0) -> int:
+    """Returns the default number of query processes for this machine and memory budget.
 
     It is 0 outside Linux, because only Linux spreads a port's connections over processes.
     """
-    return query_processes_for(usable_cores()) if sys.platform == "linux" else 0
+    if sys.platform != "linux":
+        return 0
+    return query_processes_for(usable_cores(), server_budget(memory_bytes, 1).size_bytes)
 
 
-def query_processes_for(cores: int) -> int:
-    """Returns how many query processes to run on a machine with ``cores`` cores.
+def query_processes_for(cores: int, memory_bytes: int = sys.maxsize) -> int:
+    """Returns how many query processes to run with this many cores and this memory budget.
 
-    It allows two cores for the writer process and two for each query process. Even a small machine
-    gets one query process, so that queries don't compete with ingest for the interpreter lock.
+    It allows two cores for ingestion and two for each query process. Even a small machine gets one
+    query process, so that queries don't compete with ingestion for the interpreter lock.
     """
-    return max(1, min(cores // 2 - 1, PROCESSES_DEFAULT_MAX))
+    fitting = min(cores // 2 - 1, memory_bytes // _BYTES_PER_QUERY_PROCESS)
+    return max(1, min(fitting, PROCESSES_DEFAULT_MAX))
 
 
-def server_budget(size_bytes: int, processes: int) -> MemoryBudget:
-    """The budget of a server with this many query processes; see :func:`memory_budget`."""
-    reserve_bytes = INGEST_RESERVE_BYTES + PROCESS_RESERVE_BYTES * max(processes, 1)
+def tailer_processes_for(cores: int, memory_bytes: int) -> int:
+    """Returns how many further tailers to run, on the cores that query processes leave free."""
+    free_cores = cores - 2 * (1 + PROCESSES_DEFAULT_MAX)
+    fitting = min(free_cores // _CORES_PER_TAILER, memory_bytes // _BYTES_PER_TAILER)
+    return max(0, min(fitting, TAILERS_DEFAULT_MAX))
+
+
+def server_budget(size_bytes: int, processes: int, tailers: int = 0) -> MemoryBudget:
+    """The budget with this many query and tailer processes; see :func:`memory_budget`."""
+    reserve_bytes = INGEST_RESERVE_BYTES + PROCESS_RESERVE_BYTES * (max(processes, 1) + 2 * tailers)
     weight = LEAF_WEIGHT + AGGREGATOR_WEIGHT + (_WRITER_WEIGHT if processes else 0)
     return memory_budget(size_bytes, reserve_bytes, weight)
 

@@ -1,50 +1,43 @@
-"""Starts all components of a server in one process, and connects them by direct calls.
+"""Starts the components of a server, and connects them by direct calls if they share a process.
 
-A cluster runs the same components, but connects them through gRPC.
+Separate processes and the nodes of a cluster run the same components, connected through gRPC.
 """
 
 import shutil
-from collections.abc import Mapping
-from contextlib import AsyncExitStack
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping, Sequence
+from contextlib import AsyncExitStack, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final
 
-from aggregator.service import Aggregator, AggregatorSettings, NodeAccess
-from alder.auth.node_secret import SECRET_FILE
+from aggregator.service import AggregatorSettings
+from alder.auth.node_secret import SECRET_FILE, node_secrets
 from alder.auth.settings import AuthSettings
 from alder.catalog.model import Node
 from alder.config import TlsSettings
-from alder.v1 import catalog_pb2
+from alder.errors import AlderError
+from alder.rpc.security import ChannelSecurity
+from alder.v1 import catalog_pb2, cluster_pb2
 from alder_common.backup.checkpoints import CheckpointRouter
 from alder_common.cluster.lease import Lease
 from alder_common.cluster.membership import CatalogFollower, Directory
-from alder_common.cluster.source_history import SourceHistory
-from alder_common.cluster.source_reach import TailersReach
-from alder_common.interfaces.checkpoints import CONTROLLER
-from alder_common.interfaces.tiers import CatalogClient
-from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
-from alder_log.guard import LogGuard
+from alder_common.interfaces.health import Keeper
+from alder_common.interfaces.tiers import CatalogClient, LogClient
+from alder_log import EmbeddedLog, LogSettings
 from alder_server.index_rules import IndexRules
-from alder_server.nodes.aggregator import SPILL
+from alder_server.nodes.aggregator import SPILL, start_aggregator
 from alder_server.nodes.budget import MemoryBudget, process_limit_bytes
-from alder_server.nodes.controller import control_checkpoints, control_plane, start_jobs
+from alder_server.nodes.controller import control_plane, lead
 from alder_server.nodes.gateways import Listeners, WithWarnings, serve_users
+from alder_server.nodes.leaf import LeafPlace, start_leaf
 from alder_server.nodes.metrics import serve_metrics
 from alder_server.nodes.parts import (
-    ACCESS,
-    CATALOG,
-    CHECKPOINTS,
-    CLUSTER,
     LIVENESS,
-    LOG,
     PROOF,
     QUERY,
     follow,
     start,
 )
-from alder_server.nodes.process import FAIL
-from alder_server.nodes.security import Security, metrics_token_file, secure, warnings_of
+from alder_server.nodes.security import Security, Services, metrics_token_file, secure, warnings_of
 from alder_server.nodes.watched_process import watch_process
 from controller.jobs.service import Cluster
 from controller.service import Controller
@@ -52,11 +45,8 @@ from controller.settings import ControllerSettings
 from leaf.node.replica_directory import LINKS
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
-from tailer.rows.patched_documents import merged_documents
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
-
-TAILER_ID: Final = "tailer-0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +83,8 @@ class Standalone:
     listeners: Listeners = field(default_factory=Listeners)
     budget: MemoryBudget | None = None
     """The budget from which ``settings`` were derived, for the log."""
+    tailer_processes: int = 0
+    """How many tailers run in processes of their own, in addition to the first."""
 
     @property
     def leaf_ids(self) -> list[str]:
@@ -100,8 +92,13 @@ class Standalone:
         return [f"leaf-{index}" for index in range(self.leaves)]
 
     @property
+    def tailer_ids(self) -> list[str]:
+        """The names of the tailers. The first runs beside the leaves."""
+        return [f"tailer-{index}" for index in range(1 + self.tailer_processes)]
+
+    @property
     def limit_bytes(self) -> int:
-        """The watchdog's memory limit for the process that has the log and the leaves."""
+        """The watchdog's memory limit for the process that has the leaves."""
         leaves = [self.settings.leaf] * self.leaves
         return process_limit_bytes(leaves, self.settings.aggregator, ingests=True)
 
@@ -113,6 +110,76 @@ class Standalone:
     async def security(self, stack: AsyncExitStack) -> Security:
         """Sets up authentication and TLS for one of the server's processes."""
         return await secure(stack, self.settings.auth, self.settings.tls, self.data)
+
+    def node_credentials(self) -> ChannelSecurity:
+        """The credentials with which a process that serves no client calls the log process."""
+        return ChannelSecurity(next(iter(node_secrets(self.settings.auth, self.data)), ""))
+
+    async def control_plane(self, stack: AsyncExitStack) -> tuple[Controller, EmbeddedLog]:
+        """Starts the controller and its log."""
+        settings = self.settings
+        if self.budget is not None:
+            self.budget.log()
+        return await control_plane(
+            stack, self.data, settings.controller, settings.log, storage=settings.storage
+        )
+
+    async def remove_former_tailers(self, controller: Controller, cluster: Cluster) -> None:
+        """Removes the tailers of a run with more processes, which would be reported as down."""
+        for node in controller.snapshot.nodes.values():
+            is_own = node.role == catalog_pb2.NODE_ROLE_TAILER and not node.address
+            if is_own and node.node_id not in self.tailer_ids:
+                change = cluster_pb2.NODE_CHANGE_REMOVE
+                with suppress(AlderError):
+                    await cluster.change_node(
+                        cluster_pb2.ChangeNodeRequest(node_id=node.node_id, change=change)
+                    )
+
+    async def start_leaves(
+        self,
+        stack: AsyncExitStack,
+        catalog: CatalogClient,
+        log: LogClient,
+        follower: CatalogFollower,
+        directory: Directory,
+    ) -> dict[str, Leaf]:
+        """Starts the leaves, and registers them in ``directory`` and in the catalog."""
+        settings, leaves = self.settings, {}
+        for name in self.leaf_ids:
+            place = LeafPlace(name, self.data / name, settings.checkpoints, settings.storage)
+            leaf = leaves[name] = await start_leaf(
+                stack, place, settings.leaf, settings.tailer.decode, log, follower, directory
+            )
+            directory.add_leaf(name, leaf, leaf.prover)
+            directory.add_checkpoints(name, leaf.checkpoints)
+            node = Node(name, catalog_pb2.NODE_ROLE_LEAF, "", generation=leaf.generation)
+            await follow(stack, catalog, node)
+        return leaves
+
+    async def start_tailer(
+        self,
+        stack: AsyncExitStack,
+        name: str,
+        catalog: CatalogClient,
+        log: LogClient,
+        follower: CatalogFollower,
+        directory: Directory,
+    ) -> Tailer:
+        """Starts a tailer, and registers it in ``directory`` and in the catalog."""
+        lease, settings = Lease(), self.settings.tailer
+        tailer = Tailer(name, catalog, follower, directory, log, settings, lease.holds, appends=log)
+        directory.add_tailer(name, tailer)
+        await start(stack, tailer.start, tailer.close)
+        await follow(stack, catalog, Node(name, catalog_pb2.NODE_ROLE_TAILER, ""), lease)
+        return tailer
+
+    async def serve_metrics(
+        self, stack: AsyncExitStack, directory: Directory, keepers: Sequence[Keeper]
+    ) -> None:
+        """Serves the metrics of the whole server, if it has a port for them."""
+        host, tailers = self.listen.rpartition(":")[0], list(map(directory.tailer, self.tailer_ids))
+        token_file = metrics_token_file(self.settings.auth)
+        await serve_metrics(stack, host, self.metrics_port, tailers, keepers, LIVENESS, token_file)
 
     def ready_line(self, address: str) -> str:
         """Returns the line that the server prints when it is ready for requests."""
@@ -140,6 +207,7 @@ class IngestParts:
     tailer: Tailer
     checkpoints: CheckpointRouter
     cluster: Cluster
+    services: Services
 
 
 async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
@@ -148,101 +216,34 @@ async def standalone(server: Standalone, stack: AsyncExitStack) -> str:
     parts = await ingest_parts(stack, server)
     security.follow(parts.follower)
     remove_leftovers(server.data)
-    catalog, log = parts.controller, parts.log
-    aggregator = Aggregator(
-        parts.follower,
-        parts.directory,
-        log,
-        server.settings.aggregator,
-        catalog=security.service(CATALOG, catalog),
-        node=NodeAccess(catalog, requires_auth=security.guard is not None),
-        guarded_log=security.service(LOG, log),
-        cluster=security.service(CLUSTER, parts.cluster),
-        spill=server.data / SPILL,
+    follower, settings = parts.follower, server.settings.aggregator
+    aggregator = await start_aggregator(
+        stack, settings, security, parts.services, follower, parts.directory, server.data / SPILL
     )
-    await start(stack, aggregator.start, aggregator.close)
-    services = {
-        QUERY: WithWarnings(aggregator, server.warnings, parts.follower),
-        PROOF: aggregator.prover,
-        LOG: log,
-        CATALOG: catalog,
-        ACCESS: catalog.access,
-        CLUSTER: parts.cluster,
-        CHECKPOINTS: parts.checkpoints,
-    }
+    queries = WithWarnings(aggregator, server.warnings, follower)
+    services = {QUERY: queries, PROOF: aggregator.prover, **parts.services}
     address = await serve_users(
-        stack,
-        server.listen,
-        server.listeners,
-        services,
-        security,
-        parts.follower,
-        server.settings.aggregator,
+        stack, server.listen, server.listeners, services, security, follower, settings
     )
     watch_process(server.limit_bytes, address, has_tailer=True)
-    stack.push_async_callback(catalog.drain)
+    stack.push_async_callback(parts.controller.drain)
     return server.ready_line(address)
 
 
 async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts:
     """Starts the log, the catalog, the leaves and the tailer."""
-    data, settings = server.data, server.settings
-    controller, log = await control_plane(
-        stack, data, settings.controller, settings.log, storage=settings.storage
-    )
-    catalog: CatalogClient = controller
-    follower = await follow(stack, catalog)
+    controller, log = await server.control_plane(stack)
+    follower = await follow(stack, controller)
     directory = Directory(follower)
     stack.push_async_callback(directory.close)
-    reach = TailersReach(follower, directory)
-    controller.ask_about_sources(reach)
-    leaves = {}
-    for name in server.leaf_ids:
-        node = Node(name, catalog_pb2.NODE_ROLE_LEAF, "")
-        history = SourceHistory(log, reach)
-        leaf = leaves[name] = Leaf(
-            node.node_id,
-            data / node.node_id,
-            follower,
-            settings.leaf,
-            history=history,
-            documents=merged_documents(settings.tailer.decode),
-            peers=directory,
-            checkpoints=settings.checkpoints,
-            storage=settings.storage,
-            fail=FAIL.get(),
-        )
-        directory.add_leaf(node.node_id, leaf, leaf.prover)
-        directory.add_checkpoints(node.node_id, leaf.checkpoints)
-        await start(stack, leaf.start, leaf.close)
-        await follow(stack, catalog, replace(node, generation=leaf.generation))
-    await controller.guard_log(LogGuard(log, lambda: controller.snapshot, directory))
-    node = Node(TAILER_ID, catalog_pb2.NODE_ROLE_TAILER, "")
-    lease = Lease()
-    near = InProcessLogReader(log)
-    tailer = Tailer(
-        node.node_id, catalog, follower, directory, near, settings.tailer, lease.holds, appends=log
-    )
-    directory.add_tailer(node.node_id, tailer)
-    await start(stack, tailer.start, tailer.close)
-    await follow(stack, catalog, node, lease)
-    cluster = await start_jobs(stack, data, controller, log, directory, reach)
-    host = server.listen.rpartition(":")[0]
-    await serve_metrics(
-        stack,
-        host,
-        server.metrics_port,
-        [tailer],
-        [log, cluster, *leaves.values()],
-        LIVENESS,
-        token_file=metrics_token_file(settings.auth),
-    )
-    nodes = {name: leaf.checkpoints for name, leaf in leaves.items()}
-    nodes[CONTROLLER] = await control_checkpoints(stack, data, controller, log)
-    checkpoints = CheckpointRouter(nodes.get)
-    if server.budget is not None:
-        server.budget.log()
-    return IngestParts(controller, log, follower, directory, leaves, tailer, checkpoints, cluster)
+    leaves = await server.start_leaves(stack, controller, log, follower, directory)
+    leading = await lead(stack, server.data, controller, log, follower, directory)
+    await server.remove_former_tailers(controller, leading.cluster)
+    [name] = server.tailer_ids
+    tailer = await server.start_tailer(stack, name, controller, log, follower, directory)
+    await server.serve_metrics(stack, directory, [*leading.keepers, *leaves.values()])
+    control = leading.checkpoints, leading.cluster, leading.services
+    return IngestParts(controller, log, follower, directory, leaves, tailer, *control)
 
 
 def remove_leftovers(data: Path, process: str = "") -> None:

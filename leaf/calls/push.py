@@ -15,7 +15,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import first_seen_of
-from alder_common.messages.push import PushFields
+from alder_common.messages.push import PushFields, content_of
 from alder_common.telemetry.latency import LATENCIES, Timed
 from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
@@ -143,7 +143,7 @@ def apply_all(
                 first_seen,
             )
             decision = shard.apply(
-                push, epoch, part.rows, part.quarantine, request.overflow, assignment
+                push, epoch, content_of(part), part.quarantine, request.overflow, assignment
             )
         response.shards.add(
             shard=part.shard, status=decision.status, next_offset=decision.next_offset

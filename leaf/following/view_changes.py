@@ -24,7 +24,7 @@ from leaf.segment.reader import Segment
 from leaf.segment.segment_list import Segments
 from leaf.segment.tombstone_runs import StoredRun
 from leaf.snapshot.mapped_rows import mapped_tables
-from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.memtable import EncodedRows, MemtableChunk
 from leaf.snapshot.view import ShardView
 
 _SMALL: Final = {one.name for one in fields(ShardView)} - {
@@ -33,6 +33,7 @@ _SMALL: Final = {one.name for one in fields(ShardView)} - {
 """The fields of a view that are sent in full when they change."""
 
 
+NewRows = pa.Table | EncodedRows | Path | None
 Stored = Segment | StoredRun
 """What has a segment number, and blocks that a query process reads through hard links."""
 
@@ -82,7 +83,7 @@ class ViewChange:
 
     small: Mapping[str, Any]
     segments: ListChange | None
-    tail: Mapping[int, pa.Table | Path | None]
+    tail: Mapping[int, NewRows]
     tombstones: tuple[TombstoneBlock | int, ...]
     runs: ListChange | None
     dead: Mapping[int, FrozenBitMap | None]
@@ -108,11 +109,13 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
         if (value := getattr(after, name)) is not getattr(before, name, None)
     }
     earlier = _joined_into([chunk.first_block for chunk in after.tail], before)
-    tail: dict[int, pa.Table | Path | None] = {}
+    tail: dict[int, NewRows] = {}
     for chunk, parts in zip(after.tail, earlier, strict=True):
         known = sum(part.rows for part in parts)
         if known == chunk.rows:
             tail[chunk.first_block] = None
+        elif chunk.newest and known + chunk.newest.rows == chunk.rows:
+            tail[chunk.first_block] = chunk.newest
         else:
             tail[chunk.first_block] = chunk.file.path if chunk.file else chunk.table.slice(known)
     old, new = Tombstones() if before is None else before.tombstones, after.tombstones
@@ -181,12 +184,12 @@ def _joined_into(
     ]
 
 
-def _chunk(
-    first_block: int, parts: Sequence[MemtableChunk], new: pa.Table | Path | None
-) -> MemtableChunk:
+def _chunk(first_block: int, parts: Sequence[MemtableChunk], new: NewRows) -> MemtableChunk:
     if isinstance(new, Path):
         return MemtableChunk(first_block, mapped_tables(new)[0])
     if new is None and len(parts) == 1:
         return parts[0]
+    if isinstance(new, EncodedRows):
+        new = new.table()
     tables = [part.table for part in parts] + ([] if new is None else [new])
     return MemtableChunk(first_block, concat_rows(tables), parts)

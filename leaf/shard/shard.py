@@ -195,7 +195,7 @@ class Shard:
         self,
         push: PushHeader,
         epoch: int,
-        rows: bytes | memoryview,
+        rows: bytes | memoryview | pa.Table,
         quarantine: bytes | memoryview,
         overflow: bool,
         assignment: int = 0,

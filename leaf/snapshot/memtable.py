@@ -15,7 +15,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -46,7 +46,21 @@ COMPRESSED_BYTES_MIN: Final = 64 << 10
 """Smaller blocks are not compressed, because the saved bytes are not worth the time."""
 
 
-@dataclass(frozen=True, slots=True)
+class EncodedRows(NamedTuple):
+    """The rows of a small push as an uncompressed Arrow IPC stream.
+
+    The store, the live tail and the query processes all use this one encoding.
+    """
+
+    stream: bytes
+    rows: int
+
+    def table(self) -> pa.Table:
+        """The rows, in the memory of the stream."""
+        return pa.ipc.open_stream(pa.py_buffer(self.stream)).read_all()
+
+
+@dataclass(frozen=True)
 class TailBlock:
     """The rows of one push to one shard, with their offset range. The table may be empty."""
 
@@ -55,10 +69,16 @@ class TailBlock:
     to_offset: int
     table: pa.Table
 
+    @cached_property
+    def encoded(self) -> EncodedRows | None:
+        """The encoded rows; None if they are large enough to be stored compressed."""
+        if exceeds(self.table, COMPRESSED_BYTES_MIN):
+            return None
+        return EncodedRows(to_bytes(self.table), self.table.num_rows)
+
     def encode(self) -> bytes:
         """Serializes the block for storage, with a header and a checksum."""
-        compression = "lz4" if exceeds(self.table, COMPRESSED_BYTES_MIN) else None
-        payload = to_bytes(self.table, compression)
+        payload = self.encoded.stream if self.encoded else to_bytes(self.table, "lz4")
         has_layouts = self.table.schema.get_field_index(LAYOUTS) >= 0
         version = TAIL_FORMAT if packed_names(self.table) else 2 if has_layouts else 1
         head = _HEADER.pack(version, self.stream, self.from_offset, self.to_offset, 0)
@@ -96,17 +116,19 @@ class MemtableChunk:
         table: pa.Table,
         parts: Sequence["MemtableChunk"] = (),
         file: MappedRows | None = None,
+        newest: EncodedRows | None = None,
     ) -> None:
         """Wraps an Arrow table, which must include the row id column ``_birth``.
 
         ``parts`` are the chunks whose rows the table begins with. Their parsed lists are reused.
-        ``file`` is the file from which the table is mapped.
+        ``file`` is the file from which the table is mapped. ``newest`` has its last rows.
         """
         self.number: Final = next(_NUMBERS)
         self.first_block: Final = first_block
         self.table: Final = table
         self.columns: Final = TableColumns(table)
         self.file: Final = file
+        self.newest: Final = newest
         self.rows: Final[int] = table.num_rows
         self._row_ids: Final = np.ascontiguousarray(table.column("_birth").to_numpy())
         self._bounds: dict[str, Zone] = {}
@@ -206,4 +228,4 @@ def appended(
     if len(parts) < MERGED_CHUNKS_MIN:
         return (*tail, chunk)
     merged = concat_rows(part.table for part in parts)
-    return (*tail[:begin], MemtableChunk(parts[0].first_block, merged, parts))
+    return (*tail[:begin], MemtableChunk(parts[0].first_block, merged, parts, newest=chunk.newest))

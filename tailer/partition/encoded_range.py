@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from alder.catalog.shards import Replica, Shard
 from alder.common_errors import conflict
-from alder.conversion.arrow_ipc import from_bytes, to_memory
+from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, from_bytes, to_memory
 from alder.v1 import common_pb2
 from alder_common.catalog.schema import first_seen_fields
 from alder_common.messages.push import ShardRows
@@ -29,11 +29,19 @@ class ShardPart:
     """The rows and quarantined records that one shard gets from a range of offsets.
 
     Both are sorted by offset and encoded as Arrow IPC. Only the encoded form is kept, to save
-    memory: every partition buffers such ranges.
+    memory: every partition buffers such ranges. A few rows stay a table, because a leaf in the same
+    process would only decode them again.
     """
 
-    rows: memoryview
+    rows: memoryview | pa.Table
     quarantined: memoryview
+
+    @property
+    def size_bytes(self) -> int:
+        """The memory that the rows and quarantined records take."""
+        rows = self.rows
+        size_bytes: int = rows.get_total_buffer_size() if isinstance(rows, pa.Table) else len(rows)
+        return size_bytes + len(self.quarantined)
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,14 +65,16 @@ class PreparedRange:
     @property
     def size_bytes(self) -> int:
         """The size of the encoded rows and quarantined records."""
-        return sum(len(part.rows) + len(part.quarantined) for part in self.parts.values())
+        return sum(part.size_bytes for part in self.parts.values())
 
     def rows(self, shard: int, begin: int) -> ShardRows:
         """Returns the rows to push to one shard, starting at offset ``begin``."""
         part = self.parts[shard]
         rows, quarantined = part.rows, part.quarantined
         if begin > self.range.begin:
-            rows = _from_offset(rows, "_offset", begin)
+            rows = _from_offset(
+                _encoded(rows) if isinstance(rows, pa.Table) else rows, "_offset", begin
+            )
             quarantined = _from_offset(quarantined, "offset", begin)
         return ShardRows(shard, begin, self.range.end, rows, quarantined)
 
@@ -76,7 +86,9 @@ def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
     for shard, indices in rows_by_shard(rows.slots, shards).items():
         table = without_empty_columns(take_rows(rows.table, indices))
         quarantine = take_rows(rows.quarantine, refused[shard])
-        parts[shard] = ShardPart(_encoded(table), _encoded(quarantine))
+        is_few = table.num_rows and not exceeds(table, SMALL_BYTES)
+        content = table.combine_chunks() if is_few else _encoded(table)
+        parts[shard] = ShardPart(content, _encoded(quarantine))
     return PreparedRange(
         rows.range,
         parts,

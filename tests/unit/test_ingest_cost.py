@@ -22,7 +22,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from alder_common.catalog.slots import SLOTS
-from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_log import EmbeddedLog, LogSettings
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.service import Tailer
@@ -109,7 +109,7 @@ async def running(path: Path, idle: int, sync_interval_s: float = 3600) -> Async
         )
         leaf = Leaf(NODE, path / "leaf", catalog, settings, ThreadPoolExecutor(1))
         leaves = FakeDirectory({NODE: leaf})
-        tailer = Tailer("t1", catalog, catalog, leaves, InProcessLogReader(log), NO_TIMERS)
+        tailer = Tailer("t1", catalog, catalog, leaves, log, NO_TIMERS)
         for tier in (leaf, tailer):
             await tier.start()
             stack.push_async_callback(tier.close)

@@ -11,7 +11,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.client.token import Token
 from alder.common_errors import conflict, invalid, unsupported
-from alder.conversion.documents import DOCUMENT_BYTES_MAX, Target, batches, message
+from alder.conversion.documents import DOCUMENT_BYTES_MAX, Target, batches, small_message
 from alder.errors import AlderError
 from alder.v1 import log_pb2
 from alder_server.gateways.backend import TIMEOUT_S, sized_work
@@ -49,7 +49,7 @@ class _Packer:
             reason = problems[at] if type(records[at]) is bytes else TOO_LARGE
             self.reasons.append(f"document {self._count + at + 1}: {reason}")
         self._count += len(records)
-        return [(message(self._target, batch), len(batch.values)) for batch in batches(records)]
+        return [(small_message(self._target, one), len(one.values)) for one in batches(records)]
 
 
 async def append(call: Call) -> None:

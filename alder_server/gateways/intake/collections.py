@@ -13,6 +13,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
 from alder.conversion import arrow_ipc, log_records
+from alder.conversion.documents import MESSAGE_RECORDS_MAX, SMALL_BYTES_MAX
 from alder.errors import AlderError, Reason
 from alder.system.terminal import one_line
 from alder.v1 import log_pb2, query_pb2
@@ -126,13 +127,17 @@ def messages(
     collection: Collection, values: Sequence[bytes], keys: Sequence[str | None] = ()
 ) -> list[tuple[log_pb2.AppendRequest, int]]:
     """Packs records into messages, each with its number of records. Deletions have ``keys``."""
+    # The changes of a key are ordered only within one partition.
+    partition = 0 if collection.key_path else -1
+    is_small = len(values) <= MESSAGE_RECORDS_MAX and sum(map(len, values)) <= SMALL_BYTES_MAX
+    if values and is_small and not any(keys):
+        plain = log_pb2.AppendRequest(topic=collection.name, partition=partition, documents=values)
+        return [(plain, len(values))]
     table = pa.table({log_records.VALUE: pa.array(values, pa.binary())})
     sizes = np.fromiter(map(len, values), np.int64, len(values))
     if any(keys):
         table = table.append_column(log_records.KEY, pa.array(keys, pa.binary()))
         sizes = log_records.sizes_bytes(table)
-    # The changes of a key are ordered only within one partition.
-    partition = 0 if collection.key_path else -1
     packed, begin = [], 0
     for count in np.unique(sizes.cumsum() // MESSAGE_BYTES, return_counts=True)[1].tolist():
         data = arrow_ipc.to_bytes(table.slice(begin, count))

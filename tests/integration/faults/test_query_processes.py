@@ -211,7 +211,7 @@ def test_counters_and_caches_are_summed_over_query_processes(server, both):
     misses = sum(cache.misses for cache in caches if cache.name != "stored partials")
     eventually(lambda: value("alder_cache_misses_total") >= misses > 0, "the misses of both")
     named = {one.labels.get("process") for one in server.samples() if one.value}
-    assert named == {None, "main", "query-1", "query-2"}
+    assert named == {None, "main", "log", "query-1", "query-2"}
 
 
 def test_a_killed_query_process_loses_nothing_and_disturbs_no_other(server, both):
@@ -246,12 +246,25 @@ def test_without_the_writer_process_queries_continue_and_report_it(server, both)
         said = server.deployment.alder("sql", "SELECT count(*) FROM stale")
         assert str(SEALED + LIVE) in said.stdout
         assert "may be missing" in said.stderr
-        with pytest.raises(Error, match="writer process") as caught:
-            one.append("stale", [{"n": 0}])
-        assert caught.value.reason is Reason.UNAVAILABLE
-    eventually(lambda: not stale_s(), "the next applying process", Error)
-    token = eventually(lambda: one.append("stale", [{"n": 0}]), "an append", Error)
+        token = one.append("stale", [{"n": 0}])
+    eventually(lambda: total(other, "stale") != TOTAL, "the next applying process", Error)
+    cursor = other.execute("SELECT count(*) FROM stale")
+    assert (cursor.fetchall(), cursor.trailer.stale_s) == ([(SEALED + LIVE + 1,)], 0)
     assert total(other, "stale", min_positions=token) == [(TOTAL[0][0] + 1, TOTAL[0][1])]
+
+
+def test_without_the_log_process_queries_continue_and_appends_say_why_they_fail(server, both):
+    one, other = both
+    fill(one, "logless")
+    with server.without("log"):
+        with pytest.raises(Error, match="log process") as caught:
+            one.append("logless", [{"n": 0}], timeout_s=1)
+        assert caught.value.reason is Reason.UNAVAILABLE
+        assert total(other, "logless") == TOTAL
+        assert "alder_leaf_rows" in {one.name for one in server.samples()}
+    token = one.append("logless", [{"n": 0}])
+    assert total(other, "logless", min_positions=token) == [(TOTAL[0][0] + 1, TOTAL[0][1])]
+    assert {"alder_leaf_rows", "alder_log_records"} <= {one.name for one in server.samples()}
 
 
 @pytest.mark.parametrize("taken", ["port", "directory"])

@@ -98,7 +98,7 @@ def _running(server: Standalone) -> Iterator[tuple[str, asyncio.AbstractEventLoo
         async with AsyncExitStack() as stack:
             leaf = partial(Leaf, seal_executor=stack.enter_context(ThreadPoolExecutor(1)))
             with (
-                patch("alder_server.serve.standalone.Leaf", leaf),
+                patch("alder_server.nodes.leaf.Leaf", leaf),
                 patch("leaf.service.warm_up", id),
             ):
                 line = await standalone(server, stack)

@@ -65,7 +65,7 @@ async def running(
     async with AsyncExitStack() as stack:
         stack.enter_context(patch("leaf.node.maintenance.MERGE_RETRY_S", TICK_S))
         leaf = partial(Leaf, seal_executor=stack.enter_context(ThreadPoolExecutor(1)))
-        with patch("alder_server.serve.standalone.Leaf", leaf), patch("leaf.service.warm_up", id):
+        with patch("alder_server.nodes.leaf.Leaf", leaf), patch("leaf.service.warm_up", id):
             parts = await ingest_parts(stack, Standalone(data, "127.0.0.1:0", leaves, settings, 0))
         aggregator = Aggregator(
             parts.follower,

@@ -12,9 +12,9 @@ from waiting import WAIT_S_MAX, until
 
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
-from alder_common.messages.log_read import message_of
+from alder_common.messages.log_read import parsed_read
 from alder_common.store.rocksdb import Batch, Store
-from alder_log import EmbeddedLog, InProcessLogReader, LogSettings
+from alder_log import EmbeddedLog, LogSettings
 from alder_log.group import Group
 from alder_log.place import PlacedBlock
 from alder_log.storage import LogDirectory, LogStorage
@@ -80,9 +80,12 @@ def test_an_in_process_reader_gets_the_same_as_a_remote_one(tmp_path: Path) -> N
         await log.append(stream("a", "b" * 100_000, "c"))
         for offset in range(4):
             request = log_pb2.ReadRequest(topic="t", offset=offset, size_bytes_max=1 << 20)
-            here = await InProcessLogReader(log).read(request)
-            assert message_of(here) == await log.read(request)
-            assert [r.value[:1] for r in records_of(message_of(here))] == [b"a", b"b", b"c"][
+            here = await log.read(request)
+            sent = log_pb2.ReadResponse.FromString(here.SerializeToString())
+            for parsed in (parsed_read(one.SerializeToString()) for one in (here, sent)):
+                assert log_pb2.ReadResponse.FromString(parsed.SerializeToString()) == sent
+            assert (sent.offset, sent.end_offset) == (here.offset, here.end_offset)
+            assert [r.value[:1] for r in records_of(sent)] == [b"a", b"b", b"c"][
                 offset:
             ]
 

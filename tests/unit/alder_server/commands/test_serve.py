@@ -67,7 +67,7 @@ def test_a_server_beside_modules_with_the_names_of_its_tiers(
     assert str(tmp_path / "data") in json.loads(second)["message"]
     assert "memory budget: 1024 MiB" in process.log_path.read_text()
     lines = map(json.loads, process.log_path.read_text().splitlines())
-    assert {line["process"] for line in lines} == {"main", "applying", "query-1"}
+    assert {line["process"] for line in lines} == {"main", "log", "applying", "query-1"}
 
 
 def test_a_drop_and_an_orderly_stop_warn_of_nothing(tmp_path: Path) -> None:

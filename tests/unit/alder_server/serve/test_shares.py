@@ -17,6 +17,7 @@ from alder_server.serve.shares import (
     server_budget,
     share_of,
     within_budget,
+    tailer_processes_for,
     writer_share,
 )
 from alder_server.serve.standalone import StandaloneSettings
@@ -49,6 +50,12 @@ def queries_bytes(settings, leaves):
 def test_the_default_grows_with_the_cores():
     counts = [query_processes_for(cores) for cores in (0, 1, 3, 4, 6, 8, 10, 64)]
     assert counts == [1, 1, 1, 1, 2, 3, 4, 4]
+
+
+def test_the_defaults_are_limited_by_the_memory():
+    assert [query_processes_for(64, size) for size in (GIB // 2, 2 * GIB, 64 * GIB)] == [1, 2, 4]
+    assert [tailer_processes_for(cores, 64 * GIB) for cores in (2, 12, 16, 64)] == [0, 0, 2, 3]
+    assert tailer_processes_for(64, 12 * GIB) == 1
 
 
 def test_only_linux_has_query_processes_by_default(monkeypatch):

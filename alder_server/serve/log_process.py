@@ -1,0 +1,77 @@
+"""Starts the log process, which has the log and the catalog like the controller of a cluster.
+
+It runs no query and decodes no document, so an append waits only for the log.
+"""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, contextmanager
+from typing import Final
+
+from alder.v1 import common_pb2
+from alder_common.cluster.membership import Directory
+from alder_common.rpc.wrapping import wrapped
+from alder_common.telemetry import metrics
+from alder_server.nodes.controller import lead
+from alder_server.nodes.metrics import samples_of, share_process_id
+from alder_server.nodes.parts import ACCESS, CATALOG, CLUSTER, follow, serve
+from alder_server.serve.siblings import LOG_PROCESS, Siblings
+from alder_server.serve.standalone import Standalone
+
+COMPARE: Final = "compare"
+SAMPLES: Final = "samples"
+
+
+async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
+    """Starts the log and the controller, which serve the other processes and local clients."""
+    security = (await server.security(stack)).without_tls()
+    controller, log = await server.control_plane(stack)
+    follower = await follow(stack, controller)
+    security.follow(follower, siblings.revisions.all_have)
+    directory = Directory(follower)
+    leaves = siblings.add_leaves(stack, directory, server.leaf_ids)
+    siblings.add_tailers(stack, directory, server.tailer_ids)
+    leading = await lead(stack, server.data, controller, log, follower, directory)
+    await server.remove_former_tailers(controller, leading.cluster)
+
+    @contextmanager
+    def publishing() -> Iterator[None]:
+        """Makes the next query, in any process, see the catalog that a call changed or reported."""
+        yield
+        siblings.catalog.raise_to(0, controller.snapshot.revision)
+
+    async def compare() -> None:
+        await asyncio.gather(*(channel.channel_ready() for channel in leaves))
+        await leading.log_guard.compare_now()
+
+    async def samples() -> object:
+        found = await samples_of(leading.keepers)
+        return [(one.metric.name, one.labels, one.value) for one in found]
+
+    services = dict(leading.services)
+    services |= {one: wrapped(services[one], publishing) for one in (CATALOG, ACCESS, CLUSTER)}
+    await siblings.answer_requests(stack, {COMPARE: compare, SAMPLES: samples})
+    share_process_id(LOG_PROCESS)
+    address = siblings.address(LOG_PROCESS)
+    await serve(stack, address, security.services(services), security.server())
+    stack.push_async_callback(controller.drain)
+    return LOG_PROCESS
+
+
+class LogProcessMetrics:
+    """Fetches the metrics of the log and the controller, for the process that serves metrics."""
+
+    WAIT_S: Final = 2.0
+
+    def __init__(self, siblings: Siblings) -> None:
+        self._siblings = siblings
+
+    def problems(self) -> list[common_pb2.Problem]:
+        """None, because the samples already report them."""
+        return []
+
+    async def samples(self) -> list[metrics.Sample]:
+        """The samples; none while the log process is down."""
+        declared = {one.name: one for one in metrics.DECLARED}
+        found = await self._siblings.request(SAMPLES, self.WAIT_S) or ()
+        return [declared[name].of(value, *labels) for name, labels, value in found]

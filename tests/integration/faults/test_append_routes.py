@@ -1,0 +1,220 @@
+"""On every route, an acknowledged append is stored once and passes the server's checks."""
+
+import json
+import os
+import random
+import re
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from itertools import count
+
+import psutil
+import pytest
+import volume
+from deployment import has_ended, standalone
+from waiting import WAIT_S_MAX, eventually
+
+import alder
+from alder.auth.model import Principal
+from alder.client import Error
+from alder.client.append_route import SOCKET_VARIABLE
+from alder.errors import Reason
+from alder.v1 import log_pb2
+from alder_common.records.erasures import ERASURE
+from alder_common.records.row_deletions import MARKER
+from alder_server.guard.authenticator import header_of
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs query processes")
+
+
+class Server:
+    def __init__(self, root, *arguments):
+        self.root, self.deployment = root, standalone(root, {}, query_processes=1)
+        self.serve = self.deployment.processes["serve"]
+        self.serve.arguments += arguments
+        with (root / "serve.toml").open("a") as file:
+            print(f'[auth]\nmode = "required"\naudit_file = "{root}/audit"', file=file)
+
+    def process(self, name):
+        started = re.findall(rf"{name} is process (\d+)", self.serve.log_path.read_text())
+        return psutil.Process(int(started[-1]))
+
+    @property
+    def secret(self):
+        return next(self.root.glob("data/*secret*")).read_text().strip()
+
+    def connect(self, token=None):
+        return alder.connect(self.deployment.target, token=token or self.secret)
+
+    def audited(self, user):
+        entries = map(json.loads, (self.root / "audit").read_text().splitlines())
+        return [one for one in entries if one["user"] == user]
+
+
+@contextmanager
+def running(server):
+    try:
+        server.deployment.start()
+        yield server
+    finally:
+        assert server.deployment.stop() == {"serve": 0}
+    assert "Traceback" not in server.serve.log_path.read_text()
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with running(Server(tmp_path_factory.mktemp("routes"), "--tailer-processes", "1")) as made:
+        yield made
+
+
+@pytest.fixture(params=["socket", "port"])
+def route(request, monkeypatch):
+    monkeypatch.setenv(SOCKET_VARIABLE, "off" if request.param == "port" else "")
+    return request.param
+
+
+def numbers(connection, name):
+    def query():
+        return connection.execute(f"SELECT n FROM {name}", min_positions=connection.log_end(name))
+
+    return sorted(n for (n,) in eventually(lambda: [query().fetchall()], "an answer", Error)[0])
+
+
+def test_a_local_client_needs_no_other_process_than_the_log(server):
+    with server.connect() as connection:
+        connection.create_collection("direct")
+        connection.append("direct", [{"n": 0}])
+        others = [server.process(name) for name in ("query-1", "applying", "tailer-1")]
+        try:
+            for process in others:
+                process.suspend()
+            connection.append("direct", [{"n": 1}], timeout_s=5)
+            connection.append("direct", [{"n": 2, "text": "x" * 500_000}], timeout_s=5)
+        finally:
+            for process in others:
+                process.resume()
+        assert numbers(connection, "direct") == [0, 1, 2]
+
+
+def test_streams_check_privileges_quotas_and_tokens_for_each_append(server, route):
+    name, user = f"guarded_{route}", f"user_{route}"
+    with server.connect() as admin:
+        for one in (name, f"other_{route}"):
+            admin.create_collection(one)
+        admin.access.grant(user, ["append"], on=name)
+        token = admin.access.create_token(user, roles=[user])
+        with server.connect(token.secret) as connection:
+
+            def refusal(collection, document):
+                with pytest.raises(Error) as caught:
+                    connection.append(collection, [document], timeout_s=2)
+                return caught.value.reason
+
+            for n in range(3):
+                connection.append(name, [{"n": n}])
+            assert refusal(f"other_{route}", {"n": 0}) is Reason.FORBIDDEN
+            assert refusal(name, MARKER + b'["log",0,[0]]') is Reason.FORBIDDEN
+            assert refusal(name, ERASURE) is Reason.FORBIDDEN
+            admin.access.set_quotas(user, append_bytes_per_s=1_000)
+            connection.append(name, [{"n": 3, "text": "x" * 50_000}])
+            assert refusal(name, {"n": 4}) is Reason.OVERLOADED
+            admin.access.revoke_token(token.secret)
+            assert refusal(name, {"n": 5}) is Reason.UNAUTHENTICATED
+        assert numbers(admin, name) == [0, 1, 2, 3]
+
+    def is_audited():
+        return f"other_{route}" in json.dumps(server.audited(user))
+
+    eventually(is_audited, "the refusal in the audit log")
+
+
+def test_a_user_can_not_append_on_behalf_of_another(server):
+    with server.connect() as admin:
+        admin.create_collection("posed")
+        idle, other = (
+            admin.access.create_token(user, roles=roles)
+            for user, roles in (("idle", []), ("boss", ["admin"]))
+        )
+    request = log_pb2.AppendRequest(topic="posed", documents=[b"{}"])
+    posed = header_of(Principal("boss", other.token_id), [], "")
+    message = log_pb2.AppendEntries(entries=[{"request": request, "on_behalf_of": posed}])
+    for secret, is_stored in ((idle.secret, False), (server.secret, True)):
+        with server.connect(secret) as connection:
+            [endpoint] = connection._open_channel()._endpoints
+            [answer] = endpoint.exchange("Appends.stream", iter([message]))[0]
+        assert answer.results[0].HasField("response") == is_stored, answer
+
+
+FORKING = """
+import os, sys, alder
+connection = alder.connect(sys.argv[1], token=sys.argv[2])
+for n in range(3):
+    connection.append(sys.argv[3], [{"n": n}])
+child = os.fork()
+for n in range(3):
+    connection.append(sys.argv[3], [{"n": n + (3 if child else 6)}], timeout_s=20)
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) if child else 0)
+"""
+
+
+def test_a_program_can_fork_and_exit_with_an_open_stream(server, route):
+    with server.connect() as connection:
+        connection.create_collection(name := f"forked_{route}")
+        command = [sys.executable, "-c", FORKING, server.deployment.target, server.secret, name]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_S_MAX)
+        assert (done.returncode, numbers(connection, name)) == (0, list(range(9))), done.stderr
+
+
+def test_killing_any_process_beside_full_streams_loses_and_repeats_nothing(server, route):
+    name, made, stop = f"killed_{route}", count(), threading.Event()
+    with server.connect() as connection:
+        connection.create_collection(name, log_partitions=3)
+
+    def append(connection, partition):
+        while not stop.is_set():
+            connection.append(name, [{"n": next(made)}], partition, timeout_s=WAIT_S_MAX)
+
+    def write():
+        with server.connect() as connection, connection.writer(name) as writer:
+            while not stop.wait(0.001):
+                writer.write({"n": next(made)})
+
+    rng = random.Random(os.getpid())
+    victims = ["log", "query-1", "applying", "tailer-1"] * int(volume.size(1, 4))
+    rng.shuffle(victims)
+    with server.connect() as one, server.connect() as other, ThreadPoolExecutor(9) as threads:
+        work = [threads.submit(append, c, p) for c in (one, other) for p in (None, 0, 1, 2)]
+        work.append(threads.submit(write))
+        try:
+            for victim in victims:
+                end = eventually(lambda: one.log_end(name), "the log", Error)
+                eventually(lambda end=end: one.log_end(name) != end, "appends", Error)
+                time.sleep(rng.uniform(0, 0.5))
+                (process := server.process(victim)).kill()
+                eventually(lambda p=process: has_ended(p), f"the end of {victim}")
+                eventually(lambda v=victim: server.process(v), "its restart", psutil.NoSuchProcess)
+        finally:
+            stop.set()
+        for done in work:
+            done.result()
+        assert numbers(one, name) == list(range(next(made))), victims
+
+
+def test_a_restart_with_fewer_tailer_processes_forgets_the_others(tmp_path):
+    server = Server(tmp_path, "--tailer-processes", "2")
+    with running(server), server.connect() as connection:
+        connection.create_collection("spread", log_partitions=12)
+        for n in range(12):
+            connection.append("spread", [{"n": n}], n)
+        assert numbers(connection, "spread") == list(range(12))
+        assert {"tailer-1", "tailer-2"} < set(connection.status().catalog.nodes)
+    server.serve.arguments[-1] = "0"
+    with running(server), server.connect() as connection:
+        for n in range(12):
+            connection.append("spread", [{"n": 12 + n}], n)
+        assert numbers(connection, "spread") == list(range(24))
+        assert set(connection.status().catalog.nodes) == {"leaf-0", "tailer-0"}
