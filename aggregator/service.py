@@ -198,6 +198,9 @@ class Aggregator:
                     self._slow_log.ended(run)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
+            if run.inserted is not None and request.inserted_replaces_result:
+                yield query_pb2.ExecuteResponse(trailer=trailer)
+                return
             log_missing_shards(trailer)
             if not exceeds(answer.rows, SMALL_BYTES) or answer.rows.nbytes <= SMALL_BYTES:
                 whole = to_bytes(answer.rows)

@@ -80,7 +80,7 @@ class SavedQuery(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters")
+    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     MIN_POSITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -102,6 +102,7 @@ class ExecuteRequest(_message.Message):
     NOW_US_FIELD_NUMBER: _ClassVar[int]
     EXACT_LSN_FIELD_NUMBER: _ClassVar[int]
     MORE_PARAMETERS_FIELD_NUMBER: _ClassVar[int]
+    INSERTED_REPLACES_RESULT_FIELD_NUMBER: _ClassVar[int]
     sql: str
     parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
     min_positions: _containers.RepeatedCompositeFieldContainer[MinPositions]
@@ -123,7 +124,8 @@ class ExecuteRequest(_message.Message):
     now_us: int
     exact_lsn: bool
     more_parameters: _containers.RepeatedCompositeFieldContainer[ParameterList]
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ...) -> None: ...
+    inserted_replaces_result: bool
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ...) -> None: ...
 
 class MissingShard(_message.Message):
     __slots__ = ("shard", "leaf", "reason")
@@ -202,12 +204,14 @@ class ExecuteTrailer(_message.Message):
     def __init__(self, query_id: _Optional[str] = ..., collections: _Optional[_Iterable[_Union[CollectionRead, _Mapping]]] = ..., plan_class: _Optional[str] = ..., rows: _Optional[int] = ..., plan_us: _Optional[int] = ..., scatter_us: _Optional[int] = ..., finish_us: _Optional[int] = ..., references: _Optional[_Iterable[_Union[ReferenceRead, _Mapping]]] = ..., stale_us: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., now_us: _Optional[int] = ..., inserted: _Optional[_Union[Inserted, _Mapping]] = ...) -> None: ...
 
 class Inserted(_message.Message):
-    __slots__ = ("rows", "position")
+    __slots__ = ("rows", "position", "sets")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    SETS_FIELD_NUMBER: _ClassVar[int]
     rows: int
     position: str
-    def __init__(self, rows: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
+    sets: int
+    def __init__(self, rows: _Optional[int] = ..., position: _Optional[str] = ..., sets: _Optional[int] = ...) -> None: ...
 
 class ExecuteResponse(_message.Message):
     __slots__ = ("arrow", "trailer")

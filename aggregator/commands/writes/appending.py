@@ -31,6 +31,7 @@ _WAIT_SHARE: Final = 0.8
 UNAWAITED_ROWS: Final = 20_000
 """One INSERT in so many records of a partition waits, so that inserts can't outrun indexing."""
 _NOT_VISIBLE: Final = "the rows are stored, but queries may not see them yet"
+_NO_RESULT: Final = pa.table({})
 _RELEASE_S_MAX: Final = 5.0
 RENEW_S: Final = 15.0
 """How often a reservation is renewed, which the log keeps for at most a minute."""
@@ -344,5 +345,7 @@ async def inserted(
         warnings = (await written(run, server, collection.name, stored)).warnings
     else:
         warnings = [*warnings, _NOT_VISIBLE] if is_paused else warnings
-        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position)
+        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
+        if run.request.inserted_replaces_result:
+            return Answer(_NO_RESULT, warnings=warnings)
     return replace(Answer.of_rows(WRITTEN, [(rows // sets, position)] * sets), warnings=warnings)

@@ -119,6 +119,7 @@ class Queries:
         """
         request = self._request(query, values)
         request.return_when_stored = in_transaction and query.change in ROW_VERBS
+        request.inserted_replaces_result = True
         for parameters in more:
             request.more_parameters.add(elements=parameters)
         # An INSERT reads all acknowledged appends anyway.
@@ -131,11 +132,11 @@ class Queries:
             raise _incomplete()
         trailer = responses[-1].trailer
         self._note(trailer)
-        runs = trailer.rows if request.more_parameters else 1
         if trailer.HasField("inserted"):
             with suppress(PgError):
                 self.settings.report_position(trailer.inserted.position)
-            return Written(trailer.inserted.rows, runs)
+            return Written(trailer.inserted.rows, trailer.inserted.sets)
+        runs = trailer.rows if request.more_parameters else 1
         rows = join_chunks([one.arrow for one in responses]).slice(0, 1).to_pylist()
         written = rows[0] if rows else {}
         if position := written.get("position"):
