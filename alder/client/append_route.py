@@ -1,7 +1,7 @@
 """Chooses how appends reach the log behind one server address.
 
 The first append is an ordinary call, which every release understands. If its response has a route,
-later small appends share an open stream. A client on the server's machine also connects to the
+later small appends use an open stream. A client on the server's machine sends all appends to the
 log's own process, which spares the query process. After a failure or a pause, the next append is an
 ordinary call again, because the server may have been replaced.
 """
@@ -15,6 +15,7 @@ from contextlib import suppress
 from itertools import chain, islice
 from typing import Final
 
+from alder.client.append_sockets import AppendSockets
 from alder.client.append_stream import AppendStream
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent
 from alder.conversion.log_records import as_arrow, request_bytes
@@ -33,8 +34,9 @@ class AppendRoute:
     def __init__(self, server: Endpoint) -> None:
         self._server = server
         self._lock = threading.Lock()
+        self._local: log_pb2.AppendRoute | None = None
         self._direct: Endpoint | None = None
-        self._stream: AppendStream | None = None
+        self._stream: AppendStream | AppendSockets | None = None
         self._known_until_s = 0.0
         self._refused_until_s = 0.0
 
@@ -44,39 +46,39 @@ class AppendRoute:
         """Makes one attempt at an append of one or more messages. Raises Error."""
         head = list(islice(requests, 2))
         is_small = len(head) == 1 and request_bytes(head[0]) <= APPEND_BYTES_MAX
-        endpoint, stream = self._choose(is_small)
+        stream = self._open_stream() if is_small else None
+        if stream and (response := stream.send(head[0], timeout_s)):
+            self._known_until_s = time.monotonic() + IDLE_S
+            return response
+        endpoint = self._server if is_small else self._for_large_append()
         try:
-            response = stream.send(head[0], timeout_s) if stream else None
-            if response is None:
-                messages = map(as_arrow, chain(head, requests))
-                response = endpoint.upload("Log.append", messages, timeout_s)
+            answer: log_pb2.AppendResponse = endpoint.upload(
+                "Log.append", map(as_arrow, chain(head, requests)), timeout_s
+            )
         except (NotSent, NoAnswer):
             self._known_until_s, self._direct = 0.0, None
             raise
-        if stream or endpoint is not self._server:
-            self._known_until_s = time.monotonic() + IDLE_S
+        if endpoint is self._server:
+            self.note(answer)
         else:
-            self.note(response)
-        return response
+            self._known_until_s = time.monotonic() + IDLE_S
+        return answer
 
     def note(self, response: log_pb2.AppendResponse | log_pb2.ProducerResponse) -> None:
         """Takes the route from the response to an ordinary call at the server's address."""
-        if not response.HasField("route") or time.monotonic() < self._refused_until_s:
-            return
-        address = f"unix:{response.route.socket}"
-        with self._lock:
-            if not self._may_use(response.route):
-                self._direct = None
-            elif self._direct is None or self._direct.target != address:
-                self._direct = self._server.through(address)
-            self._known_until_s = time.monotonic() + IDLE_S
+        if response.HasField("route") and time.monotonic() >= self._refused_until_s:
+            local = response.route if self._is_local(response.route) else None
+            with self._lock:
+                if local != self._local:
+                    self._local, self._direct, self._stream = local, None, None
+                self._known_until_s = time.monotonic() + IDLE_S
 
     def close(self) -> None:
-        """Cancels the appends that go directly to the log."""
-        if direct := self._direct:
-            direct.close()
+        """Cancels the appends that don't use the server's endpoint."""
+        for own in filter(None, (self._direct, self._stream)):
+            own.close()
 
-    def _choose(self, is_small: bool) -> tuple[Endpoint, AppendStream | None]:
+    def _open_stream(self) -> AppendStream | AppendSockets | None:
         with self._lock:
             now_s = time.monotonic()
             if self._stream and self._stream.has_ended:
@@ -84,21 +86,28 @@ class AppendRoute:
                     self._refused_until_s = now_s + REFUSED_PAUSE_S
                 self._stream, self._known_until_s = None, 0.0
             if now_s >= self._known_until_s:
-                return self._server, None
-            endpoint = self._direct or self._server
-            if is_small and self._stream is None:
+                return None
+            if self._stream is None and self._local:
+                self._stream = AppendSockets(self._local.stream_socket, self._server.token)
+            elif self._stream is None:
                 with suppress(RuntimeError):  # The interpreter is ending, or out of threads.
-                    self._stream = AppendStream(endpoint)
-            return endpoint, self._stream if is_small else None
+                    self._stream = AppendStream(self._server)
+            return self._stream
 
-    def _may_use(self, route: log_pb2.AppendRoute) -> bool:
-        """True if the route's socket is on this machine, and can be trusted with the token."""
+    def _for_large_append(self) -> Endpoint:
+        with self._lock:
+            if self._local is None or time.monotonic() >= self._known_until_s:
+                return self._server
+            self._direct = self._direct or self._server.through(f"unix:{self._local.socket}")
+            return self._direct
+
+    def _is_local(self, route: log_pb2.AppendRoute) -> bool:
+        """True if the route's sockets are on this machine, and can be trusted with the token."""
         if not route.socket or os.environ.get(SOCKET_VARIABLE) == "off":
             return False
-        if not self._server.target.endswith(f":{route.port}"):
-            return False
         try:
-            found = os.lstat(route.socket)
+            files = [os.lstat(path) for path in (route.socket, route.stream_socket)]
         except (OSError, ValueError):
             return False
-        return stat.S_ISSOCK(found.st_mode) and found.st_uid == os.getuid()
+        is_own = all(stat.S_ISSOCK(one.st_mode) and one.st_uid == os.getuid() for one in files)
+        return is_own and self._server.target.endswith(f":{route.port}")

@@ -61,10 +61,7 @@ class AppendStream:
             del self._waiting[number]
         if isinstance(result, Error):
             raise result
-        if result.error:
-            unknown = AlderError(Reason.INTERNAL, "the append failed")
-            raise as_client_error(from_details(result.error) or unknown)
-        return result.response
+        return response_in(result)
 
     def close(self) -> None:
         """Ends the call and its threads. The appends in flight fail as if the connection broke."""
@@ -110,6 +107,14 @@ class AppendStream:
             # Whatever has ended the stream, a retry as an ordinary call finds the exact error.
             for outcome in waiting:
                 outcome.put(NoAnswer(Reason.UNAVAILABLE, why))
+
+
+def response_in(result: log_pb2.AppendResult) -> log_pb2.AppendResponse:
+    """Returns the response to an append on a stream, or raises its error."""
+    if result.error:
+        unknown = AlderError(Reason.INTERNAL, "the append failed")
+        raise as_client_error(from_details(result.error) or unknown)
+    return result.response
 
 
 def timed_out() -> OperationalError:

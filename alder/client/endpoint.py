@@ -80,7 +80,7 @@ class Endpoint:
         # It connects only when it is first used. A subscription never times out, so it needs pings.
         options |= _SMALL_WINDOW | _FAILOVER_KEEPALIVE
         self._for_subscriptions = security.open_blocking_channel(address, list(options.items()))
-        self._token = security.token
+        self.token = security.token
         self._metadata = security.metadata
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
@@ -97,7 +97,7 @@ class Endpoint:
     def through(self, socket: str) -> "Endpoint":
         """Returns an endpoint for another process of this server, at a Unix socket."""
         # Pings reveal a process that hangs, and the server's port is the spare address.
-        endpoint = Endpoint(socket, True, ChannelSecurity(self._token))
+        endpoint = Endpoint(socket, True, ChannelSecurity(self.token))
         endpoint._address = self._address
         return endpoint
 

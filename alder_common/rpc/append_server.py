@@ -6,7 +6,7 @@ audit log. Only gRPC's cost is shared.
 
 import asyncio
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from dataclasses import replace
 from typing import Any, Final
 
@@ -27,9 +27,8 @@ RUNNING_BYTES_MAX: Final = 32 << 20
 class AppendServer:
     """Implements the service ``Appends``, and ``Log`` with responses that tell clients about it."""
 
-    def __init__(self, log: LogClient, socket: str = "") -> None:
-        """``socket`` is the path at which local clients can reach the log's process."""
-        self.route = log_pb2.AppendRoute(socket=socket)
+    def __init__(self, log: LogClient) -> None:
+        self.route = log_pb2.AppendRoute()
         self._log = log
         self._streams: set[_Stream] = set()
         self._is_closed = False
@@ -55,7 +54,7 @@ class AppendServer:
 
     async def stream(
         self, messages: AsyncIterator[log_pb2.AppendEntries], timeout_s: float | None = None
-    ) -> AsyncIterator[log_pb2.AppendResults]:
+    ) -> AsyncGenerator[log_pb2.AppendResults, None]:
         """Yields the results of the entries, all that are ready in one message."""
         if self._is_closed:
             return
@@ -86,13 +85,16 @@ class _Stream:
         self._has_news = asyncio.Event()
         self._has_space = asyncio.Event()
         self.reading = asyncio.create_task(self._read(messages))
-        self.reading.add_done_callback(lambda _: self._has_news.set())
+        self.reading.add_done_callback(self._note_end)
 
     async def take_results(self) -> log_pb2.AppendResults | None:
         """Waits for results. Returns None at the end of the stream."""
         while not self._results.results:
-            if self.reading.done() and not self._running:
-                return None if self.reading.cancelled() else self.reading.result()
+            if self.reading.done():
+                if not self.reading.cancelled():
+                    self.reading.result()  # Nobody waits for results if the connection has broken.
+                if not self._running:
+                    return None
             self._has_news.clear()
             await self._has_news.wait()
         results, self._results = self._results, log_pb2.AppendResults()
@@ -117,6 +119,11 @@ class _Stream:
                 size_bytes = request_bytes(entry.request)
                 self._running_bytes += size_bytes
                 self._running.add(asyncio.create_task(self._append(entry, size_bytes)))
+
+    def _note_end(self, reading: asyncio.Task[None]) -> None:
+        if not reading.cancelled():
+            reading.exception()  # asyncio would log it if the stream is closed before it is raised.
+        self._has_news.set()
 
     def _is_full(self) -> bool:
         count = len(self._running) + len(self._results.results)

@@ -42,7 +42,7 @@ from alder_common.interfaces.tiers import (
 from alder_common.messages.log_read import parsed_read
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
-from alder_common.rpc.append_forwarder import AppendForwarder
+from alder_common.rpc.append_forwarder import AppendForwarder, OpenStream
 from alder_common.rpc.uploads import Upload
 
 _PEERS: Final = {
@@ -83,14 +83,14 @@ def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
     return cast(ClusterClient, _client(channel, cluster_pb2, "Cluster"))
 
 
-def log_client(channel: grpc.aio.Channel) -> LogClient:
-    """A client for the embedded log."""
+def log_client(channel: grpc.aio.Channel, open_stream: OpenStream | None = None) -> LogClient:
+    """A client for the embedded log. Small appends use ``open_stream``, or else the channel."""
     client = _client(
         channel, log_pb2, "Log", {"append": _serialized_as_arrow}, {"read": parsed_read}
     )
     single = replace(_APPEND, client_streaming=False).on(channel, _serialized_as_arrow)
-    streams = _client(channel, log_pb2, "Appends")
-    forwarder = AppendForwarder(_unary(single, _PEERS["Log"]), streams.stream)
+    open_stream = open_stream or _client(channel, log_pb2, "Appends").stream
+    forwarder = AppendForwarder(_unary(single, _PEERS["Log"]), open_stream)
     client.append = Upload(forwarder.send, client.append).send
     return cast(LogClient, client)
 

@@ -18,7 +18,7 @@ from alder.common_errors import invalid
 from alder.config import TlsSettings, is_address
 from alder.errors import AlderError
 from alder.rpc.ports import listening_socket
-from alder.v1 import query_pb2
+from alder.v1 import log_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import QueryService
 from alder_common.sql.postgres_dialect import DATABASE
@@ -98,11 +98,11 @@ async def serve_users(
     follower: CatalogFollower,
     settings: AggregatorSettings,
     shared_port: bool = False,
-    log_socket: str = "",
+    route: log_pb2.AppendRoute | None = None,
 ) -> str:
     """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
 
-    Returns the gRPC address. ``log_socket`` is where local clients can reach the log directly.
+    Returns the gRPC address. ``route`` says where local clients can reach the log directly.
     """
     guarded: Any = security.services(services)
     tls = security.channels.tls
@@ -125,7 +125,7 @@ async def serve_users(
             )
     server = security.server(shared_port)
     otlp.add_services(server, backend)
-    address = await serve(stack, listen, guarded, server, log_socket)
+    address = await serve(stack, listen, guarded, server, route)
     # Subscriptions end first, or the servers would wait for them in vain.
     stack.push_async_callback(cast(Any, services[QUERY]).subscriptions.close)
     return address

@@ -150,14 +150,15 @@ async def serve(
     listen: str,
     services: Services,
     server: Server | None = None,
-    log_socket: str = "",
+    route: log_pb2.AppendRoute | None = None,
 ) -> str:
     """Starts a gRPC server. Returns its address, with the actual port if port 0 was requested.
 
-    A server with the log also serves streams of appends, and tells clients about ``log_socket``.
+    A server with the log also serves streams of appends, and tells clients about ``route``.
     """
     server = server or Server()
-    appends = AppendServer(cast(LogClient, services.get(LOG)), log_socket)
+    appends = AppendServer(cast(LogClient, services.get(LOG)))
+    appends.route.MergeFrom(route or log_pb2.AppendRoute())
     if LOG in services:
         services = {**services, LOG: appends, APPENDS: appends}
     for service, implementation in services.items():

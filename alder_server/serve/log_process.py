@@ -6,16 +6,19 @@ It runs no query and decodes no document, so an append waits only for the log.
 import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
-from typing import Final
+from typing import Final, cast
 
 from alder.v1 import common_pb2
 from alder_common.cluster.membership import Directory
+from alder_common.interfaces.tiers import LogClient
+from alder_common.rpc.append_server import AppendServer
+from alder_common.rpc.append_socket import AppendListener
 from alder_common.rpc.wrapping import wrapped
 from alder_common.telemetry import metrics
 from alder_server.nodes.controller import lead
 from alder_server.nodes.metrics import samples_of, share_process_id
-from alder_server.nodes.parts import ACCESS, CATALOG, CLUSTER, follow, serve
-from alder_server.serve.siblings import LOG_PROCESS, Siblings
+from alder_server.nodes.parts import ACCESS, CATALOG, CLUSTER, GRACE_S, LOG, follow, serve, start
+from alder_server.serve.siblings import APPENDS, LOG_PROCESS, Siblings
 from alder_server.serve.standalone import Standalone
 
 COMPARE: Final = "compare"
@@ -52,8 +55,11 @@ async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitSt
     services |= {one: wrapped(services[one], publishing) for one in (CATALOG, ACCESS, CLUSTER)}
     await siblings.answer_requests(stack, {COMPARE: compare, SAMPLES: samples})
     share_process_id(LOG_PROCESS)
-    address = siblings.address(LOG_PROCESS)
-    await serve(stack, address, security.services(services), security.server())
+    guarded = security.services(services)
+    appends = AppendServer(cast(LogClient, guarded[LOG]))
+    listener = AppendListener(siblings.sockets / APPENDS, appends, GRACE_S)
+    await start(stack, listener.start, listener.close)
+    await serve(stack, siblings.address(LOG_PROCESS), guarded, security.server())
     stack.push_async_callback(controller.drain)
     return LOG_PROCESS
 

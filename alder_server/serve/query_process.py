@@ -16,6 +16,7 @@ from alder_common.backup.checkpoints import CheckpointRouter
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.checkpoints import CONTROLLER
 from alder_common.rpc import clients
+from alder_common.rpc.append_socket import stream_at
 from alder_common.rpc.wrapping import wrapped
 from alder_common.tasks.supervisor import keep_running
 from alder_server.nodes.aggregator import SPILL, start_aggregator
@@ -35,7 +36,14 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.watched_process import watch_process
-from alder_server.serve.siblings import LOG_PROCESS, UPDATES, Siblings, calling_log, calling_writer
+from alder_server.serve.siblings import (
+    APPENDS,
+    LOG_PROCESS,
+    UPDATES,
+    Siblings,
+    calling_log,
+    calling_writer,
+)
 from alder_server.serve.standalone import Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
 from leaf.following.subscriber import SILENT_S
@@ -76,8 +84,9 @@ async def query_process(
         following = leaves.leaf(wrapped(directory.leaf(leaf), calling_writer))
         directory.add_leaf(leaf, following, directory.prover(leaf))
     directory.add_checkpoints(CONTROLLER, clients.checkpoint_client(bulk))
+    open_stream = partial(stream_at, siblings.sockets / APPENDS, security.channels.token)
     control = {
-        LOG: wrapped(clients.log_client(channel), calling_log),
+        LOG: wrapped(clients.log_client(channel, open_stream), calling_log),
         CATALOG: catalog,
         ACCESS: wrapped(clients.access_client(channel), calling_log),
         CLUSTER: wrapped(clients.cluster_client(channel), calling_log),
@@ -108,8 +117,8 @@ async def query_process(
         follower,
         settings.aggregator,
         shared_port=True,
-        # The socket has no TLS, so a client could not show its certificate there.
-        log_socket="" if settings.tls.cert else str(siblings.sockets / LOG_PROCESS),
+        # The sockets have no TLS, so a client could not show its certificate there.
+        route=None if settings.tls.cert else siblings.append_route,
     )
     return name
 

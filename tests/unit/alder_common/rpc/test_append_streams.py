@@ -1,19 +1,25 @@
 """Small appends share one open stream, and each has the outcome of a call of its own."""
 
 import asyncio
-from contextlib import AsyncExitStack, asynccontextmanager
-from functools import wraps
+import random
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from functools import partial, wraps
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 from log_records import records_of
 from waiting import WAIT_S_MAX, until
 
 import alder
+from alder.client.append_sockets import AppendSockets
 from alder.errors import AlderError, Reason, Unreachable
-from alder.rpc.append_streams import APPEND_BYTES_MAX, ENTRIES_MAX
+from alder.rpc.append_streams import APPEND_BYTES_MAX, ENTRIES_MAX, frame
 from alder.v1 import common_pb2, log_pb2
 from alder_common.rpc import append_server
+from alder_common.rpc.append_forwarder import AppendForwarder
 from alder_common.rpc.append_server import AppendServer
+from alder_common.rpc.append_socket import AppendListener, stream_at
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import log_client
 from alder_common.rpc.server import Server
@@ -191,3 +197,82 @@ async def test_the_python_client_returns_to_calls_if_the_stream_is_refused():
                 await asyncio.to_thread(connection.append, document.decode(), [document])
         assert log.documents == [b"first", b"a", b"a", b"b", b"b", b"c", b"c"]
         assert not any(one.documents for one in log.requests)
+
+
+@asynccontextmanager
+async def listening():
+    """Yields a log, its listener, and a function that appends as a local client."""
+    with TemporaryDirectory() as folder:
+        log, path = Log(), Path(folder) / "appends"
+        listener = AppendListener(path, CountingServer(log), WAIT_S_MAX)
+        await listener.start()
+        client = AppendSockets(str(path), "")
+
+        def append(document, timeout_s=None):
+            request = log_pb2.AppendRequest(topic="t", documents=[document])
+            return asyncio.create_task(asyncio.to_thread(client.send, request, timeout_s))
+
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                yield log, listener, append
+        finally:
+            log.gate.set()
+            await listener.close()
+
+
+def end_of(response):
+    return response.token.positions[0].next_offset
+
+
+@scenario
+async def test_a_result_that_comes_too_late_does_not_reach_the_next_append():
+    async with listening() as (log, listener, append):
+        assert [end_of(await append(b"a")) for _ in range(3)] == [1, 2, 3]
+        assert len(listener._owed) == 1, "the stream stays open"
+        with pytest.raises(alder.Error, match="timed out"):
+            await append(b"held", 0.2)
+        log.gate.set()
+        assert end_of(await append(b"b")) == 5
+
+
+@scenario
+async def test_heartbeats_tell_a_slow_append_from_a_log_that_hangs(monkeypatch):
+    monkeypatch.setattr("alder_common.rpc.append_socket.HEARTBEAT_S", 0.01)
+    for module in ("alder.client.append_sockets", "alder_common.rpc.append_socket"):
+        monkeypatch.setattr(f"{module}.SILENCE_S_MAX", 0.5)
+    async with listening() as (_, listener, append):
+        forwarder = AppendForwarder(None, partial(stream_at, listener._path, ""))
+        forwarder._has_streams = True
+        request = log_pb2.AppendRequest(topic="t", documents=[b"held"])
+        local, forwarded = append(b"held"), asyncio.create_task(forwarder.send(request, None))
+        assert not (await asyncio.wait([local, forwarded], timeout=1))[0]
+        await listener._loops.close()
+        with pytest.raises(alder.Error, match="log process hangs"):
+            await local
+        with pytest.raises(Unreachable):
+            await forwarded
+
+
+@scenario
+async def test_a_socket_that_was_closed_is_noticed_before_anything_is_sent():
+    async with listening() as (log, listener, append):
+        await append(b"a")
+        await listener.close()
+        await asyncio.sleep(0)
+        assert (await append(b"b"), log.documents) == (None, [b"a"])
+
+
+@scenario
+async def test_garbage_on_a_socket_ends_only_that_stream():
+    rng = random.Random(1)
+    async with listening() as (log, listener, append):
+        for _ in range(200):
+            reader, writer = await asyncio.open_unix_connection(listener._path)
+            parts = [rng.randbytes(rng.randrange(12)) for _ in range(3)]
+            writer.write(b"".join(rng.choice([frame, frame, bytes])(one) for one in parts))
+            writer.write_eof()
+            with suppress(ConnectionError):
+                await reader.read()
+            writer.close()
+        await append(b"a")
+        assert (log.documents, len(listener._owed)) == ([b"a"], 1)
