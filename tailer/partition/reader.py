@@ -13,6 +13,8 @@ from concurrent.futures import Executor
 from dataclasses import replace
 from typing import Final
 
+import numpy as np
+
 from alder.catalog.shards import Replica
 from alder.errors import AlderError
 from alder.states.lag import EndsSeen
@@ -30,20 +32,33 @@ lets records accumulate, which pays because preparing a few records costs as muc
 thousand. On a busy machine preparing takes longer, so batches grow. A longer pause would dominate
 the latency until rows are visible.
 """
+SMALL_APPENDS_TICK_FACTOR: Final = 16.0
+SMALL_APPENDS_TICK_S_MAX: Final = 0.075
+"""Likewise for a busy stream of single events, whose pushes would be nearly all fixed cost.
+
+A push costs the whole server about three times as much as its preparation, so this factor leaves
+four fifths of a core to appends and queries.
+"""
+_BUSY_RECORDS_MIN: Final = 8
+_SMALL_COMMIT_RECORDS: Final = 32
 
 
 def tick_s(log_times_us: TimesUs, prepared_in_s: float) -> float:
     """Returns the pause before the next read, after a read that reached the partition's end.
 
     If that read returned several appends, then appends are arriving faster than pushes complete.
-    The pause is then ``TICK_S_MAX``, so that more appends are batched. Otherwise the pause is
-    proportional to the time spent decoding and encoding. This short pause avoids slowing down a
-    client that waits for each append to become visible.
+    The pause is then longer, so that pushes grow larger rather than more frequent. Otherwise the
+    pause is proportional to the time spent decoding and encoding. This short pause avoids slowing
+    down a client that waits for each append to become visible.
     """
-    count = len(log_times_us)
-    # The records of one append are at most a microsecond apart.
-    is_stream = count > 1 and log_times_us[-1] - log_times_us[0] >= count
-    return TICK_S_MAX if is_stream else min(TICK_FACTOR * prepared_in_s, TICK_S_MAX)
+    # The records of one commit are at most a microsecond apart.
+    commits = 1 + np.count_nonzero(np.diff(log_times_us) > 1)
+    if commits == 1:
+        return min(TICK_FACTOR * prepared_in_s, TICK_S_MAX)
+    if _BUSY_RECORDS_MIN <= len(log_times_us) <= _SMALL_COMMIT_RECORDS * commits:
+        wanted_s = SMALL_APPENDS_TICK_FACTOR * prepared_in_s
+        return min(max(wanted_s, TICK_S_MAX), SMALL_APPENDS_TICK_S_MAX)
+    return TICK_S_MAX
 
 
 class PartitionReader:

@@ -2,9 +2,10 @@
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Final
 
-from starlette.datastructures import MutableHeaders
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
@@ -20,10 +21,11 @@ from alder_common.rpc.caller import CALLER, CREDENTIALS
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http import otlp
 from alder_server.gateways.http.call import Body, Call, Endpoint
-from alder_server.gateways.http.connections import HEAD_BYTES_MAX, Connection
+from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.elasticsearch import routes as elasticsearch
 from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.http.origins import check_host, check_origin
+from alder_server.gateways.http.protocol import HEAD_BYTES_MAX
 from alder_server.gateways.http.routes import API, public_routes
 
 logger = logging.getLogger(__name__)
@@ -40,6 +42,7 @@ _HEADERS: Final = {
     "x-content-type-options": "nosniff",
     "cache-control": "no-store",
 }
+_RAW_HEADERS: Final = [(name.encode(), value.encode()) for name, value in _HEADERS.items()]
 
 
 class App:
@@ -66,10 +69,10 @@ class App:
             nonlocal has_begun
             if not has_begun:
                 has_begun = True
-                headers = MutableHeaders(scope=message)
-                for name, value in _HEADERS.items():
-                    headers.setdefault(name, value)
-            if not connection.flow.write_paused:  # uvicorn won't wait, so a timer would be wasted.
+                own = dict(message["headers"])
+                usual = (one for one in _RAW_HEADERS if one[0] not in own)
+                message["headers"] = [*message["headers"], *usual]
+            if connection.is_writable.is_set():  # Sending won't wait, so a timer would be wasted.
                 await send(message)
                 return
             timer = asyncio.get_running_loop().call_later(SEND_S, connection.task.cancel)
@@ -103,7 +106,7 @@ class App:
 
     def _check(self, request: Request) -> None:
         headers = request.headers
-        # The HTTP parser enforces the header size limit only if the headers arrive in chunks.
+        # The HTTP parser enforces the header size limit only roughly.
         if sum(len(name) + len(value) for name, value in headers.raw) > HEAD_BYTES_MAX:
             raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
         host = headers.get("host", "")
@@ -147,17 +150,12 @@ class _Guarded:
             )
         call = Call(self._backend, identity, request, Body(), send)
         with connection.owner.working(connection.task, identity.user, call.body.silence):
-            answering = asyncio.create_task(self._answer(call))
             reading = asyncio.create_task(call.body.fill(receive))
             try:
-                ends = answering, reading, connection.task
-                await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+                with _until_done(reading, connection.task):
+                    await self._answer(call)
             finally:
                 reading.cancel()
-                answering.cancel()
-                await asyncio.wait([answering, reading])
-            if not answering.cancelled():
-                answering.result()
 
     async def _answer(self, call: Call) -> None:
         try:
@@ -178,6 +176,30 @@ class _Guarded:
         token = tokens.in_header(request.headers.get("authorization", ""))
         CREDENTIALS.set(Credentials(token, connection.certificate))
         return await self._backend.login.authenticate(self._action)
+
+
+@contextmanager
+def _until_done(*others: asyncio.Task[None]) -> Iterator[None]:
+    """Cancels the ``with`` block, and continues after it, if one of the other tasks ends."""
+    task, is_running, was_cancelled = asyncio.current_task(), True, False
+    assert task is not None
+
+    def cancel(_: object) -> None:
+        nonlocal was_cancelled
+        if is_running and not was_cancelled:
+            was_cancelled = task.cancel()
+
+    for other in others:
+        other.add_done_callback(cancel)
+    try:
+        yield
+    except asyncio.CancelledError:
+        if not was_cancelled or task.uncancel():
+            raise
+    finally:
+        is_running = False
+        for other in others:
+            other.remove_done_callback(cancel)
 
 
 def _has_bearer_token(request: Request) -> bool:

@@ -1,8 +1,7 @@
 """Accepts HTTP connections, and closes idle ones.
 
-uvicorn's protocol class handles HTTP on each connection. uvicorn's server class is not used,
-because it never reloads the TLS certificate, does not expose client certificates, waits forever for
-a request, and wakes up ten times a second.
+A ready-made server such as uvicorn would never reload the TLS certificate, would not expose client
+certificates, and would wait forever for a request.
 """
 
 import asyncio
@@ -15,17 +14,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-import uvicorn
 from starlette.types import ASGIApp
-from uvicorn.protocols.http.flow_control import FlowControl
-from uvicorn.protocols.http.h11_impl import H11Protocol
-from uvicorn.server import ServerState
 
 from alder.errors import AlderError, Reason
 from alder_common.tasks.supervisor import keep_running
 from alder_server.gateways.backend import common_name
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.http.errors import raw_response
+from alder_server.gateways.http.protocol import HEAD_BYTES_MAX, HttpProtocol
 from alder_server.gateways.silence import Silence, to_evict
 
 logger = logging.getLogger(__name__)
@@ -38,7 +34,6 @@ Above this limit the oldest idle connection is closed, so idle clients can't blo
 WORKING_MAX: Final = 256
 STREAMS_MAX: Final = 4_096
 """Subscriptions have their own limit, so that they can't keep other requests out."""
-HEAD_BYTES_MAX: Final = 32 << 10
 GRACE_S: Final = 2.0
 _ACCEPT_RETRY_S: Final = 0.5
 _TLS_HANDSHAKE: Final = b"\x16"
@@ -54,21 +49,8 @@ class Connections:
         self, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None, listener: socket.socket
     ) -> None:
         self._tls = tls
-        self._config = uvicorn.Config(
-            app,
-            interface="asgi3",
-            http="h11",
-            ws="none",
-            lifespan="off",
-            log_config=None,
-            log_level="error",
-            access_log=False,
-            proxy_headers=False,
-            reset_contextvars=True,
-            timeout_keep_alive=IDLE_S,
-            h11_max_incomplete_event_size=HEAD_BYTES_MAX,
-        )
-        self._state = ServerState()
+        self._app = app
+        self._requests: set[asyncio.Task[None]] = set()
         self._open: set[asyncio.Task[None]] = set()
         self._idle: dict[asyncio.Task[None], asyncio.TimerHandle] = {}
         self._working: dict[asyncio.Task[None], tuple[str, Silence]] = {}
@@ -84,11 +66,11 @@ class Connections:
         self._accepting.cancel()
         for task in self._streams:
             task.cancel()
-        if self._state.tasks:
-            await asyncio.wait(self._state.tasks, timeout=GRACE_S)
+        if self._requests:
+            await asyncio.wait(self._requests, timeout=GRACE_S)
         for task in self._open:
             task.cancel()
-        await asyncio.wait({self._accepting, *self._open, *self._state.tasks})
+        await asyncio.wait({self._accepting, *self._open, *self._requests})
 
     @contextmanager
     def working(self, task: asyncio.Task[None], user: str, silence: Silence) -> Iterator[None]:
@@ -176,14 +158,14 @@ class Connections:
             client.recv(HEAD_BYTES_MAX)  # closing with unread data would discard the response
             client.send(raw_response("this port requires TLS; use https://"))
             return
-        protocol = _Protocol(self._config, self._state, connection)
+        protocol = _Protocol(self._app, self._requests, connection)
         transport, _ = await asyncio.get_running_loop().connect_accepted_socket(
             lambda: protocol, client, ssl=self._tls() if self._tls else None
         )
         try:
             await protocol.lost.wait()
         except asyncio.CancelledError:
-            if (cycle := protocol.cycle) and cycle.response_started and not cycle.response_complete:
+            if protocol.serving and protocol.serving.has_responded:
                 # Reset the connection, because in HTTP/1.0 a normal close marks a complete
                 # response.
                 with suppress(OSError):
@@ -205,7 +187,8 @@ class Connection:
     task: asyncio.Task[None]
     certificate: str = ""
     transport: asyncio.Transport = field(init=False)
-    flow: FlowControl = field(init=False)
+    is_writable: asyncio.Event = field(init=False)
+    """Not set while the client is behind in reading the response."""
 
     async def abort(self) -> None:
         """Closes the connection at once, so the client can see that the response is incomplete."""
@@ -213,28 +196,17 @@ class Connection:
         await asyncio.wait([self.task])
 
 
-class _Protocol(H11Protocol):
-    def __init__(self, config: uvicorn.Config, state: ServerState, connection: Connection) -> None:
-        super().__init__(config, state, {"connection": connection})
+class _Protocol(HttpProtocol):
+    def __init__(
+        self, app: ASGIApp, tasks: set[asyncio.Task[None]], connection: Connection
+    ) -> None:
+        super().__init__(app, {"connection": connection}, tasks)
         self._connection = connection
-        self.lost = asyncio.Event()
 
     def connection_made(self, transport: Any) -> None:
-        self._connection.certificate = common_name(transport)
         super().connection_made(transport)
-        self._connection.transport, self._connection.flow = transport, self.flow
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.lost.set()
-        super().connection_lost(exc)
-
-    def send_400_response(self, msg: str) -> None:
-        if self.cycle is None or not self.cycle.response_started:
-            limit = f"{HEAD_BYTES_MAX >> 10} KiB"
-            self.transport.write(
-                raw_response(f"invalid request; send HTTP/1.1, with headers of at most {limit}")
-            )
-        self.transport.close()
+        self._connection.certificate = common_name(transport)
+        self._connection.transport, self._connection.is_writable = transport, self.is_writable
 
 
 async def _readable(source: socket.socket) -> None:

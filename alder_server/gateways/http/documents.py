@@ -43,6 +43,8 @@ class _Packer:
 
     def pack(self, records: Sequence[Record]) -> _Messages:
         """Returns the messages, each with its number of documents."""
+        if not records:
+            return []
         problems = self.checks.problems([one if type(one) is bytes else b"" for one in records])
         self.quarantined += len(problems)
         for at in list(problems)[: REASONS_MAX - len(self.reasons)]:
@@ -65,11 +67,11 @@ async def append(call: Call) -> None:
             "`alder ingest` for other formats"
         )
     creates = call.option("create", "true", "false") == "true"
-    body = _Body(call)
+    body, time = _Body(call), call.time
     collection = await collections.opened(
-        backend, call.identity, call.name, call.time, body.find_time_path, creates=creates
+        backend, call.identity, call.name, time, body.find_time_path, creates=creates
     )
-    call.time.check(collection)
+    time.check(collection)
     packer = _Packer(collection, target)
     before = count = 0
     if producer:

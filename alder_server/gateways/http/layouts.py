@@ -19,6 +19,7 @@ _BETWEEN_ELEMENTS: Final = re.compile(r"[ \t\r\n,]*")
 _FORM: Final = re.compile(rb"[\w%][^\s=&{\"]*+=[^\n]*+\s*+")
 _SPACE: Final = re.compile(rb"[\s\xef\xbb\xbf]*")
 """Includes the bytes of a byte-order mark."""
+_DECODERS: Final = json.JSONDecoder(parse_constant=refuse_constant), json.JSONDecoder()
 Record = bytes | TruncatedDocument
 
 
@@ -113,7 +114,7 @@ class AnyLayout:
 
 def json_documents(text: str, allows_nan: bool = False) -> list[str]:
     """Splits text into one string per JSON value. A top-level array is split into its elements."""
-    decoder = json.JSONDecoder(parse_constant=None if allows_nan else refuse_constant)
+    decoder = _DECODERS[allows_nan]
 
     def values(part: str, between: re.Pattern[str]) -> list[str]:
         found, end = [], 0

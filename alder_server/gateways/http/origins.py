@@ -3,6 +3,7 @@
 import ipaddress
 import re
 import socket
+from functools import lru_cache
 from typing import Final
 
 from alder.common_errors import forbidden
@@ -10,6 +11,7 @@ from alder.common_errors import forbidden
 _HOST: Final = re.compile(r"(?:\[([0-9a-f:.]+)\]|([a-z0-9._-]+))(?::[0-9]{1,5})?")
 
 
+@lru_cache(maxsize=64)
 def check_host(host: str, allowed: str = "") -> None:
     """Protects against DNS rebinding by refusing requests with an unknown Host header.
 

@@ -104,7 +104,7 @@ async def _events(
                 )
                 in_event = has_removed = has_added = False
             yield b"".join(text)
-            if connection.flow.write_paused:
+            if not connection.is_writable.is_set():
                 yield b""  # uvicorn waits before a write, by when the next batch would be old.
     except AlderError as error:
         if in_event or not has_begun:

@@ -129,8 +129,8 @@ def messages(
     """Packs records into messages, each with its number of records. Deletions have ``keys``."""
     # The changes of a key are ordered only within one partition.
     partition = 0 if collection.key_path else -1
-    is_small = len(values) <= MESSAGE_RECORDS_MAX and sum(map(len, values)) <= SMALL_BYTES_MAX
-    if values and is_small and not any(keys):
+    is_small = sum(map(len, values)) <= min(SMALL_BYTES_MAX, MESSAGE_BYTES)
+    if is_small and 0 < len(values) <= MESSAGE_RECORDS_MAX and not any(keys):
         plain = log_pb2.AppendRequest(topic=collection.name, partition=partition, documents=values)
         return [(plain, len(values))]
     table = pa.table({log_records.VALUE: pa.array(values, pa.binary())})

@@ -68,6 +68,12 @@ def test_the_read_interval_is_long_only_after_several_appends_in_one_read() -> N
     assert tick_s(several, 0.001) == tick_s(one, 1.0) == TICK_S_MAX
 
 
+def test_only_a_busy_stream_of_small_appends_gets_larger_pushes() -> None:
+    small, large = np.arange(20) * 1_000, np.concatenate([np.arange(200), np.arange(900, 1_100)])
+    assert tick_s(small, 0.001) == TICK_S_MAX < tick_s(small, 0.003) < tick_s(small, 1.0) < 0.1
+    assert tick_s(large, 1.0) == tick_s(small[:3], 1.0) == TICK_S_MAX
+
+
 def test_records_are_batched_between_reads_at_the_end_of_a_partition(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
