@@ -108,11 +108,10 @@ class AppendCall:
 
 def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:
     """Builds a position token from a mapping of partitions to their next offsets."""
-    positions = [
-        common_pb2.Position(source=LOG_SOURCE, partition=partition, next_offset=offset)
-        for partition, offset in sorted(ends.items())
-    ]
-    return common_pb2.PositionVector(positions=positions)
+    token = common_pb2.PositionVector()
+    for partition, offset in sorted(ends.items()):
+        token.positions.add(source=LOG_SOURCE, partition=partition, next_offset=offset)
+    return token
 
 
 @dataclass(slots=True, eq=False)
@@ -151,7 +150,7 @@ def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payl
         size_bytes = log_records.request_bytes(request)
         limits = settings.record_bytes_max, settings.message_bytes_max, settings.block_bytes_max
         if size_bytes <= min(2 * SMALL_BYTES_MAX, *limits):
-            return [Payload(list(request.documents), size_bytes)]
+            return [Payload(request.documents[:], size_bytes)]
     data = log_records.as_arrow(request).records
     if len(data) > settings.message_bytes_max:
         raise over_limit(

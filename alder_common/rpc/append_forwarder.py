@@ -6,7 +6,6 @@ same happens after a stream has ended, because another process may be listening 
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import suppress
 from contextvars import Context
 from itertools import count
 from typing import Final
@@ -62,18 +61,15 @@ class _Stream:
         self._unsent[number] = log_pb2.AppendEntry(
             id=number, request=request, timeout_s=timeout_s, on_behalf_of=on_behalf_of(_APPEND)
         )
-        waiting = self._waiting[number] = asyncio.get_running_loop().create_future()
+        loop = asyncio.get_running_loop()
+        waiting = self._waiting[number] = loop.create_future()
+        timer = None if timeout_s is None else loop.call_later(timeout_s, _time_out, waiting)
         self._has_unsent.set()
         try:
-            async with asyncio.timeout(timeout_s):
-                result = await waiting
-        except TimeoutError:
-            raise AlderError(
-                Reason.DEADLINE,
-                "the log did not answer before the deadline, so it may be stuck or overloaded; "
-                "the records may be in the log",
-            ) from None
+            result = await waiting
         finally:
+            if timer:
+                timer.cancel()
             self._unsent.pop(number, None)
             del self._waiting[number]
         if result.error:
@@ -86,10 +82,15 @@ class _Stream:
                 yield self._take_unsent()
                 continue
             self._has_unsent.clear()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(IDLE_S):
-                    await self._has_unsent.wait()
-            self.has_ended |= not (self._has_unsent.is_set() or self._waiting)
+            timer = asyncio.get_running_loop().call_later(IDLE_S, self._end_if_idle)
+            try:
+                await self._has_unsent.wait()
+            finally:
+                timer.cancel()
+
+    def _end_if_idle(self) -> None:
+        self.has_ended |= not self._waiting
+        self._has_unsent.set()
 
     def _take_unsent(self) -> log_pb2.AppendEntries:
         message, size_bytes = log_pb2.AppendEntries(), 0
@@ -116,3 +117,12 @@ class _Stream:
             for waiting in self._waiting.values():
                 if not waiting.done():
                     waiting.set_exception(failure)
+
+
+def _time_out(waiting: asyncio.Future[log_pb2.AppendResult]) -> None:
+    if not waiting.done():
+        message = (
+            "the log did not answer before the deadline, so it may be stuck or overloaded; the "
+            "records may be in the log"
+        )
+        waiting.set_exception(AlderError(Reason.DEADLINE, message))

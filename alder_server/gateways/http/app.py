@@ -141,21 +141,19 @@ class _Guarded:
     async def _serve(self, request: Request, receive: Receive, send: Send) -> None:
         connection: Connection = request.state.connection
         identity = await self._log_in(request, connection)
-        if not set(request.query_params) <= set(self._endpoint.parameters):
+        parameters = dict(request.query_params) if request.scope["query_string"] else {}
+        if not parameters.keys() <= set(self._endpoint.parameters):
             # The error omits the unknown parameter, because it may be an access token.
             known = ", ".join(self._endpoint.parameters) or "no parameters"
             raise invalid(
                 f"unknown URL parameter: this URL takes {known}; send an access token only in the "
                 "header Authorization"
             )
-        call = Call(self._backend, identity, request, Body(), send)
-        with connection.owner.working(connection.task, identity.user, call.body.silence):
-            reading = asyncio.create_task(call.body.fill(receive))
-            try:
-                with _until_done(reading, connection.task):
-                    await self._answer(call)
-            finally:
-                reading.cancel()
+        headers = dict(reversed(request.headers.items()))  # The first of repeated headers counts.
+        call = Call(self._backend, identity, request, Body(receive), send, headers, parameters)
+        working = connection.owner.working(connection.task, identity.user, call.body.silence)
+        with working, _until_done(connection.task):
+            await self._answer(call)
 
     async def _answer(self, call: Call) -> None:
         try:
@@ -179,18 +177,16 @@ class _Guarded:
 
 
 @contextmanager
-def _until_done(*others: asyncio.Task[None]) -> Iterator[None]:
-    """Cancels the ``with`` block, and continues after it, if one of the other tasks ends."""
+def _until_done(other: asyncio.Task[None]) -> Iterator[None]:
+    """Cancels the ``with`` block, and continues after it, if the other task ends."""
     task, is_running, was_cancelled = asyncio.current_task(), True, False
     assert task is not None
 
     def cancel(_: object) -> None:
         nonlocal was_cancelled
-        if is_running and not was_cancelled:
-            was_cancelled = task.cancel()
+        was_cancelled = is_running and task.cancel()
 
-    for other in others:
-        other.add_done_callback(cancel)
+    other.add_done_callback(cancel)
     try:
         yield
     except asyncio.CancelledError:
@@ -198,8 +194,7 @@ def _until_done(*others: asyncio.Task[None]) -> Iterator[None]:
             raise
     finally:
         is_running = False
-        for other in others:
-            other.remove_done_callback(cancel)
+        other.remove_done_callback(cancel)
 
 
 def _has_bearer_token(request: Request) -> bool:

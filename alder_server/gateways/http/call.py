@@ -27,7 +27,6 @@ EXPANDED_BYTES_MAX: Final = 100 << 20
 _PIECE_BYTES: Final = 1 << 20
 _CODECS: Final = {"gzip": "gzip", "x-gzip": "gzip", "deflate": "gzip", "zstd": "zstd"}
 """Arrow's codec for each Content-Encoding. That for gzip also reads the zlib format."""
-_PIECES_MAX: Final = 8
 _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
     "boolean": (bool,),
@@ -38,26 +37,23 @@ _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
 
 
 class Body:
-    """Buffers a few chunks of a request body, so that receiving overlaps with processing."""
+    """A request body that is still arriving."""
 
-    def __init__(self) -> None:
-        self._pieces: asyncio.Queue[tuple[bytes, bool]] = asyncio.Queue(_PIECES_MAX)
+    def __init__(self, receive: Receive) -> None:
+        self._receive = receive
         self.silence = Silence()
-
-    async def fill(self, receive: Receive) -> None:
-        """Buffers the body. Returns when the client disconnects or the response is complete."""
-        while (message := await receive())["type"] == "http.request":
-            await self._pieces.put((message["body"], message["more_body"]))
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yields the body in chunks, each with all the data that has arrived so far."""
         more = True
         while more:
             with self.silence:
-                come = [await self._pieces.get()]
-            come += [self._pieces.get_nowait() for _ in range(self._pieces.qsize())]
-            more = come[-1][1]
-            yield b"".join(data for data, _ in come)
+                message = await self._receive()
+            if message["type"] != "http.request":
+                # A part must not pass for the whole. The connection's end cancels the endpoint.
+                await asyncio.Event().wait()
+            more = message["more_body"]
+            yield message["body"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +68,9 @@ class Call:
     request: Request
     body: Body
     send: Send
+    headers: Mapping[str, str]
+    parameters: Mapping[str, str]
+    """The headers and URL parameters of ``request``, in a form that is faster to look up."""
 
     @property
     def name(self) -> str:
@@ -81,11 +80,11 @@ class Call:
     @property
     def time(self) -> TimeOptions:
         """The event time that the request asks for, in case it creates a collection."""
-        return requested_time(self.request.headers, self.request.query_params)
+        return requested_time(self.headers, self.parameters)
 
     def option(self, name: str, *values: str) -> str:
         """A URL parameter that must have one of ``values``. The first is the default."""
-        value = self.request.query_params.get(name, values[0])
+        value = self.parameters.get(name, values[0])
         if value not in values:
             raise invalid(f"the URL parameter {name} must be {' or '.join(filter(None, values))}")
         return value
@@ -104,7 +103,7 @@ class Call:
         Raises AlderError(LIMIT, OVERLOADED, INVALID_ARGUMENT, UNSUPPORTED).
         """
         codec = self._codec()
-        _check_size(int(self.request.headers.get("content-length", 0)), size_bytes_max)
+        _check_size(int(self.headers.get("content-length", 0)), size_bytes_max)
         try:
             async with asyncio.timeout(BODY_S):
                 data = await self._joined(aiter(self.body), size_bytes_max)
@@ -160,7 +159,7 @@ class Call:
         await self.send({"type": "http.response.body"})
 
     def _codec(self) -> str | None:
-        encoding = self.request.headers.get("content-encoding", "").lower()
+        encoding = self.headers.get("content-encoding", "").lower()
         if encoding not in ("", "identity", *_CODECS):
             raise unsupported("unsupported Content-Encoding; use gzip, deflate or zstd")
         return _CODECS.get(encoding)

@@ -61,13 +61,14 @@ async def append(call: Call) -> None:
     access token therefore also stops an upload that is in progress.
     """
     backend, producer, target = call.backend, _producer(call), _target(call)
-    if not _MEDIA_TYPES.fullmatch(media_type(call.request)):
+    body = _Body(call)
+    if not _MEDIA_TYPES.fullmatch(body.kind):
         raise unsupported(
             "unsupported Content-Type; send application/x-ndjson or application/json, or use "
             "`alder ingest` for other formats"
         )
     creates = call.option("create", "true", "false") == "true"
-    body, time = _Body(call), call.time
+    time = call.time
     collection = await collections.opened(
         backend, call.identity, call.name, time, body.find_time_path, creates=creates
     )
@@ -109,7 +110,7 @@ def _producer(call: Call) -> str:
     The log tracks how many documents each named producer has appended, so a retried request does
     not store its documents twice.
     """
-    key = call.request.headers.get("idempotency-key")
+    key = call.headers.get("idempotency-key")
     if key is None:
         return ""
     if not 0 < len(key) <= KEY_CHARACTERS_MAX:
@@ -118,7 +119,7 @@ def _producer(call: Call) -> str:
 
 
 def _target(call: Call) -> Target:
-    partition = call.request.query_params.get("partition")
+    partition = call.parameters.get("partition")
     if partition is not None and not re.fullmatch(r"[0-9]{1,9}", partition):
         raise invalid("the URL parameter partition must be a non-negative integer")
     return Target(call.name, None if partition is None else int(partition))
@@ -129,6 +130,7 @@ class _Body:
 
     def __init__(self, call: Call) -> None:
         self._call = call
+        self.kind = media_type(call.request)
         self._pieces = self._parsers()
         self._sample: list[Record] = []
         self.is_sampled = False
@@ -155,7 +157,7 @@ class _Body:
 
     async def _parsers(self) -> AsyncIterator[tuple[int, _Parser]]:
         """Yields the size of each piece, and the function to call before the next is read."""
-        call, kind = self._call, media_type(self._call.request)
+        call, kind = self._call, self.kind
         if kind == JSON:
             text = await call.text(DOCUMENT_BYTES_MAX)
             yield len(text), lambda nan: [one.encode() for one in json_documents(text, nan)]

@@ -7,7 +7,10 @@ from typing import Final, Protocol
 
 from starlette.types import Message, Scope
 
-_BUFFERED_BYTES_MAX: Final = 64 << 10
+_BUFFERED_BYTES_MAX: Final = 1 << 20
+"""How much of a body is read ahead, so that receiving overlaps with processing."""
+_UNREAD_BYTES_MAX: Final = 64 << 10
+"""The limit until the application reads, before which the caller may not be authenticated."""
 _JOINED_BYTES_MAX: Final = 16 << 10
 """A body up to this size is sent in one write with the head, which wakes the client only once."""
 _STATUS_LINES: Final = {
@@ -42,12 +45,12 @@ class Exchange:
         self._has_more_body = True
         self._has_news = asyncio.Event()
         self._head = b""
-        self._has_content = self._is_chunked = False
+        self._is_read = self._has_content = self._is_chunked = False
 
     @property
     def is_full(self) -> bool:
         """True if no more of the body should be read until the application has received some."""
-        return self._body_bytes > _BUFFERED_BYTES_MAX
+        return self._body_bytes > (_BUFFERED_BYTES_MAX if self._is_read else _UNREAD_BYTES_MAX)
 
     def add_body(self, data: bytes) -> None:
         """Buffers a piece of the body. After the response it is dropped."""
@@ -77,7 +80,7 @@ class Exchange:
         if self.is_complete or transport.is_closing():
             return {"type": "http.disconnect"}
         body, was_full, has_more = b"".join(self._body), self.is_full, self._has_more_body
-        self._body, self._body_bytes = [], 0
+        self._body, self._body_bytes, self._is_read = [], 0, True
         if was_full:
             self._wire.advance()
         return {"type": "http.request", "body": body, "more_body": has_more}
