@@ -8,10 +8,11 @@ from typing import NamedTuple, Protocol
 
 import pyarrow as pa
 
+from alder.conversion.arrow_ipc import to_bytes
 from alder.errors import AlderError
 from alder.v1.storage_pb2 import LogObject
 from alder_log.appending import Payload, table_of
-from alder_log.block import Block, payload_of
+from alder_log.block import COMPRESSION, Block, payload_of
 from alder_log.history import Bounds, History
 from alder_log.topics import TopicSpec
 
@@ -42,7 +43,9 @@ class PlacedBlock:
 
     def block(self) -> Block:
         """Encodes the records as a block for the store."""
-        payload = payload_of(self.table)
+        # A table that was built from documents has no rest of another buffer to remove.
+        is_built = all(isinstance(one.content, list) for one in self.payloads)
+        payload = to_bytes(self.table, COMPRESSION) if is_built else payload_of(self.table)
         has_types = any(one.has_types for one in self.payloads)
         return Block(self.first_offset, self.records, self.first_timestamp_us, payload, has_types)
 

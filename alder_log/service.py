@@ -219,10 +219,10 @@ class EmbeddedLog:
         Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, LIMIT, UNAVAILABLE, DEADLINE,
         CONFLICT, IDENTITY_CHANGED, CORRUPT).
         """
+        begun_s = time.monotonic()
         try:
             async with asyncio.timeout(timeout_s) as deadline:
-                with LATENCIES.timing(Timed.APPEND_TOTAL):
-                    return await self._append(requests)
+                response = await self._append(requests)
         except AlderError as error:
             metrics.APPEND_ERRORS.add(1, error.reason)
             raise
@@ -234,6 +234,8 @@ class EmbeddedLog:
                 Reason.DEADLINE,
                 "the deadline passed before the records were on disk; some may be in the log",
             ) from error
+        LATENCIES.observe(Timed.APPEND_TOTAL, time.monotonic() - begun_s)
+        return response
 
     async def read(self, request: log_pb2.ReadRequest, timeout_s: float | None = None) -> Read:
         """Returns consecutive records, starting at an offset; see :meth:`Reads.read`."""

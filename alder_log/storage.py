@@ -124,11 +124,10 @@ class LogStorage:
         batch = self._store.batch()
         for key, history in histories.items():
             batch.put(_META, _HISTORY + key, history.encode())
+        batch.put_all(_META, {_PRODUCER + key: one for key, one in producers.items() if one})
         for key, entry in producers.items():
             if entry is None:
                 batch.delete(_META, _PRODUCER + key)
-            else:
-                batch.put(_META, _PRODUCER + key, entry)
         for placed in group:
             key = block_key(placed.topic.key, placed.partition, placed.first_offset)
             batch.put(BLOCKS, key, blocks.encode(key, placed.block()))

@@ -15,15 +15,16 @@ from alder_server.gateways.intake.first_use import TIME_PARAMETERS
 
 _COLLECTION: Final = "/v1/collections/{name}"
 API: Final = (
-    Endpoint("POST", "/v1/query", query.answer, ("format",)),
-    Endpoint("POST", "/v1/subscribe", subscription.answer),
-    Endpoint("PUT", _COLLECTION, resources.create_collection),
+    # Routes are tried in order, and this one gets the most requests.
     Endpoint(
         "POST",
         f"{_COLLECTION}/documents",
         documents.append,
         ("partition", *TIME_PARAMETERS, "create"),
     ),
+    Endpoint("POST", "/v1/query", query.answer, ("format",)),
+    Endpoint("POST", "/v1/subscribe", subscription.answer),
+    Endpoint("PUT", _COLLECTION, resources.create_collection),
     Endpoint("POST", f"{_COLLECTION}/files", files.load, (*files.PARAMETERS, *TIME_PARAMETERS)),
     Endpoint("POST", f"{_COLLECTION}/files/preview", files.preview, files.PARAMETERS),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
