@@ -1,8 +1,8 @@
 """Chooses how appends reach the log behind one server address.
 
 The first append is an ordinary call, which every release understands. If its response has a route,
-later small appends use an open stream. A client on the server's machine sends all appends to the
-log's own process, which spares the query process. After a failure or a pause, the next append is an
+later small appends use an open stream. Where the route allows it, all appends go to the log's own
+process, so that they never wait for a query. After a failure or a pause, the next append is an
 ordinary call again, because the server may have been replaced.
 """
 
@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import chain, islice
-from typing import Final
+from typing import Final, NamedTuple
 
 from alder.client.append_sockets import AppendSockets
 from alder.client.append_stream import AppendStream
@@ -23,9 +23,16 @@ from alder.rpc.append_streams import APPEND_BYTES_MAX, IDLE_S
 from alder.v1 import log_pb2
 
 SOCKET_VARIABLE: Final = "ALDER_LOG_SOCKET"
-"""If this environment variable is ``off``, appends always go to the server's port."""
+"""If this environment variable is ``off``, a local client appends as a remote one does."""
 REFUSED_PAUSE_S: Final = 60.0
-"""How long only ordinary calls are made if a stream was refused, for example by a proxy."""
+"""How long only ordinary calls are made if a route has failed, for example at a firewall."""
+
+
+class _LogProcess(NamedTuple):
+    """Where the log's own process takes gRPC calls and plain streams; empty where it does not."""
+
+    address: str = ""
+    stream_socket: str = ""
 
 
 class AppendRoute:
@@ -34,7 +41,7 @@ class AppendRoute:
     def __init__(self, server: Endpoint) -> None:
         self._server = server
         self._lock = threading.Lock()
-        self._local: log_pb2.AppendRoute | None = None
+        self._log = _LogProcess()
         self._direct: Endpoint | None = None
         self._stream: AppendStream | AppendSockets | None = None
         self._known_until_s = 0.0
@@ -55,7 +62,9 @@ class AppendRoute:
             answer: log_pb2.AppendResponse = endpoint.upload(
                 "Log.append", map(as_arrow, chain(head, requests)), timeout_s
             )
-        except (NotSent, NoAnswer):
+        except (NotSent, NoAnswer) as error:
+            if isinstance(error, NotSent) and endpoint is not self._server:
+                self._refused_until_s = time.monotonic() + REFUSED_PAUSE_S
             self._known_until_s, self._direct = 0.0, None
             raise
         if endpoint is self._server:
@@ -67,10 +76,10 @@ class AppendRoute:
     def note(self, response: log_pb2.AppendResponse | log_pb2.ProducerResponse) -> None:
         """Takes the route from the response to an ordinary call at the server's address."""
         if response.HasField("route") and time.monotonic() >= self._refused_until_s:
-            local = response.route if self._is_local(response.route) else None
+            log = _log_process(response.route, self._server)
             with self._lock:
-                if local != self._local:
-                    self._local, self._direct, self._stream = local, None, None
+                if log != self._log:
+                    self._log, self._direct, self._stream = log, None, None
                 self._known_until_s = time.monotonic() + IDLE_S
 
     def close(self) -> None:
@@ -84,30 +93,41 @@ class AppendRoute:
             if self._stream and self._stream.has_ended:
                 if self._stream.was_refused:
                     self._refused_until_s = now_s + REFUSED_PAUSE_S
-                self._stream, self._known_until_s = None, 0.0
+                self._stream, self._direct, self._known_until_s = None, None, 0.0
             if now_s >= self._known_until_s:
                 return None
-            if self._stream is None and self._local:
-                self._stream = AppendSockets(self._local.stream_socket, self._server.token)
+            if self._stream is None and self._log.stream_socket:
+                self._stream = AppendSockets(self._log.stream_socket, self._server.security.token)
             elif self._stream is None:
                 with suppress(RuntimeError):  # The interpreter is ending, or out of threads.
-                    self._stream = AppendStream(self._server)
+                    self._stream = AppendStream(self._nearest())
             return self._stream
 
     def _for_large_append(self) -> Endpoint:
         with self._lock:
-            if self._local is None or time.monotonic() >= self._known_until_s:
-                return self._server
-            self._direct = self._direct or self._server.through(f"unix:{self._local.socket}")
-            return self._direct
+            return self._nearest() if time.monotonic() < self._known_until_s else self._server
 
-    def _is_local(self, route: log_pb2.AppendRoute) -> bool:
-        """True if the route's sockets are on this machine, and can be trusted with the token."""
-        if not route.socket or os.environ.get(SOCKET_VARIABLE) == "off":
-            return False
-        try:
-            files = [os.lstat(path) for path in (route.socket, route.stream_socket)]
-        except (OSError, ValueError):
-            return False
-        is_own = all(stat.S_ISSOCK(one.st_mode) and one.st_uid == os.getuid() for one in files)
-        return is_own and self._server.target.endswith(f":{route.port}")
+    def _nearest(self) -> Endpoint:
+        if self._log.address and self._direct is None:
+            self._direct = self._server.through(self._log.address)
+        return self._direct or self._server
+
+
+def _log_process(route: log_pb2.AppendRoute, server: Endpoint) -> _LogProcess:
+    """Chooses among the ways to the log's process. The client's token goes to no other host."""
+    host, _, port = server.target.rpartition(":")
+    if port != str(route.port):
+        return _LogProcess()
+    is_allowed = not server.security.tls and os.environ.get(SOCKET_VARIABLE) != "off"
+    if is_allowed and _is_own(route.socket) and _is_own(route.stream_socket):
+        return _LogProcess(f"unix:{route.socket}", route.stream_socket)
+    return _LogProcess(f"{host}:{route.append_port}" if route.append_port else "")
+
+
+def _is_own(socket: str) -> bool:
+    """True for a socket on this machine that the same user has created."""
+    try:
+        found = os.lstat(socket)
+    except (OSError, ValueError):
+        return False
+    return stat.S_ISSOCK(found.st_mode) and found.st_uid == os.getuid()

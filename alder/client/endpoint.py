@@ -80,7 +80,7 @@ class Endpoint:
         # It connects only when it is first used. A subscription never times out, so it needs pings.
         options |= _SMALL_WINDOW | _FAILOVER_KEEPALIVE
         self._for_subscriptions = security.open_blocking_channel(address, list(options.items()))
-        self.token = security.token
+        self.security = security
         self._metadata = security.metadata
         self._calls: dict[str, Any] = {}
         self._uploads: dict[str, Any] = {}
@@ -94,11 +94,12 @@ class Endpoint:
         ):
             self._add(module.DESCRIPTOR.services_by_name[name])
 
-    def through(self, socket: str) -> "Endpoint":
-        """Returns an endpoint for another process of this server, at a Unix socket."""
-        # Pings reveal a process that hangs, and the server's port is the spare address.
-        endpoint = Endpoint(socket, True, ChannelSecurity(self.token))
-        endpoint._address = self._address
+    def through(self, address: str) -> "Endpoint":
+        """Returns an endpoint for another process of this server, at a port or a Unix socket."""
+        # Pings reveal a process that hangs, and the server's own port is the spare address.
+        endpoint = Endpoint(address, True, self.security)
+        if address.startswith("unix:"):
+            endpoint._address = self._address
         return endpoint
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:

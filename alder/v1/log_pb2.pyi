@@ -92,14 +92,16 @@ class AppendResponse(_message.Message):
     def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ...) -> None: ...
 
 class AppendRoute(_message.Message):
-    __slots__ = ("socket", "port", "stream_socket")
+    __slots__ = ("socket", "port", "stream_socket", "append_port")
     SOCKET_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
     STREAM_SOCKET_FIELD_NUMBER: _ClassVar[int]
+    APPEND_PORT_FIELD_NUMBER: _ClassVar[int]
     socket: str
     port: int
     stream_socket: str
-    def __init__(self, socket: _Optional[str] = ..., port: _Optional[int] = ..., stream_socket: _Optional[str] = ...) -> None: ...
+    append_port: int
+    def __init__(self, socket: _Optional[str] = ..., port: _Optional[int] = ..., stream_socket: _Optional[str] = ..., append_port: _Optional[int] = ...) -> None: ...
 
 class AppendEntries(_message.Message):
     __slots__ = ("entries",)

@@ -61,6 +61,12 @@ from alder_server.serve.standalone import Standalone, StandaloneSettings, standa
     "more than 12 cores]",
 )
 @click.option(
+    "--append-port",
+    type=click.IntRange(1, 65_535),
+    help="A second port, on which the log's process takes appends. Python clients on other "
+    "machines then use it by themselves, and their appends never wait for queries.",
+)
+@click.option(
     "--checkpoints",
     metavar="STORE",
     help="A directory on another disk, or s3://BUCKET/PREFIX, for regular checkpoints of the "
@@ -85,6 +91,7 @@ def serve(
     config: Path | None,
     query_processes: int | None,
     tailer_processes: int | None,
+    append_port: int | None,
     checkpoints: str | None,
     storage: str | None,
     pg_port: str,
@@ -116,8 +123,8 @@ def serve(
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         if query_processes is None:
             query_processes = default_query_processes(settings.memory_bytes)
-        if tailer_processes and not query_processes:
-            raise click.UsageError("--tailer-processes needs at least one query process")
+        if (tailer_processes or append_port) and not query_processes:
+            raise click.UsageError("--tailer-processes and --append-port need a query process")
         if tailer_processes is None:
             whole = server_budget(settings.memory_bytes, query_processes)
             fitting = tailer_processes_for(whole.cores, whole.size_bytes)
@@ -126,14 +133,10 @@ def serve(
         settings = within_budget(settings, table, budget, query_processes, leaves)
         with listening(listen, pg_port, http_port, metrics_port or 0) as listeners:
             server = Standalone(
-                data,
-                listen,
-                leaves,
-                settings,
-                metrics_port or 0,
-                listeners,
-                budget,
-                tailer_processes,
+                data, listen, leaves, settings, metrics_port or 0, listeners, budget
+            )
+            server = replace(
+                server, tailer_processes=tailer_processes, append_port=append_port or 0
             )
             if query_processes:
                 run_separated(server, query_processes)

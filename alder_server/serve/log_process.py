@@ -27,7 +27,7 @@ SAMPLES: Final = "samples"
 
 async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitStack) -> str:
     """Starts the log and the controller, which serve the other processes and local clients."""
-    security = (await server.security(stack)).without_tls()
+    security = await server.security(stack)
     controller, log = await server.control_plane(stack)
     follower = await follow(stack, controller)
     security.follow(follower, siblings.revisions.all_have)
@@ -59,7 +59,10 @@ async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitSt
     appends = AppendServer(cast(LogClient, guarded[LOG]))
     listener = AppendListener(siblings.sockets / APPENDS, appends, GRACE_S)
     await start(stack, listener.start, listener.close)
-    await serve(stack, siblings.address(LOG_PROCESS), guarded, security.server())
+    await serve(stack, siblings.address(LOG_PROCESS), guarded, security.without_tls().server())
+    if server.append_port:
+        listen = f"{server.listen.rpartition(':')[0]}:{server.append_port}"
+        await serve(stack, listen, {LOG: guarded[LOG]}, security.server())
     stack.push_async_callback(controller.drain)
     return LOG_PROCESS
 

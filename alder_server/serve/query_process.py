@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any
 
 from aggregator.service import Aggregator
-from alder.v1 import query_pb2
+from alder.v1 import log_pb2, query_pb2
 from alder_common.backup.checkpoints import CheckpointRouter
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.checkpoints import CONTROLLER
@@ -117,10 +117,18 @@ async def query_process(
         follower,
         settings.aggregator,
         shared_port=True,
-        # The sockets have no TLS, so a client could not show its certificate there.
-        route=None if settings.tls.cert else siblings.append_route,
+        route=_append_route(server, siblings),
     )
     return name
+
+
+def _append_route(server: Standalone, siblings: Siblings) -> log_pb2.AppendRoute:
+    """Tells clients where they can reach the log process."""
+    route = log_pb2.AppendRoute(append_port=server.append_port)
+    if not server.settings.tls.cert:  # On a socket, a client could not show its certificate.
+        route.socket = str(siblings.sockets / LOG_PROCESS)
+        route.stream_socket = str(siblings.sockets / APPENDS)
+    return route
 
 
 async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place: int) -> None:

@@ -15,7 +15,6 @@ from alder.common_errors import unavailable
 from alder.errors import Unreachable
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.rpc.security import PLAIN, ChannelSecurity
-from alder.v1 import log_pb2
 from alder_common.cluster.membership import Directory
 from alder_common.rpc import clients
 from alder_common.rpc.channels import open_channel
@@ -50,12 +49,6 @@ class Siblings:
     """The catalog revision that each query process has reached, if authentication is on."""
     catalog: Watermark
     """The newest catalog revision that the log process may have shown to a client."""
-
-    @property
-    def append_route(self) -> log_pb2.AppendRoute:
-        """Where a client on this machine reaches the log process."""
-        socket, streams = (str(self.sockets / name) for name in (LOG_PROCESS, APPENDS))
-        return log_pb2.AppendRoute(socket=socket, stream_socket=streams)
 
     def address(self, name: str) -> str:
         """Returns the Unix socket address on which a process or node accepts internal calls."""

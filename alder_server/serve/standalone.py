@@ -85,6 +85,8 @@ class Standalone:
     """The budget from which ``settings`` were derived, for the log."""
     tailer_processes: int = 0
     """How many tailers run in processes of their own, in addition to the first."""
+    append_port: int = 0
+    """Where the log process takes the appends of remote clients; 0 for no such port."""
 
     @property
     def leaf_ids(self) -> list[str]:

@@ -16,11 +16,12 @@ import psutil
 import pytest
 import volume
 from deployment import has_ended, standalone
+from jvm import free_port
 from waiting import WAIT_S_MAX, eventually
 
 import alder
 from alder.auth.model import Principal
-from alder.client import Error
+from alder.client import Error, append_route
 from alder.client.append_route import SOCKET_VARIABLE
 from alder.errors import Reason
 from alder.v1 import log_pb2
@@ -67,13 +68,16 @@ def running(server):
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    with running(Server(tmp_path_factory.mktemp("routes"), "--tailer-processes", "1")) as made:
+    options = "--tailer-processes", "1", "--append-port", str(free_port())
+    with running(Server(tmp_path_factory.mktemp("routes"), *options)) as made:
         yield made
 
 
-@pytest.fixture(params=["socket", "port"])
+@pytest.fixture(params=["socket", "append_port", "port"])
 def route(request, monkeypatch):
-    monkeypatch.setenv(SOCKET_VARIABLE, "off" if request.param == "port" else "")
+    monkeypatch.setenv(SOCKET_VARIABLE, "" if request.param == "socket" else "off")
+    if request.param == "port":
+        monkeypatch.setattr(append_route, "_log_process", lambda *_: append_route._LogProcess())
     return request.param
 
 
@@ -84,20 +88,32 @@ def numbers(connection, name):
     return sorted(n for (n,) in eventually(lambda: [query().fetchall()], "an answer", Error)[0])
 
 
-def test_a_local_client_needs_no_other_process_than_the_log(server):
+@pytest.mark.parametrize("route", ["socket", "append_port"], indirect=True)
+def test_a_direct_append_needs_no_other_process_than_the_log(server, route):
     with server.connect() as connection:
-        connection.create_collection("direct")
-        connection.append("direct", [{"n": 0}])
+        connection.create_collection(name := f"direct_{route}")
+        connection.append(name, [{"n": 0}])
         others = [server.process(name) for name in ("query-1", "applying", "tailer-1")]
         try:
             for process in others:
                 process.suspend()
-            connection.append("direct", [{"n": 1}], timeout_s=5)
-            connection.append("direct", [{"n": 2, "text": "x" * 500_000}], timeout_s=5)
+            connection.append(name, [{"n": 1}], timeout_s=5)
+            connection.append(name, [{"n": 2, "text": "x" * 500_000}], timeout_s=5)
         finally:
             for process in others:
                 process.resume()
-        assert numbers(connection, "direct") == [0, 1, 2]
+        assert numbers(connection, name) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("size", [1, 500_000])
+def test_a_client_that_can_not_reach_the_append_port_uses_the_usual_one(server, size, monkeypatch):
+    closed = append_route._LogProcess(f"127.0.0.1:{free_port()}")
+    monkeypatch.setattr(append_route, "_log_process", lambda *_: closed)
+    with server.connect() as connection:
+        connection.create_collection(name := f"firewall_{size}")
+        for n in range(5):
+            connection.append(name, [{"n": n, "text": "x" * size}])
+        assert numbers(connection, name) == list(range(5))
 
 
 def test_streams_check_privileges_quotas_and_tokens_for_each_append(server, route):
@@ -161,6 +177,7 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) if child else 0)
 """
 
 
+@pytest.mark.parametrize("route", ["socket", "append_port"], indirect=True)
 def test_a_program_can_fork_and_exit_with_an_open_stream(server, route):
     with server.connect() as connection:
         connection.create_collection(name := f"forked_{route}")

@@ -85,9 +85,7 @@ def test_an_in_process_reader_gets_the_same_as_a_remote_one(tmp_path: Path) -> N
             for parsed in (parsed_read(one.SerializeToString()) for one in (here, sent)):
                 assert log_pb2.ReadResponse.FromString(parsed.SerializeToString()) == sent
             assert (sent.offset, sent.end_offset) == (here.offset, here.end_offset)
-            assert [r.value[:1] for r in records_of(sent)] == [b"a", b"b", b"c"][
-                offset:
-            ]
+            assert [r.value[:1] for r in records_of(sent)] == [b"a", b"b", b"c"][offset:]
 
     use(tmp_path, scenario)
 

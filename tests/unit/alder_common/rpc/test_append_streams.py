@@ -2,19 +2,23 @@
 
 import asyncio
 import random
+import socket
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial, wraps
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from types import SimpleNamespace
 
 import pytest
 from log_records import records_of
 from waiting import WAIT_S_MAX, until
 
 import alder
+from alder.client.append_route import _log_process
 from alder.client.append_sockets import AppendSockets
 from alder.errors import AlderError, Reason, Unreachable
 from alder.rpc.append_streams import APPEND_BYTES_MAX, ENTRIES_MAX, frame
+from alder.rpc.security import PLAIN
 from alder.v1 import common_pb2, log_pb2
 from alder_common.rpc import append_server
 from alder_common.rpc.append_forwarder import AppendForwarder
@@ -276,3 +280,17 @@ async def test_garbage_on_a_socket_ends_only_that_stream():
             writer.close()
         await append(b"a")
         assert (log.documents, len(listener._owed)) == ([b"a"], 1)
+
+
+def test_a_client_uses_only_its_own_users_sockets_and_none_behind_a_proxy(monkeypatch):
+    with TemporaryDirectory() as folder, socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(path := f"{folder}/log")
+
+        def address(target="host:7", socket=path):
+            route = log_pb2.AppendRoute(socket=socket, stream_socket=path, port=7, append_port=8)
+            return _log_process(route, SimpleNamespace(target=target, security=PLAIN)).address
+
+        assert (address(), address("host:9")) == (f"unix:{path}", "")
+        assert {address(socket=one) for one in ("", "\0", folder, f"{path}2")} == {"host:8"}
+        monkeypatch.setattr("os.getuid", lambda: -1)
+        assert address() == "host:8"

@@ -16,8 +16,8 @@ from alder_server.serve.shares import (
     query_processes_for,
     server_budget,
     share_of,
-    within_budget,
     tailer_processes_for,
+    within_budget,
     writer_share,
 )
 from alder_server.serve.standalone import StandaloneSettings
