@@ -84,8 +84,9 @@ class AppendRoute:
 
     def close(self) -> None:
         """Cancels the appends that don't use the server's endpoint."""
-        for own in filter(None, (self._direct, self._stream)):
-            own.close()
+        for own in (self._direct, self._stream):
+            if own:
+                own.close()
 
     def _open_stream(self) -> AppendStream | AppendSockets | None:
         with self._lock:

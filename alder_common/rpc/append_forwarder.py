@@ -66,7 +66,7 @@ class _Stream:
         timer = None if timeout_s is None else loop.call_later(timeout_s, _time_out, waiting)
         self._has_unsent.set()
         try:
-            result = await waiting
+            result: log_pb2.AppendResult = await waiting
         finally:
             if timer:
                 timer.cancel()

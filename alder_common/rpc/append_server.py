@@ -150,4 +150,4 @@ def _status_of(error: Exception) -> bytes:
         logger.error("an append failed", exc_info=error)
         message = "the append failed inside the server; the server log says why"
         error = AlderError(Reason.INTERNAL, message)
-    return error.to_status().SerializeToString()
+    return bytes(error.to_status().SerializeToString())

@@ -13,7 +13,7 @@ from itertools import pairwise
 from math import inf
 from operator import is_
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
 import pyarrow as pa
 from pyroaring import FrozenBitMap
@@ -33,7 +33,7 @@ _SMALL: Final = {one.name for one in fields(ShardView)} - {
 """The fields of a view that are sent in full when they change."""
 
 
-NewRows = pa.Table | EncodedRows | Path | None
+NewRows: TypeAlias = pa.Table | EncodedRows | Path | None
 Stored = Segment | StoredRun
 """What has a segment number, and blocks that a query process reads through hard links."""
 
