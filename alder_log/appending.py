@@ -6,6 +6,7 @@ A payload is a batch of records for one partition.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain, groupby
+from operator import attrgetter
 from typing import Final
 
 import numpy as np
@@ -58,7 +59,7 @@ class Payload:
 def table_of(payloads: Iterable[Payload]) -> pa.Table:
     """Concatenates the records of payloads."""
     tables = []
-    for kind, contents in groupby((one.content for one in payloads), type):
+    for kind, contents in groupby(map(attrgetter("content"), payloads), type):
         if kind is list:
             tables.append(log_records.table_of(list(chain.from_iterable(contents))))
         else:

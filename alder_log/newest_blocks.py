@@ -4,6 +4,7 @@ An up-to-date reader fetches records right after they are written. Without the c
 thread would have to find, verify and decompress those records, which costs more than writing them.
 """
 
+from itertools import chain
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -75,10 +76,9 @@ class NewestBlocks:
             found.append(kept)
             room -= kept.size_bytes
             offset += kept.records
-        table = table_of(payload for one in found for payload in one.payloads)
-        counts = np.array([one.records for one in found])
-        firsts_us = np.array([one.first_timestamp_us for one in found]) - counts.cumsum() + counts
-        return as_response([with_timestamps(table, firsts_us.repeat(counts), types)])
+        payloads, counts, firsts_us, _ = zip(*found, strict=True)
+        bases_us = (np.array(firsts_us) - np.cumsum(counts) + counts).repeat(counts)
+        return as_response([with_timestamps(table_of(chain(*payloads)), bases_us, types)])
 
 
 def _held(payload: Payload) -> int:

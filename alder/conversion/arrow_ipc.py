@@ -1,7 +1,6 @@
 """Arrow IPC: turns tables into bytes and back, and divides the bytes into messages."""
 
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
 from typing import Final
 
 import pyarrow as pa
@@ -100,28 +99,24 @@ def to_memory(table: pa.Table) -> memoryview:
     return memoryview(buffer)
 
 
-def from_bytes(data: bytes | memoryview) -> pa.Table:
-    """Decodes an Arrow IPC stream. Raises AlderError(CORRUPT) if it is invalid."""
-    options = _READ_OPTIONS[len(data) > _THREADS_BYTES_MIN]
-    with _checking(), pa.ipc.open_stream(pa.py_buffer(data), options=options) as reader:
-        return validated(reader.read_all())
+def from_bytes(data: bytes | memoryview | pa.Table) -> pa.Table:
+    """Decodes an Arrow IPC stream. Raises AlderError(CORRUPT) if it is invalid.
 
-
-def validated(table: pa.Table) -> pa.Table:
-    """Returns the table. Raises AlderError(CORRUPT) if its buffers are inconsistent."""
-    with _checking():
-        table.validate(full=True)
-    return table
-
-
-@contextmanager
-def _checking() -> Iterator[None]:
+    A table that was passed in place of its stream is only validated.
+    """
     try:
-        yield
+        if isinstance(data, pa.Table):
+            table = data
+        else:
+            options = _READ_OPTIONS[len(data) > _THREADS_BYTES_MIN]
+            with pa.ipc.open_stream(pa.py_buffer(data), options=options) as reader:
+                table = reader.read_all()
+        table.validate(full=True)
     except MemoryError:
         raise  # It may be an ArrowException too, but is no sign of damage.
     except (pa.ArrowException, OSError) as error:
         raise corrupt(f"the rows are not a valid Arrow stream: {error}") from error
+    return table
 
 
 def _write(table: pa.Table, sink: pa.NativeFile) -> None:

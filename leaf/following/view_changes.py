@@ -114,7 +114,7 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
         known = sum(part.rows for part in parts)
         if known == chunk.rows:
             tail[chunk.first_block] = None
-        elif chunk.newest and known + chunk.newest.rows == chunk.rows:
+        elif chunk.newest is not None and known + chunk.newest.rows == chunk.rows:
             tail[chunk.first_block] = chunk.newest
         else:
             tail[chunk.first_block] = chunk.file.path if chunk.file else chunk.table.slice(known)

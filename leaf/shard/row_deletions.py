@@ -13,7 +13,7 @@ import pyarrow as pa
 
 from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import corrupt, invalid
-from alder.conversion.arrow_ipc import from_bytes, validated
+from alder.conversion.arrow_ipc import from_bytes
 from alder_common.records.erasures import RecordSet, erased_by
 from alder_common.records.row_deletions import DELETION, RowDeletion
 from alder_common.store.rocksdb import Store, prefix_end
@@ -33,7 +33,7 @@ def split_deletions(
     data: bytes | memoryview | pa.Table, push: PushHeader
 ) -> tuple[pa.Table | None, Deletions, dict[int, RecordSet]]:
     """Separates a push into rows, deletions, and erasures by offset. Raises AlderError."""
-    table = validated(data) if isinstance(data, pa.Table) else from_bytes(data) if data else None
+    table = from_bytes(data) if len(data) else None
     if table is None or table.schema.get_field_index(DELETION) < 0:
         return table, {}, {}
     found, erasures = {}, {}

@@ -73,7 +73,7 @@ class TailGrowth:
             self._since_s = self._clock()
         # The pushed table may keep far more of the decoder's memory alive than its rows need.
         encoded = None if write_set.file else write_set.block.encoded
-        table = encoded.table() if encoded else table
+        table = table if encoded is None else encoded.table()
         chunk = MemtableChunk(before.counters.block_next, table, (), write_set.file, encoded)
         return replace(write_set.view, tail=appended(before.tail, chunk, sealing_to_block))
 

@@ -15,7 +15,7 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Final, NamedTuple
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -46,7 +46,8 @@ COMPRESSED_BYTES_MIN: Final = 64 << 10
 """Smaller blocks are not compressed, because the saved bytes are not worth the time."""
 
 
-class EncodedRows(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class EncodedRows:
     """The rows of a small push as an uncompressed Arrow IPC stream.
 
     The store, the live tail and the query processes all use this one encoding.
@@ -54,6 +55,9 @@ class EncodedRows(NamedTuple):
 
     stream: bytes
     rows: int
+
+    def __len__(self) -> int:
+        return self.rows
 
     def table(self) -> pa.Table:
         """The rows, in the memory of the stream."""
@@ -78,7 +82,7 @@ class TailBlock:
 
     def encode(self) -> bytes:
         """Serializes the block for storage, with a header and a checksum."""
-        payload = self.encoded.stream if self.encoded else to_bytes(self.table, "lz4")
+        payload = to_bytes(self.table, "lz4") if self.encoded is None else self.encoded.stream
         has_layouts = self.table.schema.get_field_index(LAYOUTS) >= 0
         version = TAIL_FORMAT if packed_names(self.table) else 2 if has_layouts else 1
         head = _HEADER.pack(version, self.stream, self.from_offset, self.to_offset, 0)

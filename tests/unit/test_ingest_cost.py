@@ -134,7 +134,7 @@ def test_a_small_append_costs_little_and_no_more_with_idle_collections(tmp_path:
     calls = cost(tmp_path / "alone", 1)
     assert calls["on_thread"] == 3 * APPENDS, "to write, to decode and to apply"
     assert calls["to_memory"] == APPENDS, "only the log's response is encoded for the way"
-    assert calls["from_bytes"] == 3 * APPENDS, "log, tailer and this test, once each"
+    assert calls["from_bytes"] == 4 * APPENDS, "log, tailer, leaf and this test, once each"
     assert calls.total() <= 800 * APPENDS, calls.most_common(20)
     beside = cost(tmp_path / "beside", 1, idle=10)
     assert beside.total() <= calls.total() + 20 * APPENDS, beside - calls

@@ -1,12 +1,12 @@
 """Group commit: one sync for many, no acknowledgement before it, bounded memory, fail-stop."""
 
 import asyncio
-import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from gated_log import GatedStorage, end, use
 from log_records import Record, appended, records_of
 from waiting import WAIT_S_MAX, until
 
@@ -14,65 +14,15 @@ from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.messages.log_read import parsed_read
 from alder_common.store.rocksdb import Batch, Store
-from alder_log import EmbeddedLog, LogSettings
+from alder_log import EmbeddedLog
 from alder_log.group import Group
-from alder_log.place import PlacedBlock
-from alder_log.storage import LogDirectory, LogStorage
-
-
-class GatedStorage(LogStorage):
-    """A store whose writes wait for a gate, and fail while ``failure`` is set."""
-
-    def __init__(self, path: Path) -> None:
-        super().__init__(path)
-        self.gate = threading.Event()
-        self.gate.set()
-        self.failure: Exception | None = None
-        self.groups: list[int] = []
-
-    def write(self, group: Sequence[PlacedBlock], *entries) -> None:
-        self.groups.append(sum(placed.records for placed in group))
-        assert self.gate.wait(WAIT_S_MAX)
-        if self.failure is not None:
-            raise self.failure
-        super().write(group, *entries)
-
 
 PAYLOAD_BYTES = len(appended(Record(b"x" * 100)))
-Scenario = Callable[[EmbeddedLog, GatedStorage], Awaitable[None]]
-
-
-def use(path: Path, scenario: Scenario, **limits: int) -> None:
-    """Runs a scenario on a log with one topic ``t`` of one partition."""
-
-    async def run() -> None:
-        opened: list[GatedStorage] = []
-
-        def open_storage(store: Path) -> GatedStorage:
-            opened.append(GatedStorage(store))
-            return opened[-1]
-
-        settings = LogSettings(**limits)
-        log = EmbeddedLog(LogDirectory(path / "log", open_storage), lambda: 1, settings)
-        await log.start()
-        await log.create_topic(log_pb2.CreateTopicRequest(topic="t", partitions=1))
-        try:
-            await scenario(log, opened[0])
-        finally:
-            opened[0].gate.set()
-            await log.close()
-
-    asyncio.run(run())
 
 
 async def stream(*values: str) -> AsyncIterator[log_pb2.AppendRequest]:
     for value in values:
         yield log_pb2.AppendRequest(topic="t", records=appended(Record(value.encode())))
-
-
-async def end(log: EmbeddedLog) -> int:
-    response = await log.offsets(log_pb2.OffsetsRequest(topic="t"))
-    return response.partitions[0].end_offset
 
 
 def test_an_in_process_reader_gets_the_same_as_a_remote_one(tmp_path: Path) -> None:

@@ -279,7 +279,7 @@ LARGE, SMALL = st.integers(0, 2**63 - 1), st.integers(0, 1023)
 
 
 @settings(derandomize=True)
-@given(st.builds(Producer, LARGE, LARGE, LARGE, SMALL, st.dictionaries(SMALL, LARGE)))
+@given(st.builds(Producer, LARGE, LARGE, LARGE, SMALL, st.dictionaries(SMALL, LARGE), st.none()))
 def test_a_producer_entry_survives_a_round_trip(producer: Producer) -> None:
     assert Producer.decode(producer.encode()) == producer
 

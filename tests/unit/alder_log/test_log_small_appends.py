@@ -4,8 +4,8 @@ import asyncio
 import random
 
 import pytest
+from gated_log import end, use
 from log_records import Record, appended, records_of
-from test_log_committer import end, use
 from waiting import until
 
 from alder.conversion import log_records

@@ -22,6 +22,7 @@ def test_a_serialized_push_has_all_its_fields() -> None:
         rows = (
             ShardRows(3, 5, 9, memoryview(b"r" * size), b""),
             ShardRows(4, 6, 9, b"", memoryview(b"refused")),
+            ShardRows(5, 6, 9, pa.table({"n": range(size)}), b""),
         )
         for shards in (rows, rows[:1], ()):
             push = Push("c", 7, 2, "s", 1, "identity", True, shards, 5, 8)
@@ -31,7 +32,7 @@ def test_a_serialized_push_has_all_its_fields() -> None:
     names = [field.name for field in leaf_pb2.ApplyRequest.DESCRIPTOR.fields]
     assert set(names) == set(Push.__dataclass_fields__)
     names = [field.name for field in leaf_pb2.ShardRows.DESCRIPTOR.fields]
-    assert set(names) == set(ShardRows.__dataclass_fields__)
+    assert set(names) == set(ShardRows.__dataclass_fields__) - {"content"} | {"rows"}
 
 
 def test_large_and_small_tables_are_written_alike() -> None:
