@@ -3,7 +3,7 @@
 import atexit
 import os
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from itertools import count
 from queue import Empty, SimpleQueue
 from typing import Final
@@ -33,12 +33,12 @@ class AppendStream:
         self._order: SimpleQueue[int] = SimpleQueue()
         self._unsent: dict[int, log_pb2.AppendEntry] = {}
         self._waiting: dict[int, SimpleQueue[log_pb2.AppendResult | Error]] = {}
-        results, self._cancel = endpoint.exchange("Appends.stream", self._messages())
+        self._cancel: Callable[[], object] = lambda: None
         self._receiver = threading.Thread(
-            target=self._receive, args=(results,), name="alder-append-stream", daemon=True
+            target=self._receive, args=(endpoint,), name="alder-append-stream", daemon=True
         )
-        self._receiver.start()
         _OPEN.add(self)
+        self._receiver.start()
 
     def send(
         self, request: log_pb2.AppendRequest, timeout_s: float | None
@@ -65,8 +65,10 @@ class AppendStream:
 
     def close(self) -> None:
         """Ends the call and its threads. The appends in flight fail as if the connection broke."""
+        self.has_ended = True
         self._cancel()
-        self._receiver.join(_CLOSE_S_MAX)
+        if self._receiver.is_alive():
+            self._receiver.join(_CLOSE_S_MAX)
 
     def _messages(self) -> Iterator[log_pb2.AppendEntries]:
         while not self.has_ended:
@@ -89,17 +91,22 @@ class AppendStream:
                 return entries
             number = self._order.get()
 
-    def _receive(self, messages: Iterator[log_pb2.AppendResults]) -> None:
+    def _receive(self, endpoint: Endpoint) -> None:
         why, has_results = "the server stopped before it answered", False
         try:
-            for message in messages:
+            # A KeyboardInterrupt in the caller's thread could leave the call half started.
+            messages, self._cancel = endpoint.exchange("Appends.stream", self._messages())
+            for message in () if self.has_ended else messages:
                 has_results = True
                 for result in message.results:
                     if (outcome := self._waiting.get(result.id)) is not None:
                         outcome.put(result)
         except Error as error:
             why, self.was_refused = error.message, not has_results
+        except RuntimeError:  # The interpreter is ending, or out of threads.
+            self.was_refused = True
         finally:
+            self._cancel()
             with self._lock:
                 self.has_ended = True
                 waiting = list(self._waiting.values())

@@ -241,7 +241,9 @@ class WriteBuffer:
                 self._documents.popleft()
             self._size_bytes -= ends[count - 1]
             self._acknowledged += count
-            self._token |= token
+            # It covers all earlier documents, which are in the same partition. Merging would keep
+            # the offsets of a collection that has since been dropped and created again.
+            self._token = token
             self._notify()
 
     def _fail(self, error: Exception) -> None:

@@ -4,15 +4,15 @@ Query processes share the server's port. They forward appends and catalog change
 process. The writer process reads the log, and publishes its shards to the query processes.
 """
 
+import logging
 import socket
 import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
 
+from alder_common.logs.repeats import ALWAYS
 from alder_common.rpc.server import address_taken
 from alder_server.nodes.process import say_ready
 from alder_server.nodes.watched_process import offences_file
@@ -20,17 +20,20 @@ from alder_server.serve.log_process import log_process
 from alder_server.serve.query_process import query_process
 from alder_server.serve.shares import share_of, writer_share
 from alder_server.serve.siblings import LOG_PROCESS, WRITER, Siblings
+from alder_server.serve.socket_directory import SocketDirectory
 from alder_server.serve.standalone import Standalone, remove_leftovers
 from alder_server.serve.supervisor import Child, Supervisor
 from alder_server.serve.writer_process import tailer_process, writer_process
 from leaf.following.watermark import Watermark
+
+logger = logging.getLogger(__name__)
 
 
 def run_separated(server: Standalone, processes: int) -> None:
     """Runs a server with the given number of query processes until SIGTERM or SIGINT."""
     with (
         _reserved(server.listen) as listen,
-        TemporaryDirectory(prefix="alder-") as sockets,
+        closing(SocketDirectory()) as sockets,
         closing(Supervisor()) as supervisor,
     ):
         if sys.platform == "linux":
@@ -40,7 +43,7 @@ def run_separated(server: Standalone, processes: int) -> None:
         writer = replace(server, settings=writer_share(whole, processes, server.leaves))
         names = [f"query-{number}" for number in range(1, processes + 1)]
         counters = Watermark(processes + 1), Watermark(processes), Watermark(1)
-        siblings = Siblings(Path(sockets), names, *counters)
+        siblings = Siblings(sockets.path, names, *counters)
         log_number = processes + 1
         supervisor.start([Child(log_number, LOG_PROCESS, partial(log_process, server, siblings))])
         supervisor.start([Child(0, WRITER, partial(writer_process, writer, siblings))])
@@ -56,7 +59,10 @@ def run_separated(server: Standalone, processes: int) -> None:
         supervisor.start(tailers)
         supervisor.start(queries)
         say_ready(server.warnings, server.ready_line(listen))
-        supervisor.run_until_signal()
+        while not supervisor.run_until_signal(sockets.is_intact):
+            message = "the sockets in %s were removed; restarting all processes"
+            logger.error(message, sockets.path, extra=ALWAYS)
+            supervisor.restart_all(sockets.renew)
 
 
 @contextmanager

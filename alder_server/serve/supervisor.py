@@ -12,7 +12,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from multiprocessing.connection import Connection, wait
 from typing import Final
@@ -27,6 +27,7 @@ from alder_server.nodes.process import Build, run_parts
 logger = logging.getLogger(__name__)
 RESTART_S: Final = 1.0
 """The minimum time between two starts of a process, which prevents a tight crash loop."""
+CHECK_S: Final = 2.0
 _FORK: Final = multiprocessing.get_context("fork")
 _SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 
@@ -110,22 +111,37 @@ class Supervisor:
             child.wait_until_ready()
             child.log_process_id()
 
-    def run_until_signal(self) -> None:
-        """Restarts any child process that exits. Returns when SIGTERM or SIGINT arrives."""
+    def run_until_signal(self, may_continue: Callable[[], bool] = lambda: True) -> bool:
+        """Restarts any child process that exits, until SIGTERM or SIGINT arrives.
+
+        Returns False as soon as ``may_continue`` does, which is asked regularly.
+        """
         children = [child for group in self._groups for child in group]
         while True:
-            ended = wait([self._signalled, *(child.process.sentinel for child in children)])
+            ended = wait([self._signalled, *(one.process.sentinel for one in children)], CHECK_S)
             if self._signalled in ended:
-                return
+                return True
+            if not may_continue():
+                return False
+            if not ended:
+                continue
             child = min(
                 (one for one in children if one.process.sentinel in ended),
                 key=lambda one: one.started_s,
             )
             logger.error("%s; restarting it", child.ending(), extra=ALWAYS)
             if wait([self._signalled], child.started_s + RESTART_S - time.monotonic()):
-                return
+                return True
             child.start()
             child.log_process_id()
+
+    def restart_all(self, meanwhile: Callable[[], None]) -> None:
+        """Stops all processes, calls ``meanwhile``, and starts them. Raises any startup error."""
+        self.close()
+        groups, self._groups = self._groups, []
+        meanwhile()
+        for group in groups:
+            self.start(group)
 
     def close(self) -> None:
         """Stops all processes gracefully, the last group first."""

@@ -48,3 +48,13 @@ def test_tasks_append_query_and_cancel(server: Deployment) -> None:
             await until(lambda: not connection.blocking.queries(), "the end of the query")
 
     asyncio.run(test())
+
+
+def test_the_token_of_a_writer_fits_a_collection_that_was_created_again(server: Deployment) -> None:
+    with server.connect() as connection, connection.writer("again") as writer:
+        for count in (100, 1):
+            connection.execute("CREATE OR REPLACE TABLE again (n int)")
+            for number in range(count):
+                writer.write({"n": number})
+            token = writer.flush()
+            assert sum(token.positions["again"].offsets.values()) == count

@@ -4,13 +4,15 @@ import json
 import os
 import random
 import re
+import shutil
 import subprocess
 import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from itertools import count
+from pathlib import Path
 
 import psutil
 import pytest
@@ -28,6 +30,7 @@ from alder.v1 import log_pb2
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
 from alder_server.guard.authenticator import header_of
+from alder_server.serve.socket_directory import SocketDirectory
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs query processes")
 
@@ -235,3 +238,25 @@ def test_a_restart_with_fewer_tailer_processes_forgets_the_others(tmp_path):
             connection.append("spread", [{"n": 12 + n}], n)
         assert numbers(connection, "spread") == list(range(24))
         assert set(connection.status().catalog.nodes) == {"leaf-0", "tailer-0"}
+
+
+def test_a_server_recovers_when_its_sockets_are_cleaned_away(tmp_path):
+    with running(Server(tmp_path)) as server, server.connect() as connection:
+        connection.create_collection("cleaned")
+        connection.append("cleaned", [{"n": 0}])
+        [route] = connection._open_channel()._routes[os.getpid()].values()
+        sockets, log = Path(route._log.stream_socket).parent, server.process("log")
+        shutil.rmtree(sockets)
+        log.kill()
+        for n in (1, 2):
+            connection.append("cleaned", [{"n": n}], timeout_s=WAIT_S_MAX)
+        assert numbers(connection, "cleaned") == [0, 1, 2]
+        assert sockets.stat().st_mode & 0o777 == 0o700
+    assert not sockets.exists()
+
+
+def test_a_long_temporary_directory_is_not_used_for_sockets(tmp_path, monkeypatch):
+    (long := tmp_path / ("x" * 120)).mkdir()
+    monkeypatch.setattr("tempfile.tempdir", str(long))
+    with closing(SocketDirectory()) as sockets:
+        assert (sockets.is_intact(), list(long.iterdir())) == (True, [])

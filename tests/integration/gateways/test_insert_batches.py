@@ -94,6 +94,16 @@ def test_psycopg_needs_few_appends(server, connection, appends, database, thresh
     assert sum(appends) == COUNT > 2 * len(appends)
 
 
+def test_psycopg_needs_few_appends_if_the_types_of_its_parameters_change(
+    server, connection, appends
+):
+    rows = [(n + n % 2 * 100_000, *(None if n % 3 else one for one in rest)) for n, *rest in ROWS]
+    with connected(server.pg_port, password=server.token) as pg, pg.cursor() as cursor:
+        cursor.executemany("INSERT INTO t VALUES (%s, %s, %s)", rows)
+    assert sorted(stored(connection)) == sorted(rows)
+    assert sum(appends) == COUNT > 2 * len(appends)
+
+
 def test_asyncpg_needs_few_appends(server, connection, appends):
     async def insert():
         pg = await asyncpg.connect(

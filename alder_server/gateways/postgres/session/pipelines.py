@@ -103,14 +103,18 @@ class Pipeline:
         return is_unnamed and bool(request) and request == prepared.request
 
     def _values(self, prepared: Prepared, payload: bytes) -> list[Value] | None:
-        """The values of a Bind message, if it binds this statement to the unnamed portal."""
+        """The values of a Bind message, if it binds an equal statement to the unnamed portal.
+
+        psycopg prepares a statement once for each combination of parameter types.
+        """
         if len(payload) > _BIND_BYTES_MAX:
             return None
         bind = decoded(messages.Bind, payload)
-        is_same = not bind.portal and self._executor.statements.get(bind.statement) is prepared
-        if not is_same or parameters.needs_types(bind, prepared.oids):
+        bound = self._executor.statements.get(bind.statement)
+        is_same = not bind.portal and bound.statement == prepared.statement
+        if not is_same or parameters.needs_types(bind, bound.oids):
             return None
-        values = parameters.values_of(bind, prepared.oids)
+        values = parameters.values_of(bind, bound.oids)
         if self._settings.is_postgres:
-            return parameters.with_local_times(values, prepared.oids)
+            return parameters.with_local_times(values, bound.oids)
         return values
