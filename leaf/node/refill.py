@@ -15,6 +15,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Final
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -26,6 +27,8 @@ from leaf.node.replica_directory import beyond_repair
 from leaf.node.threads import uninterrupted
 from leaf.rows.push_acceptance import PushHeader
 from leaf.shard.shard import Shard
+
+FIRST_PAUSE_S: Final = 0.05
 
 
 @dataclass(eq=False, repr=False)
@@ -46,13 +49,16 @@ class Refills:
 
     async def run_forever(self) -> None:
         """Finds catch-up targets for shards that are being refilled. Runs until cancelled."""
+        # At a start, the log often refuses the first attempt, until it has heard from the leaves.
+        pause_s = min(FIRST_PAUSE_S, self.interval_s)
         while True:
             self._woken.clear()
             lost = {key: shard for key, shard in self.shards.all().items() if shard.missing}
             await asyncio.gather(*(self._update(key, shard) for key, shard in lost.items()))
             with suppress(TimeoutError):
-                async with asyncio.timeout(self.interval_s):
+                async with asyncio.timeout(pause_s if lost else self.interval_s):
                     await self._woken.wait()
+            pause_s = min(2 * pause_s, self.interval_s)
 
     async def _update(self, key: ShardKey, shard: Shard) -> None:
         complete, collection = shard.completeness, self.shards.collection(key)

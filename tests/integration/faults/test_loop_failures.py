@@ -20,6 +20,8 @@ NOT_SUPERVISED = {
     "aggregator/commands/writes/appending.py: _keep_renewing",
     "aggregator/gather/hedging.py: _hedge",
     "aggregator/subscriptions/feeds.py: run",
+    "alder_common/rpc/append_server.py: _read",
+    "alder_common/rpc/append_socket.py: _serve",
     "alder_common/tasks/watchdog.py: _relieve",
     "alder_common/tasks/watchdog.py: _restart_for",
     "alder_server/gateways/http/connections.py: run",

@@ -28,6 +28,7 @@ from pygwire import messages as pg
 from waiting import WAIT_S_MAX, eventually
 
 import alder.v1
+from alder.errors import from_details
 from alder.rpc.methods import Method, methods
 from alder_server.gateways.http.app import App
 from alder_server.gateways.postgres.session.protocol import REQUESTS
@@ -86,7 +87,7 @@ def mistakes(
 def test_everything_has_a_rule() -> None:
     assert METHODS.keys() == table.RPCS.keys() | table.NOT_SERVED
     own = {name.replace("/", ".") for name, one in METHODS.items() if "alder" in one.path}
-    assert own == RULES.keys()
+    assert own == RULES.keys() | {"Appends.Stream"}, "its entries are calls of Log.Append"
     assert set(ROUTES) - PUBLIC == table.ROUTES.keys()
     sendable = {*pg.FrontendMessage.__subclasses__(), *pg.CommonMessage.__subclasses__()}
     # By name: a dataclass with slots leaves a namesake behind until garbage is collected.
@@ -98,11 +99,16 @@ def test_everything_has_a_rule() -> None:
 
 def request_of(site: Site, name: str, method: Method) -> object:
     """A request for an RPC. Changes target a missing collection, so they fail if authorized."""
+    if name == "Appends/Stream":
+        return method.request(entries=[{"request": {"topic": "events"}}])
     changes = name.startswith(("Catalog", "Cluster", "Log/Delete")) and "Create" not in name
     values = dict.fromkeys(("name", "collection", "topic"), "events_gone" if changes else "events")
     values |= {"sql": table.SELECT, "list_services": "", "collection_id": site.collection_id}
     fields = {one.name for one in method.request.DESCRIPTOR.fields if not one.message_type}
     return method.request(**{key: value for key, value in values.items() if key in fields})
+
+
+OUTCOMES = {"UNAUTHENTICATED": STRANGER, "PERMISSION_DENIED": FORBIDDEN, "INTERNAL": "bug"}
 
 
 def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
@@ -113,15 +119,16 @@ def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
         sent = iter([request]) if method.client_streaming else request
         answer = method.on(channel)(sent, metadata=login, timeout=WAIT_S_MAX)
         if method.server_streaming:
-            next(answer, None)
+            first = next(answer, None)
             answer.cancel()
+            if name == "Appends/Stream" and (refusal := first.results[0].error):
+                return OUTCOMES.get(from_details(refusal).code.name, ALLOWED)
     except grpc.RpcError as error:
         if caller.token and caller.token[-40:] in error.details():
             return "the token is repeated"
         if not error.trailing_metadata():  # The error comes from gRPC itself, not from Alder.
             return ABSENT if error.code() is grpc.StatusCode.UNIMPLEMENTED else error.details()
-        outcomes = {"UNAUTHENTICATED": STRANGER, "PERMISSION_DENIED": FORBIDDEN, "INTERNAL": "bug"}
-        return outcomes.get(error.code().name, ALLOWED)
+        return OUTCOMES.get(error.code().name, ALLOWED)
     return ALLOWED
 
 

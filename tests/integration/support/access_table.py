@@ -26,6 +26,7 @@ _RPCS = {
         "WhoAmI": ANY_USER,
         "CreateToken RevokeToken ChangeRole ChangeUser DescribeAccess": ADMINS,
     },
+    "Appends": {"Stream": APPEND},
     "Catalog": {
         "Watch ListAlerts": ANY_USER,
         "CreateAlert DropAlert": DEFINE,
@@ -72,7 +73,7 @@ RPCS = {
 }
 NOT_SERVED = {"Health/List"}
 _STANDARD = {"Health", "ServerReflection"}
-_CONTROL = _STANDARD | {"Access", "Catalog", "Checkpoints", "Cluster", "Log"}
+_CONTROL = _STANDARD | {"Access", "Appends", "Catalog", "Checkpoints", "Cluster", "Log"}
 SERVICES = {
     "controller": _CONTROL,
     "leaf": _STANDARD | {"Leaf", "Proof", "Checkpoints"},
