@@ -20,6 +20,7 @@ class SocketDirectory:
         is_short = len(os.fsencode(tempfile.gettempdir())) <= _PATH_BYTES_MAX
         parent = None if is_short else "/tmp"
         self.path = Path(tempfile.mkdtemp(prefix="alder-", dir=parent))
+        self._descriptor: int | None = None
         self._mark()
 
     def is_intact(self) -> bool:
@@ -40,7 +41,7 @@ class SocketDirectory:
         shutil.rmtree(self.path, ignore_errors=True)
 
     def _mark(self) -> None:
-        self._descriptor: int | None = os.open(self.path, os.O_RDONLY)
+        self._descriptor = os.open(self.path, os.O_RDONLY)
         fcntl.flock(self._descriptor, fcntl.LOCK_SH)  # systemd does not clean a locked directory.
         with socket.socket(socket.AF_UNIX) as marker:
             marker.bind(str(self.path / _MARKER))
