@@ -67,6 +67,15 @@ class Archiver:
         self._also[topic_id] = others
         await self._pin(topic_id, topic)
 
+    async def find_pins(self, topic_id: str) -> None:
+        """Lists a topic's pins again, so that the next change of its pin deletes them all.
+
+        Deleting a pin seems to succeed while the store's directory is not mounted.
+        """
+        folder, pins = f"{self._folder}/{topic_id}", await self._known_pins()
+        for name in await self._reader.run(partial(self._reader.store.objects.listing, folder)):
+            pins.setdefault(topic_id, set()).add(f"{folder}/{name}")
+
     async def pinned(self) -> Collection[str]:
         """The ids of the topics that may have pins."""
         return (await self._known_pins()).keys()

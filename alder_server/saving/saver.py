@@ -148,6 +148,7 @@ class Saver:
         topic_id, writer = contents.topic_id_of(collection), self._points
         async with self._turns.of(topic_id):
             await self._connect()
+            await self._archiver.find_pins(topic_id)
             await writer.save(topic_id, self._topics().get(topic_id), until)
             async with self._lock:
                 await writer.delete(writer.stored.get(topic_id, [])[:-1])

@@ -277,6 +277,25 @@ def test_nothing_is_uploaded_or_counts_as_erased_while_the_directory_is_not_moun
         assert has_all(connection, 2 * ROWS)
 
 
+def test_an_erasure_removes_a_pin_of_the_log_whose_deletion_had_no_effect(tmp_path):
+    store = tmp_path / "store"
+    with serving(tmp_path, store) as (_, connection):
+        connection.create_collection("u", shards=1)
+        connection.append("u", [{"s": SECRET}])
+        (name,) = eventually(lambda: files_with(store / "log"), "the upload")
+
+        def copy_pin():
+            return [
+                shutil.copy(pin, pin.with_name("0" * 16))
+                for pin in store.glob("pins/**/" + "?" * 16)
+                if pin.is_file() and name.encode() in pin.read_bytes()
+            ]
+
+        eventually(copy_pin, "the pin", OSError)
+        connection.execute(f"ERASE FROM u WHERE s = '{SECRET}'", timeout_s=WAIT_S_MAX).fetchall()
+        assert not files_with(store)
+
+
 def test_retention_deletes_objects(tmp_path):
     store = BackupStore(str(tmp_path / "store"))
     with serving(tmp_path, store.location) as (_, connection):
