@@ -29,6 +29,7 @@ from alder.errors import Reason
 from alder.v1 import log_pb2
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
+from alder_server.commands.certs import write_certificates
 from alder_server.guard.authenticator import header_of
 from alder_server.serve.socket_directory import SocketDirectory
 
@@ -222,6 +223,53 @@ def test_killing_any_process_beside_full_streams_loses_and_repeats_nothing(serve
         for done in work:
             done.result()
         assert numbers(one, name) == list(range(next(made))), victims
+
+
+def test_a_disk_that_takes_no_writes_fails_appends_clearly_until_it_does(server, route):
+    with server.connect() as connection:
+        connection.create_collection(name := f"full_{route}")
+        for n in range(2):
+            connection.append(name, [{"n": n}])
+        producer = connection.producer(name, "retrying")
+        producer.append([{"n": 2}], 0)
+        log = server.process("log")
+        before = log.rlimit(psutil.RLIMIT_FSIZE)
+        log.rlimit(psutil.RLIMIT_FSIZE, (1, before[1]))
+        try:
+            with pytest.raises(Error, match="File too large") as caught:
+                producer.append([{"n": 3}], 1, timeout_s=3)
+        finally:
+            log.rlimit(psutil.RLIMIT_FSIZE, before)
+        assert caught.value.reason is Reason.UNAVAILABLE
+        producer.append([{"n": 3}], 1, timeout_s=WAIT_S_MAX)
+        assert numbers(connection, name) == [0, 1, 2, 3]
+        assert server.process("log") == log
+
+
+def test_the_append_port_requires_the_same_certificates_as_the_usual_one(tmp_path, monkeypatch):
+    write_certificates(tmp_path)
+    files = {"ca": "ca.pem", "cert": "node.pem", "key": "node.key"}
+    for name, file in files.items():
+        monkeypatch.setenv(f"ALDER_TLS_{name.upper()}", str(tmp_path / file))
+    options = [f"--tls-{name}={tmp_path / file}" for name, file in files.items()]
+    server = Server(tmp_path, *options, "--tls-mutual", "--append-port", str(port := free_port()))
+    with running(server), server.connect() as connection:
+        connection.create_collection("secured")
+        connection.append("secured", [{"n": 0}])
+        (query := server.process("query-1")).suspend()
+        try:
+            connection.append("secured", [{"n": 1}], timeout_s=20)
+        finally:
+            query.resume()
+        address, secret = f"127.0.0.1:{port}", server.secret
+        with alder.connect(address, token=secret) as known:
+            known.append("secured", [{"n": 2}])
+        for missing in ({"tls_cert": "", "tls_key": ""}, {f"tls_{name}": "" for name in files}):
+            with alder.connect(address, token=secret, **missing) as stranger:
+                with pytest.raises(Error) as caught:
+                    stranger.append("secured", [{"n": -1}], timeout_s=2)
+                assert caught.value.reason is Reason.UNAVAILABLE
+        assert numbers(connection, "secured") == [0, 1, 2]
 
 
 def test_a_restart_with_fewer_tailer_processes_forgets_the_others(tmp_path):
