@@ -89,6 +89,9 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     If a document can't be serialized, raises ProgrammingError or DataError with the document's
     index.
     """
+    if type(documents) is list:  # The tests below cost more than one document.
+        yield from _batches_of_documents(documents)
+        return
     rows = tables.batches_of(documents)
     if rows is not None:
         # A client may be newer than its server, which would refuse the declaration of an interval.
@@ -100,6 +103,10 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
         raise invalid_argument(
             "append() needs an iterable of documents; put a single one into a list"
         )
+    yield from _batches_of_documents(documents)
+
+
+def _batches_of_documents(documents: Iterable[Document]) -> Iterator[Batch]:
     values: list[bytes] = []
     original_sizes: list[int] = []
     all_types: list[str | None] = []

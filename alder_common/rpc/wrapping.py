@@ -21,9 +21,12 @@ class _Wrapped:
 
     def __getattr__(self, name: str) -> Any:
         method = getattr(self._service, name)
+        if not iscoroutinefunction(method):
+            return method
 
         async def call(*arguments: Any, **named: Any) -> Any:
             with self._around():
                 return await method(*arguments, **named)
 
-        return call if iscoroutinefunction(method) else method
+        setattr(self, name, call)  # Later calls find it without this function.
+        return call

@@ -2,8 +2,9 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from itertools import chain
 from typing import Final
 
 from starlette.exceptions import HTTPException
@@ -84,10 +85,10 @@ class App:
         # With this key set, the router raises its errors instead of sending plain text.
         scope["app"] = self
         try:
-            request = Request(scope)
-            self._check(request)
+            headers = scope["state"]["headers"] = _headers_of(scope)
+            self._check(headers)
             needs_token = self._backend.login is not None and not connection.certificate
-            if scope["path"] == "/" and elasticsearch.is_handshake(request.headers, needs_token):
+            if scope["path"] == "/" and elasticsearch.is_handshake(headers, needs_token):
                 await self._to_elasticsearch(scope, receive, sending)
             else:
                 await self._router(scope, receive, sending)
@@ -104,17 +105,13 @@ class App:
                 return await route.handle({**scope, **found}, receive, send)
         raise HTTPException(404)
 
-    def _check(self, request: Request) -> None:
-        headers = request.headers
-        # The HTTP parser enforces the header size limit only roughly.
-        if sum(len(name) + len(value) for name, value in headers.raw) > HEAD_BYTES_MAX:
-            raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
+    def _check(self, headers: Mapping[str, str]) -> None:
         host = headers.get("host", "")
         if self._backend.login is None:
             check_host(host, self._backend.allowed_hosts)
         # A browser sends its client certificate and a remembered password for any page, so only a
         # bearer token proves who made the request.
-        if self._backend.login is None or not _has_bearer_token(request):
+        if self._backend.login is None or not _has_bearer_token(headers):
             check_origin(headers.get("origin"), host)
 
 
@@ -139,7 +136,9 @@ class _Guarded:
             await self._endpoint.error_response(error, request)(scope, receive, send)
 
     async def _serve(self, request: Request, receive: Receive, send: Send) -> None:
-        connection: Connection = request.state.connection
+        state = request.scope["state"]
+        connection: Connection = state["connection"]
+        headers: Mapping[str, str] = state["headers"]
         identity = await self._log_in(request, connection)
         parameters = dict(request.query_params) if request.scope["query_string"] else {}
         if not parameters.keys() <= set(self._endpoint.parameters):
@@ -149,7 +148,6 @@ class _Guarded:
                 f"unknown URL parameter: this URL takes {known}; send an access token only in the "
                 "header Authorization"
             )
-        headers = dict(reversed(request.headers.items()))  # The first of repeated headers counts.
         call = Call(self._backend, identity, request, Body(receive), send, headers, parameters)
         working = connection.owner.working(connection.task, identity.user, call.body.silence)
         with working, _until_done(connection.task):
@@ -197,8 +195,17 @@ def _until_done(other: asyncio.Task[None]) -> Iterator[None]:
         other.remove_done_callback(cancel)
 
 
-def _has_bearer_token(request: Request) -> bool:
-    scheme, _, token = request.headers.get("authorization", "").partition(" ")
+def _headers_of(scope: Scope) -> dict[str, str]:
+    """The headers of a request, of which the first counts if one is repeated."""
+    raw = scope["headers"]
+    # The HTTP parser enforces the header size limit only roughly.
+    if sum(map(len, chain.from_iterable(raw))) > HEAD_BYTES_MAX:
+        raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
+    return {name.decode("latin-1"): value.decode("latin-1") for name, value in reversed(raw)}
+
+
+def _has_bearer_token(headers: Mapping[str, str]) -> bool:
+    scheme, _, token = headers.get("authorization", "").partition(" ")
     return scheme.lower() == "bearer" and bool(token.strip())
 
 

@@ -42,17 +42,17 @@ class Body:
     def __init__(self, receive: Receive) -> None:
         self._receive = receive
         self.silence = Silence()
+        self.has_ended = False
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         """Yields the body in chunks, each with all the data that has arrived so far."""
-        more = True
-        while more:
+        while not self.has_ended:
             with self.silence:
                 message = await self._receive()
             if message["type"] != "http.request":
                 # A part must not pass for the whole. The connection's end cancels the endpoint.
                 await asyncio.Event().wait()
-            more = message["more_body"]
+            self.has_ended = not message["more_body"]
             yield message["body"]
 
 
@@ -94,7 +94,7 @@ class Call:
 
         Raises AlderError(OVERLOADED) if the bodies of all requests together would exceed the limit.
         """
-        connection: Connection = self.request.state.connection
+        connection: Connection = self.request.scope["state"]["connection"]
         connection.owner.bodies.hold(connection.task, size_bytes)
 
     async def data(self, size_bytes_max: int = BODY_BYTES_MAX) -> bytes:
@@ -120,18 +120,19 @@ class Call:
         except UnicodeDecodeError as error:
             raise invalid(f"the body is not valid UTF-8 at byte {error.start}") from None
 
-    async def pieces(self) -> AsyncIterator[tuple[bytes, int]]:
-        """Yields the body in chunks, each with the number of bytes that are buffered here.
+    async def pieces(self) -> AsyncIterator[tuple[bytes, int, bool]]:
+        """Yields each chunk of the body, how many bytes are buffered here, and if it is the last.
 
         A compressed body is read completely first, because its checksum is at its end.
         """
         if self._codec():
             data = await self.data(EXPANDED_BYTES_MAX)
             for begin in range(0, len(data), _PIECE_BYTES):
-                yield data[begin : begin + _PIECE_BYTES], len(data)
+                end = begin + _PIECE_BYTES
+                yield data[begin:end], len(data), end >= len(data)
         else:
             async for piece in self.body:
-                yield piece, 0
+                yield piece, 0, self.body.has_ended
 
     async def reply(self, value: object, status: int = 200) -> None:
         """Sends a JSON response."""
@@ -191,9 +192,9 @@ class Endpoint(NamedTuple):
     error_response: Callable[[AlderError, Request], Response] | None = None
 
 
-def media_type(request: Request) -> str:
+def media_type(headers: Mapping[str, str]) -> str:
     """The media type of the body, without parameters."""
-    return request.headers.get("content-type", "").partition(";")[0].strip().lower()
+    return headers.get("content-type", "").partition(";")[0].strip().lower()
 
 
 def _check_size(size_bytes: int, size_bytes_max: int) -> None:

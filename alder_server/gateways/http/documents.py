@@ -130,7 +130,7 @@ class _Body:
 
     def __init__(self, call: Call) -> None:
         self._call = call
-        self.kind = media_type(call.request)
+        self.kind = media_type(call.headers)
         self._pieces = self._parsers()
         self._sample: list[Record] = []
         self.is_sampled = False
@@ -164,10 +164,10 @@ class _Body:
             return
         layout = AnyLayout(is_lines="ndjson" in kind or "jsonl" in kind, may_be_form=kind == _FORM)
 
-        def feed(piece: bytes, _: bool) -> list[Record]:
-            return layout.feed(piece)
+        def feed(piece: bytes, is_last: bool, _: bool) -> list[Record]:
+            return layout.feed(piece) + (layout.end() if is_last else [])
 
-        async for piece, held_bytes in call.pieces():
-            yield len(piece) + layout.held_bytes, partial(feed, piece)
-            call.hold(held_bytes + layout.held_bytes)
-        yield layout.held_bytes, lambda _: layout.end()
+        async for piece, held_bytes, is_last in call.pieces():
+            yield len(piece) + layout.held_bytes, partial(feed, piece, is_last)
+            if not is_last:
+                call.hold(held_bytes + layout.held_bytes)

@@ -120,7 +120,7 @@ async def _check(call: Call) -> bool:
     is_new = await collections.must_create(call.backend, call.identity, call.name)
     headers = call.request.headers
     _check_size(int(headers.get("content-length", 0)))
-    if "content-encoding" in headers or media_type(call.request).startswith("multipart/"):
+    if "content-encoding" in headers or media_type(call.headers).startswith("multipart/"):
         raise unsupported("send the file itself as the body, without a form or a Content-Encoding")
     return is_new
 

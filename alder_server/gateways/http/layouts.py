@@ -10,7 +10,12 @@ from urllib.parse import parse_qs
 import orjson
 
 from alder.common_errors import invalid
-from alder.conversion.documents import DOCUMENT_BYTES_MAX, PREFIX_BYTES, TruncatedDocument
+from alder.conversion.documents import (
+    DOCUMENT_BYTES_MAX,
+    PREFIX_BYTES,
+    SMALL_BYTES_MAX,
+    TruncatedDocument,
+)
 from alder.errors import AlderError
 from alder_server.gateways.intake.checks import LIMITS, refuse_constant
 
@@ -86,6 +91,8 @@ class AnyLayout:
     def end(self) -> list[Record]:
         """Returns the remaining documents."""
         if not self._is_lines:
+            if _is_one_small_object(self._held):
+                return [bytes(self._held.strip())]
             with suppress(AlderError, ValueError):
                 text = self._held.decode("utf-8-sig")
                 is_form = self._is_form(self._held)
@@ -130,6 +137,14 @@ def json_documents(text: str, allows_nan: bool = False) -> list[str]:
     except (ValueError, RecursionError) as error:
         raise invalid(f"the body is not valid JSON: {error}") from None
     return documents
+
+
+def _is_one_small_object(data: bytearray) -> bool:
+    """Recognizes the usual body of an application, at a fraction of the general parser's cost."""
+    try:
+        return len(data) <= SMALL_BYTES_MAX and type(orjson.loads(data)) is dict
+    except orjson.JSONDecodeError:
+        return False
 
 
 def _form_documents(text: str) -> list[str]:

@@ -29,7 +29,7 @@ _ENCODINGS: Final[Mapping[str, Encoding]] = {PROTOBUF: ProtobufEncoding(), JSON:
 async def _answer(signal: Signal, call: Call) -> None:
     name = call.request.headers.get(COLLECTION_HEADER, signal.collection)
     await check_may_append(call.backend, call.identity, name)
-    if (encoding := _ENCODINGS.get(media_type(call.request))) is None:
+    if (encoding := _ENCODINGS.get(media_type(call.headers))) is None:
         raise unsupported(f"unsupported Content-Type; send {PROTOBUF} or {JSON}")
     data = await call.data(REQUEST_BYTES_MAX)
     response = await export(
@@ -46,7 +46,7 @@ def _error_response(error: AlderError, request: Request) -> Response:
 def _encoded(
     message: Message, request: Request, status: int, headers: Mapping[str, str]
 ) -> Response:
-    if media_type(request) == PROTOBUF:
+    if media_type(request.headers) == PROTOBUF:
         return Response(message.SerializeToString(), status, headers, PROTOBUF)
     return json_response(MessageToDict(message), status, headers)
 

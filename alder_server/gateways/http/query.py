@@ -80,7 +80,7 @@ def format_of(named: str | None, accept: str | None) -> str:
 def body_members(call: Call, text: str, kinds: Mapping[str, str]) -> Mapping[str, Any]:
     """The members of a body that is a JSON object. Any other body is the member ``sql``."""
     # No statement begins with a brace, and curl's -d does not set a JSON content type.
-    is_object = media_type(call.request) == JSON or text.lstrip().startswith("{")
+    is_object = media_type(call.headers) == JSON or text.lstrip().startswith("{")
     return members(text, kinds) if is_object else {"sql": text}
 
 

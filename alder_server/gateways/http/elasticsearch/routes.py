@@ -1,11 +1,11 @@
 """Elasticsearch's routes, and the responses to what clients request before they write."""
 
+from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
 import orjson
 from starlette.convertors import StringConvertor, register_url_convertor
-from starlette.datastructures import Headers
 
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
@@ -49,7 +49,7 @@ class _Index(StringConvertor):
 register_url_convertor("index", _Index())
 
 
-def is_handshake(headers: Headers, needs_token: bool) -> bool:
+def is_handshake(headers: Mapping[str, str], needs_token: bool) -> bool:
     """True if a request for ``/`` wants the server's version rather than the web console.
 
     The console is public, so a request that lacks a needed token gets the console, not an error.
