@@ -123,7 +123,8 @@ class Site:
 
 
 def jwt_of(user: str, key: ECKey = _KEY, **claims: object) -> str:
-    usual = {**_CLAIMS, "sub": user, "roles": [user], "exp": int(time.time()) + 3600}
+    # Some tokens are made when the tests are collected, so they must outlast the longest run.
+    usual = {**_CLAIMS, "sub": user, "roles": [user], "exp": int(time.time()) + 7 * 86_400}
     return jwt.encode({"alg": "ES256"}, usual | claims, key)
 
 
