@@ -11,9 +11,11 @@ from typing import Final, cast
 from alder.v1 import common_pb2
 from alder_common.cluster.membership import Directory
 from alder_common.interfaces.tiers import LogClient
+from alder_common.processes.memory_allocator import give_back_after_bursts
 from alder_common.rpc.append_server import AppendServer
 from alder_common.rpc.append_socket import AppendListener
 from alder_common.rpc.wrapping import wrapped
+from alder_common.tasks.supervisor import Supervisor
 from alder_common.telemetry import metrics
 from alder_server.nodes.controller import lead
 from alder_server.nodes.metrics import samples_of, share_process_id
@@ -63,6 +65,10 @@ async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitSt
     if server.append_port:
         listen = f"{server.listen.rpartition(':')[0]}:{server.append_port}"
         await serve(stack, listen, {LOG: guarded[LOG]}, security.server())
+    # Other processes do this after a seal. This one would keep the buffers of a bulk load.
+    loops = Supervisor()
+    loops.supervise("returning free memory", give_back_after_bursts)
+    stack.push_async_callback(loops.close)
     stack.push_async_callback(controller.drain)
     return LOG_PROCESS
 

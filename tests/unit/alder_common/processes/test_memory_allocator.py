@@ -1,10 +1,13 @@
 """The memory allocator: threads share its memory, and what is free goes back to the system."""
 
+import asyncio
 import subprocess
 import sys
 
 import pytest
 from waiting import WAIT_S_MAX
+
+from alder_common.processes import memory_allocator
 
 SHARED = """
 import threading
@@ -60,3 +63,15 @@ def test_memory_is_shared_and_returned_to_the_system(program: str, said: str) ->
         check=False,
     )
     assert done.stdout.strip() == said, done.stderr
+
+
+def test_memory_is_given_back_once_after_each_burst_and_never_during_one(monkeypatch):
+    megabytes = [100, 100, 101, 150, 200, 201, 130, 131, 132, 160, 160, 155, 155]
+    left, given_at = list(megabytes), []
+    monkeypatch.setattr(memory_allocator, "_resident_bytes", lambda: left.pop(0) << 20)
+    monkeypatch.setattr(
+        memory_allocator, "give_back_memory", lambda: given_at.append(megabytes[-len(left) - 1])
+    )
+    with pytest.raises(IndexError):
+        asyncio.run(memory_allocator.give_back_after_bursts(0))
+    assert given_at == [201, 160]
