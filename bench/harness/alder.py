@@ -38,6 +38,7 @@ class Load:
     visible_s: float
     sealed_s: float
     rss_bytes_max: int
+    pss_bytes_max: int
 
 
 class Alder:
@@ -106,7 +107,7 @@ class Alder:
             await_rows(self.plain, collection, rows)
             visible_s = time.perf_counter() - begun
             sealed_s = visible_s + await_settled(self.plain, collection, SEAL_ROWS)
-        return Load(visible_s, sealed_s, peak.rss_bytes)
+        return Load(visible_s, sealed_s, peak.rss_bytes, peak.pss_bytes)
 
     def load_log(self, path: Path, rows: int, collection: str) -> Load:
         """Appends the file to the log, as `alder ingest` does."""
@@ -121,7 +122,7 @@ class Alder:
                 raise RuntimeError(f"{counted} of {rows} events are visible")
             visible_s = time.perf_counter() - begun
             sealed_s = visible_s + await_settled(self.plain, collection, SEAL_ROWS)
-        return Load(visible_s, sealed_s, peak.rss_bytes)
+        return Load(visible_s, sealed_s, peak.rss_bytes, peak.pss_bytes)
 
     def run_query(self, query: str) -> Rows:
         """Runs a JSONBench query with the cache of partials off."""

@@ -8,21 +8,22 @@ from typing import Final
 import psutil
 
 INTERVAL_S: Final = 0.1
+_PSS_STEP: Final = 1.02
 
 
 class Peak:
     """A context manager that samples the resident memory of a process and its descendants.
 
-    By default it sums RSS, which counts shared pages in each process and so is an upper bound. With
-    ``proportional`` it sums PSS, which counts them once but is slower to read.
+    ``rss_bytes`` counts shared pages in each process, and so is an upper bound. ``pss_bytes``
+    counts them once. Reading it is slow enough to disturb a load, so that happens only when RSS has
+    reached a peak 2 % above the last reading.
     """
 
-    def __init__(self, pid: int, proportional: bool = False) -> None:
-        self._proportional = proportional
+    def __init__(self, pid: int) -> None:
         self._root = psutil.Process(pid)
         self._over = threading.Event()
         self._thread = threading.Thread(target=self._sample, daemon=True)
-        self.rss_bytes = 0
+        self.rss_bytes = self.pss_bytes = 0
 
     def __enter__(self) -> "Peak":
         self._thread.start()
@@ -38,9 +39,13 @@ class Peak:
         self._thread.join()
 
     def _sample(self) -> None:
+        read_at_bytes = 0
         while not self._over.wait(INTERVAL_S):
             with contextlib.suppress(psutil.NoSuchProcess):
-                self.rss_bytes = max(self.rss_bytes, tree_rss_bytes(self._root, self._proportional))
+                self.rss_bytes = max(self.rss_bytes, tree_rss_bytes(self._root, False))
+                if self.rss_bytes > read_at_bytes * _PSS_STEP:
+                    self.pss_bytes = max(self.pss_bytes, tree_rss_bytes(self._root, True))
+                    read_at_bytes = self.rss_bytes
 
 
 def tree_rss_bytes(root: psutil.Process, proportional: bool) -> int:

@@ -143,10 +143,10 @@ def shared_memory(world: World) -> Row:
     with versions(world) as servers:
         memory = {}
         for name, alder in servers.items():
-            with Peak(alder.pid, proportional=True) as peak:
+            with Peak(alder.pid) as peak:
                 alder.load_file(world.file, events, COLLECTION)
                 _errors(row, clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S))
-            memory[name] = peak.rss_bytes / 1e9
+            memory[name] = peak.pss_bytes / 1e9
         ours = memory.pop(OURS)
         verdicts = [at_most("<= 1.3 x", ours, memory[OTHER], 1.3)] if memory else []
         row.compare("all server processes (PSS)", "GB", ours, memory, verdicts)

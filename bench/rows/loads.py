@@ -27,6 +27,7 @@ class Cost(NamedTuple):
     merged_s: float
     cpu_us_per_row: float
     peak_mb: float
+    peak_pss_mb: float
 
 
 def parquet(world: World) -> Row:
@@ -144,7 +145,8 @@ def load_cost(alder: Alder, files: Mapping[str, Path], counts: Mapping[str, int]
         visible_s = time.perf_counter()
         merged_s, cpu_s = _last_change(alder, [one for one in files if counts[one] >= SEAL_ROWS])
     cpu_us = (cpu_s - cpu_before_s) / sum(counts.values()) * 1e6
-    return Cost(visible_s - begun_s, merged_s - begun_s, cpu_us, peak.rss_bytes / 1e6)
+    megabytes = peak.rss_bytes / 1e6, peak.pss_bytes / 1e6
+    return Cost(visible_s - begun_s, merged_s - begun_s, cpu_us, *megabytes)
 
 
 def _last_change(alder: Alder, tables: list[str]) -> tuple[float, float]:

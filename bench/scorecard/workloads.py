@@ -57,11 +57,11 @@ def _load(alder: Alder, files: Files, turn: int) -> Samples:
     yield "rare-words: load until visible, s", cost.visible_s
     yield "rare-words: load until merged, s", cost.merged_s
     yield "rare-words: CPU per line, µs", cost.cpu_us_per_row
-    yield "load-memory: peak with log lines, MB", cost.peak_mb
+    yield "load-memory: peak with log lines, MB of PSS", cost.peak_pss_mb
     load = alder.load_log(files.events, EVENTS, COLLECTION)
     yield "load-json: through the log until visible, s", load.visible_s
     yield "load-json: until sealed, s", load.sealed_s
-    yield "load-memory: peak with JSON, MB", load.rss_bytes_max / 1e6
+    yield "load-memory: peak with JSON, MB of PSS", load.pss_bytes_max / 1e6
     cost = load_cost(alder, {TABLE: files.narrow}, {TABLE: NARROW_EVENTS})
     yield "narrow-events: CPU per event, µs", cost.cpu_us_per_row
     yield "disk-usage: JSON on the leaves, MB", alder.leaf_bytes(COLLECTION) / 1e6
@@ -94,7 +94,7 @@ def _dashboards(alder: Alder, files: Files, turn: int) -> Samples:
         raise RuntimeError(f"dashboard queries failed: {outcome.messages[:1]}")
     if turn:  # The first turn fills the caches.
         yield f"dashboards: {CLIENTS} clients, s per 1,000 queries", 1e3 / outcome.rate
-        yield "dashboards: peak memory, MB", peak.rss_bytes / 1e6
+        yield "dashboards: peak memory, MB of PSS", peak.pss_bytes / 1e6
 
 
 def _appends(alder: Alder, files: Files, turn: int) -> Samples:
