@@ -120,11 +120,13 @@ class Standalone:
     async def control_plane(self, stack: AsyncExitStack) -> tuple[Controller, EmbeddedLog]:
         """Starts the controller and its log."""
         settings = self.settings
-        if self.budget is not None:
-            self.budget.log()
-        return await control_plane(
+        started = await control_plane(
             stack, self.data, settings.controller, settings.log, storage=settings.storage
         )
+        # Only now, so that a server that is refused its directory prints nothing but the reason.
+        if self.budget is not None:
+            self.budget.log()
+        return started
 
     async def remove_former_tailers(self, controller: Controller, cluster: Cluster) -> None:
         """Removes the tailers of a run with more processes, which would be reported as down."""
