@@ -70,6 +70,7 @@ ROWS: Final = (
     "replaced-rows",
     "narrow-events",
     "selective-queries",
+    "query-forms",
     "postgres-source",
     "object-storage",
     "object-storage-ingest",
@@ -172,13 +173,24 @@ class Options:
     sparse_events: int = _size(
         20_000, "events in `sparse-fields`, which also loads ten times as many"
     )
+    form_events: int = _size(500_000, "events in `query-forms`, with a tenant for each 500")
+    forms: int = _size(60, "generated forms in `query-forms`")
+    form_seed: int = _size(1, "seed of those forms and of their values")
+    form_runs: int = _size(15, "timed runs of each form, on each protocol and size")
+    form_growth: int = _size(10, "how many times larger the second data set is; 1 leaves it out")
+    form_tenants: int = _size(1_000, "the most tenants that are compared with 2; 0 leaves that out")
+    single_changes: bool = _size(
+        False, "in `query-forms`, run the forms that differ from the base form in one choice"
+    )
     data_seed: int = _size(1, "seed of the tables of the ad-hoc rows except `joins`")
     literal_seed: int = _size(
         1, "seed of the literals in the statements of the ad-hoc rows except `joins`"
     )
-    statements: str = _size("", "statements to run in the ad-hoc rows, such as top_pages,rereads")
+    statements: str = _size(
+        "", "statements of the ad-hoc rows, or forms, to run, such as top_pages,rereads"
+    )
     each_statement: bool = _size(
-        False, "print the times of each statement of the ad-hoc rows, by ratio"
+        False, "print the times of each statement of the ad-hoc rows, or form, by ratio"
     )
     restart_each: bool = _size(
         False, "restart before each statement of the ad-hoc rows, not only once"
@@ -225,6 +237,9 @@ SHORT: Final = Options(
     storage_s=10.0,
     narrow_events=100_000,
     sparse_events=1_000,
+    form_events=10_000,
+    forms=24,
+    form_runs=5,
     scan_tpch_scale=0.01,
 )
 """Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""

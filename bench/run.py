@@ -25,6 +25,7 @@ from bench.rows import (
     clients,
     decoding,
     explore,
+    forms,
     freshness,
     groups,
     ingest,
@@ -112,6 +113,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "object-storage-ingest": storage.keyed_ingest,
     "narrow-events": narrow.narrow_events,
     "selective-queries": selective.selective_queries,
+    "query-forms": forms.query_forms,
 }
 """The rows in run order. Rows that modify the shared collections follow those that only read."""
 
