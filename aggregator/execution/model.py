@@ -103,6 +103,8 @@ class Run:
     """The plan is for a subscription, which runs it over changed rows if it can."""
     now_us: int | None = None
     """The value of now(); None for the current time."""
+    shape_id: int = 0
+    """Equal for statements that differ only in their values; set when the statement is planned."""
     inserted: query_pb2.Inserted | None = None
     """What an INSERT has stored, if later queries wait for its rows by themselves."""
 

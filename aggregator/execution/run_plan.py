@@ -287,6 +287,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         latest=_reads_latest(run, read),
         all_stored=_reads_stored(run, read),
         query_id=run.query_id,
+        shape_id=run.shape_id,
         user=IDENTITY.get().user,
         traceparent=TRACEPARENT.get(),
         memory_bytes_max=memory_quota_bytes(),

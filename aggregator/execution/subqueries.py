@@ -78,6 +78,7 @@ class Subqueries:
 
     async def _plan(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True) -> Plan:
         """Plans a statement, after fetching the spellings and text statistics that it needs."""
+        run.shape_id = statement.shape.id
         texts: Statistics = {}
         fetched: frozenset[StringPath] = frozenset()
         while True:

@@ -4,7 +4,6 @@ If a leaf fails, the call fails with the name and the shards of that leaf, so no
 partial (invariant I5). The total bytes that a query gathers from all leaves are limited.
 """
 
-import re
 import time
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
@@ -37,6 +36,7 @@ from alder.common_errors import over_memory, unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import Take
+from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
 from alder_common.sql import integer_widths
 from alder_common.sql.inner_strings import merged_for, structure_path
@@ -44,8 +44,6 @@ from alder_common.sql.spellings import NONE
 
 LATE_SHARE: Final = 1 / 3
 """After this fraction of its timeout, a fragment request counts as late and can be hedged."""
-_LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
-_KIND_CHARACTERS_MAX: Final = 1_000
 _SHARD: Final = attrgetter("shard")
 _ROWS_SCANNED: Final = attrgetter("rows_scanned")
 _SEVERITY: Final = {
@@ -263,7 +261,7 @@ class Scatter:
         joined_shards = {} if joined is None else joined.collection.shards_by_leaf()
         routed = route.collection.shards_by_leaf()
         by_leaf = {key: one for key, one in routed.items() if leaves is None or key in leaves}
-        kind = _kind(request) if route.replicas else None
+        kind = kind_of(request) if route.replicas else None
         begin_s = time.monotonic()
         taken = dict.fromkeys(by_leaf, 0)
 
@@ -366,16 +364,6 @@ class Scatter:
         )
         checks.sort(key=lambda one: (one.shard, one.path, _SEVERITY.get(one.verdict, 0)))
         return list({(one.shard, one.path): one for one in checks}.values())
-
-
-def _kind(request: leaf_pb2.FragmentRequest) -> Hashable:
-    """Returns the key under which a request's latency is tracked, to decide when to hedge it.
-
-    Fragments that differ only in literals have the same key.
-    """
-    fragment = request.fragment
-    shape = _LITERAL.sub("?", fragment.sql[:_KIND_CHARACTERS_MAX])
-    return request.collection_id, shape, tuple(one.path for one in fragment.columns)
 
 
 def _is_unchecked(request: leaf_pb2.FragmentRequest, trailer: leaf_pb2.FragmentTrailer) -> bool:

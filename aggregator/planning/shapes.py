@@ -39,16 +39,19 @@ from alder_common.syntax.nodes import (
 )
 
 VALUES_MAX: Final = 10_000
+_NAMING_FIELDS: Final = "name", "names", "operator", "kind"
 
 
 @dataclass(frozen=True, slots=True)
 class Shape:
     """A statement with a placeholder for each of its ``values``: literals or parameters.
 
-    Equal shapes have the same ``key``. ``size``: roughly the bytes that the tree needs.
+    Equal shapes have the same ``key``. ``id`` also ignores the literals that remain in the tree, so
+    it only predicts costs. ``size``: roughly the bytes that the tree needs.
     """
 
     key: bytes
+    id: int
     node: Query
     values: tuple[Expression, ...]
     size: int
@@ -69,7 +72,17 @@ def build_shape(query: Query) -> Shape:
         node, values = query, []
     # Unlike its SQL, this has all that the tree says, such as barriers and name bindings.
     text = repr(node).encode()
-    return Shape(blake2b(text, digest_size=32).digest(), node, tuple(values), len(text))
+    key = blake2b(text, digest_size=32).digest()
+    return Shape(key, _compute_id(node), node, tuple(values), len(text))
+
+
+def _compute_id(query: Query) -> int:
+    outline = [
+        (type(node).__name__, *[getattr(node, name, "") for name in _NAMING_FIELDS])
+        for node in tree.walk(query)
+        if not isinstance(node, Constant | Parameter | Placeholder)
+    ]
+    return int.from_bytes(blake2b(repr(outline).encode(), digest_size=8).digest())
 
 
 def find_misfits(nodes: Sequence[Node], field_of: FieldOf) -> frozenset[int]:

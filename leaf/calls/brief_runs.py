@@ -6,13 +6,13 @@ announced nothing, and read the same segments, whose metadata is therefore cache
 long work there, it starts again on a thread.
 """
 
-import re
 import time
 from collections.abc import Callable, Hashable, Iterable
 from functools import partial
 from typing import Final, TypeVar
 
 from alder.v1 import leaf_pb2
+from alder_common.fragments.request_kinds import kind_of
 from alder_common.tasks.lanes import Workers
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.node.threads import in_turn
@@ -23,7 +23,6 @@ T = TypeVar("T")
 BRIEF_S: Final = 0.01
 _KINDS_MAX: Final = 1 << 10
 _SQL_CHARACTERS_MAX: Final = 4_000
-_LITERAL: Final = re.compile(r"'[^']*'|\b\d+")
 
 
 class BriefRuns:
@@ -36,16 +35,15 @@ class BriefRuns:
     async def run(
         self,
         call: Callable[[Cancellation], T],
-        fragment: leaf_pb2.Fragment,
+        request: leaf_pb2.FragmentRequest,
         views: Iterable[ShardView],
         timeout_s: float | None,
     ) -> T:
         """Runs a read-only call for a fragment. Raises AlderError(DEADLINE), and its errors."""
-        sql = fragment.sql
-        if len(sql) > _SQL_CHARACTERS_MAX or fragment.inputs or fragment.key_filters:
+        fragment = request.fragment
+        if len(fragment.sql) > _SQL_CHARACTERS_MAX or fragment.inputs or fragment.key_filters:
             return await in_turn(self._workers, call, timeout_s)
-        paths = [one.path for one in fragment.columns]
-        kind = _LITERAL.sub("", sql), *paths, *[id(one.segments) for one in views]
+        kind = kind_of(request), *[id(one.segments) for one in views]
         if kind in self._brief:
             try:
                 return self._timed(kind, call, Cancellation(brief=True))

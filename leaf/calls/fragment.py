@@ -316,7 +316,7 @@ class FragmentCalls:
                 )
                 return respond(result, started_s), result
 
-        response, result = await self._runs.run(answer, fragment, views.values(), timeout_s)
+        response, result = await self._runs.run(answer, request, views.values(), timeout_s)
         cached.offer(result)
         self._tables.offer(request, list(views.values()), result)
         if result.build is not None:

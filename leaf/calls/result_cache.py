@@ -120,6 +120,7 @@ def _key(request: leaf_pb2.FragmentRequest) -> bytes:
     shared = leaf_pb2.FragmentRequest()
     shared.CopyFrom(request)
     shared.ClearField("at")
+    shared.ClearField("shape_id")
     shared.query_id = shared.traceparent = shared.user = ""
     return shared.SerializeToString()
 

@@ -9,6 +9,7 @@ import pytest
 import volume
 from asked_shard import asked_shard, fragment_of
 
+from alder.v1 import leaf_pb2
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.tasks.lanes import Workers
 from leaf.calls.brief_runs import BriefRuns
@@ -24,7 +25,7 @@ def asked(tmp_path, with_page_loops):
         yield shard
 
 
-def places(asked, statements, limit_s=60):
+def places(asked, statements, limit_s=60, shape_id=1):
     """For each statement, its number of rows and where it has been started."""
     workers = Workers(1, "test")
     runs, loop_thread = BriefRuns(workers, limit_s), threading.get_ident()
@@ -39,7 +40,8 @@ def places(asked, statements, limit_s=60):
             mode = FragmentMode()
             return run_fragment(views, fragment, None, False, asked.tools, cancellation, mode)
 
-        return len((await runs.run(call, fragment, views.values(), None)).table), *started
+        request = leaf_pb2.FragmentRequest(fragment=fragment, shape_id=shape_id)
+        return len((await runs.run(call, request, views.values(), None)).table), *started
 
     async def run_all():
         return [await run(one) for one in statements]
@@ -58,6 +60,11 @@ def test_a_kind_moves_to_the_loop_and_back_when_it_has_many_rows(asked):
         (10, "thread"),
         (10, "loop"),
     ]
+
+
+def test_requests_of_an_older_aggregator_are_of_one_kind_if_their_sql_is_equal(asked):
+    statements = [f"select n from c where word = '{one}'" for one in ("w4", "w8", "w4")]
+    assert places(asked, statements, shape_id=0) == [(10, "thread"), (10, "thread"), (10, "loop")]
 
 
 def test_new_segments_are_first_read_on_a_thread(asked):
