@@ -27,7 +27,7 @@ async def checked_trees(queries: Queries, run: Run) -> list[Query]:
     """The syntax trees of a query and of its views. Raises AlderError if no alert may run it."""
     await queries.authorize(run)
     parsed = await queries.statement(run.sql)
-    if parsed.statement.parameters:
+    if parsed.parameters:
         raise invalid("an alert can't have parameters; write their values into its query")
     views = (await queries.views(parsed.tables)).values()
     statements = [parsed, *[await queries.statement(view.version.sql) for view in views]]

@@ -1,9 +1,10 @@
 """Commands for saved queries: CREATE QUERY, EXECUTE and SHOW SAVED QUERIES.
 
-The arguments of EXECUTE are parsed by DuckDB's parser and then passed as request parameters. So an
-argument is never inserted into a statement as SQL text.
+The arguments of EXECUTE are parsed and then passed as request parameters. So an argument is never
+inserted into a statement as SQL text.
 """
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -42,6 +43,10 @@ _CREATE_FORM: Final = (
 )
 _EXECUTE_FORM: Final = "EXECUTE NAME(VALUE, ...) or EXECUTE NAME(PARAMETER := VALUE, ...)"
 _DAY_US: Final = 86_400_000_000
+_PLAIN_ARGUMENT: Final = re.compile(
+    r" *(?:([a-z_]\w*) *:= *)?(?:'((?:[^']|'')*+)'|(-?[1-9]\d{0,17}|0)) *(?:,(?= *\S)|\Z)", re.ASCII
+)
+_PLAIN_CHARACTERS_MAX: Final = 1_024
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +67,7 @@ class CreateQuery:
         """Returns one row with the name and the new version number."""
         parameters = await server.queries.with_evaluator(self._parameters)
         statement = await server.queries.statement(self.sql)
-        self._check_parameters([one.name for one in parameters], statement.statement.parameters)
+        self._check_parameters([one.name for one in parameters], statement.parameters)
         sql = await server.queries.in_planner(partial(with_explicit_user, self.sql))
         version = await self._checked(run, server, Version(0, sql, (), tuple(parameters)))
         return await self.creation.define(run, server, version)
@@ -139,18 +144,24 @@ class Execute:
         snapshot = server.follower.snapshot
         if not privileges.may_query(run.rights, tables, snapshot):
             run.rights = privileges.lender(query, version, tables, snapshot)
-            await server.queries.in_planner(lambda: barriers.check_searches(parsed.statement.node))
+            if parsed.calls_search:
+                await server.queries.in_planner(
+                    lambda: barriers.check_searches(parsed.statement.node)
+                )
             run.borrow_from(query.name)
 
-        def bound(evaluator: Evaluator) -> list[query_pb2.Parameter]:
-            literals = _arguments(self.arguments)
-            written = [_value(evaluator, literal, name) for name, literal in literals]
-            return _fill_defaults(evaluator, query, version, [*self.parameters, *written])
+        def read(evaluator: Evaluator) -> list[query_pb2.Parameter]:
+            return [
+                _value(evaluator, literal, name) for name, literal in _arguments(self.arguments)
+            ]
 
+        if (written := _read_plain_arguments(self.arguments)) is None:
+            written = await server.queries.with_evaluator(read)
+        values = await _fill_defaults(server, query, version, [*self.parameters, *written])
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         del request.parameters[:]
-        request.parameters.extend(await server.queries.with_evaluator(bound))
+        request.parameters.extend(values)
         run.sql, run.request, run.version = version.sql, request, version
         run.unbound = [] if version.is_bound else [(query.name, version)]
 
@@ -264,6 +275,21 @@ def _parameter_name(expression: Expression) -> str:
     return parts[0]
 
 
+def _read_plain_arguments(text: str) -> list[query_pb2.Parameter] | None:
+    """Reads a list of strings and integers without DuckDB's parser; None for any other text."""
+    if len(text) > _PLAIN_CHARACTERS_MAX or not text.isprintable():
+        return None
+    values, position = list[query_pb2.Parameter](), 0
+    while match := _PLAIN_ARGUMENT.match(text, position):
+        (name, string, integer), position = match.groups(""), match.end()
+        if integer:
+            values.append(query_pb2.Parameter(name=name, decimal_value=integer))
+        else:
+            values.append(query_pb2.Parameter(name=name, string_value=string.replace("''", "'")))
+    mixes_names = len({bool(value.name) for value in values}) > 1
+    return None if mixes_names or position < len(text) else values
+
+
 def _arguments(text: str) -> list[tuple[str, Expression]]:
     """Parses an argument list into (name, expression) pairs. An unnamed argument has name "".
 
@@ -327,8 +353,8 @@ def _default(evaluator: Evaluator, sql: str, name: str) -> query_pb2.Parameter:
     return _value(evaluator, parse_expression(sql), name)
 
 
-def _fill_defaults(
-    evaluator: Evaluator, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
+async def _fill_defaults(
+    server: Server, query: Definition, version: Version, given: Sequence[query_pb2.Parameter]
 ) -> list[query_pb2.Parameter]:
     """Returns a value for each parameter of a saved query: the given value, or else the default.
 
@@ -355,7 +381,11 @@ def _fill_defaults(
         values[name].name = name
     for entry in version.parameters:
         if entry.name not in values and entry.default_sql is not None:
-            values[entry.name] = _default(evaluator, entry.default_sql, entry.name)
+            evaluate = partial(_default, sql=entry.default_sql, name=entry.name)
+            [values[entry.name]] = _read_plain_arguments(entry.default_sql) or [
+                await server.queries.with_evaluator(evaluate)
+            ]
+            values[entry.name].name = entry.name
     missing = [name for name in names if name not in values]
     if missing:
         raise invalid(

@@ -47,7 +47,7 @@ class CreateView:
         """Returns one row with the name and the new version number."""
         run.sql = self.sql
         statement = await server.queries.statement(self.sql)
-        if statement.statement.parameters:
+        if statement.parameters:
             raise invalid("a view can't have parameters; use CREATE QUERY instead")
         sql = await server.queries.in_planner(partial(with_explicit_user, self.sql))
         version, schema = await server.queries.bound(run, Version(0, sql, self.columns))

@@ -61,10 +61,8 @@ class Subqueries:
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.ClearField("parameters")
-        request.parameters.extend(
-            parameters.only(run.request.parameters, values_query.statement.parameters)
-        )
-        sql = values_query.statement.sql
+        request.parameters.extend(parameters.only(run.request.parameters, values_query.parameters))
+        sql = values_query.sql
         inner = Run(
             run.query_id, request, sql, run.deadline_s, coverage=run.coverage, lent_by=run.lent_by
         )

@@ -11,10 +11,12 @@ from fractions import Fraction
 from math import ceil, floor, isfinite
 from typing import Final
 
+from aggregator.planning.clock_times import ClockTime, read_clock_time
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import Instant, TextTime
 from aggregator.statement.names import Field
 from aggregator.statement.parameters import timestamp_literal
+from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from alder.errors import AlderError
 from alder_common.syntax import tree
@@ -37,7 +39,8 @@ _CHEAP: Final = re.compile(
     r"|time_bucket|date_add|add|subtract|timezone|strptime|trunc|floor|ceil|round|least|greatest"
 )
 """The functions that planning may evaluate, because it has no deadline."""
-_ROUNDING: Final[dict[str, tuple[Callable[[Fraction], int], Callable[[Fraction], int]]]] = {
+_Rounding = Callable[[Fraction], int]
+_ROUNDING: Final[dict[str, tuple[_Rounding, _Rounding]]] = {
     "<": (ceil, floor),
     "<=": (floor, ceil),
     ">": (floor, ceil),
@@ -64,6 +67,11 @@ _TYPED_LOCAL_TIME: Final = (
 """Local times are in the order of their instants, except around a change of the zone's offset."""
 _TYPED_LOCAL: Final = {"DATE": _TYPED_LOCAL_DAY, "TIMESTAMP": _TYPED_LOCAL_TIME}
 _TYPED_NUMBER: Final = "typeof(a0) || ':' || CAST(a0 AS VARCHAR)"
+_MONTHS: Final = "CAST(12 * datepart('year', a0) + datepart('month', a0) AS INTEGER)"
+_TYPED_INTERVAL: Final = (
+    f"typeof(a0) || ':' || {_MONTHS} || ':' || "
+    f"epoch_us(TIMESTAMP '1970-01-01' + (a0 - to_months({_MONTHS})))"
+)
 
 
 class Folding:
@@ -77,22 +85,34 @@ class Folding:
 
     def fold_constants(self, root: Query) -> Query:
         """The tree with literals in all comparisons that allow it."""
+        return _replace_compared(root, self._literal)
 
-        def fold(node: Expression) -> Expression:
-            if isinstance(node, Comparison) and node.operator in _ROUNDING:
-                on_right, on_left = _ROUNDING[node.operator]
-                left = self._literal(node.right, node.left, on_left)
-                node = node.replace(left=left, right=self._literal(node.left, node.right, on_right))
-            elif isinstance(node, Between):
-                low = self._literal(node.value, node.low, ceil)
-                node = node.replace(low=low, high=self._literal(node.value, node.high, floor))
-            return tree.map_operands(node, fold)
+    def take_clock_times(self, root: Query, first: int) -> tuple[Query, dict[int, ClockTime]]:
+        """Puts placeholders, numbered from ``first``, for the compared times that follow now()."""
+        times: dict[Expression, ClockTime | None] = {}
 
-        return tree.map_operands(root, fold)
+        def take(column: Expression, node: Expression, _: _Rounding) -> Expression:
+            if self._type_of(column) != "TIMESTAMP":
+                return node
+            key = tree.identity(node)
+            if key not in times and len(times) < FOLDED_MAX:
+                times[key] = read_clock_time(node, self._interval_of)
+            return Placeholder(first + [*times].index(key), "TIMESTAMP") if times.get(key) else node
 
-    def _literal(
-        self, column: Expression, node: Expression, rounded: Callable[[Fraction], int]
-    ) -> Expression:
+        root = _replace_compared(root, take)
+        return root, {at: time for at, time in enumerate(times.values(), first) if time}
+
+    def _interval_of(self, node: Expression) -> tuple[int, int] | None:
+        if not _is_cheap(node):
+            return None
+        try:
+            found = self._evaluator.constant_text(fill_template(_TYPED_INTERVAL, node))
+        except AlderError:
+            return None
+        kind, *parts = (found or "").split(":")
+        return (int(parts[0]), int(parts[1])) if kind == "INTERVAL" else None
+
+    def _literal(self, column: Expression, node: Expression, rounded: _Rounding) -> Expression:
         """The literal for a value that is compared with a column, or else the value itself."""
         if not self._can_evaluate(column, node):
             return node
@@ -148,6 +168,24 @@ class Folding:
     def _can_evaluate(self, column: Expression, value: Expression) -> bool:
         sql_type = self._type_of(column)
         return bool(sql_type) and not _is_literal(value, sql_type) and _is_cheap(value)
+
+
+def _replace_compared(
+    root: Query, change: Callable[[Expression, Expression, _Rounding], Expression]
+) -> Query:
+    """Replaces each operand of a comparison. ``change`` first gets the other operand."""
+
+    def visit(node: Expression) -> Expression:
+        if isinstance(node, Comparison) and node.operator in _ROUNDING:
+            on_right, on_left = _ROUNDING[node.operator]
+            left = change(node.right, node.left, on_left)
+            node = node.replace(left=left, right=change(node.left, node.right, on_right))
+        elif isinstance(node, Between):
+            low = change(node.value, node.low, ceil)
+            node = node.replace(low=low, high=change(node.value, node.high, floor))
+        return tree.map_operands(node, visit)
+
+    return tree.map_operands(root, visit)
 
 
 def _is_literal(node: Expression, sql_type: str) -> bool:

@@ -12,21 +12,29 @@ from typing import Final, NamedTuple
 
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
-from aggregator.planning import join_strategy, shapes
+from aggregator.planning import join_strategy, plan_templates, shapes
+from aggregator.planning.clock_times import NOW_US_MAX, ClockTime
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inline_subqueries
-from aggregator.planning.plan_templates import Fillings, compile_template
+from aggregator.planning.plan_templates import PlanTemplate
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.shapes import Role
 from aggregator.planning.statement_cache import ParsedStatement
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
-from aggregator.statement import parameters, placeholders, reader_values, security
+from aggregator.statement import parameters, placeholders, reader_values, search_marks, security
 from aggregator.statement.assumptions import Assumptions, KnownSpellings, StringPath
 from aggregator.statement.bounded_functions import BOUNDED, limit_sizes
 from aggregator.statement.names import Names
-from aggregator.statement.placeholders import COLUMN_TYPES, Filling, Placeholder
+from aggregator.statement.placeholders import (
+    COLUMN_TYPES,
+    Filling,
+    Fillings,
+    ValuesNeeded,
+)
 from aggregator.statement.table_name import AsOf, TableName
+from aggregator.statement.words import WordTest
 from alder.catalog.model import Collection
 from alder.common_errors import unsupported
 from alder.errors import AlderError
@@ -35,8 +43,8 @@ from alder.v1 import query_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
 from alder_common.sql.zone_names import checked_zone
-from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression, Function, Node, Parameter, Query
+from alder_common.syntax import masking, tree
+from alder_common.syntax.nodes import ColumnRef, Expression, Function, Node, Parameter, Query
 from alder_common.syntax.parsing import SQL_BYTES_MAX
 
 PLANS_MAX: Final = 256
@@ -68,7 +76,8 @@ class Missing:
 class _PlanRequest:
     """The inputs for building one plan.
 
-    ``given``: the value of each parameter, by name.
+    ``given``: the value of each parameter, by name. ``user``: what a bare ``current_user`` means.
+    ``shares_clock``: placeholders may stand for the times that follow from ``now_us``.
     """
 
     parsed: ParsedStatement
@@ -81,7 +90,9 @@ class _PlanRequest:
     zone: str
     joins_on_leaves: bool
     incremental: bool
-    now_us: int | None
+    now_us: int
+    shares_clock: bool
+    user: reader_values.Value
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -106,10 +117,10 @@ class _Guess:
     """A plan that holds only if the strings at ``paths`` turn out to have no spellings."""
 
     paths: frozenset[StringPath]
-    fill: Callable[[Fillings], Plan]
+    template: PlanTemplate
 
 
-_Outcome = Callable[[Fillings], Plan] | _Guess | Missing | frozenset[int]
+_Outcome = PlanTemplate | _Guess | Missing | frozenset[int]
 """A plan for any values of its placeholders, what must be fetched, or the misfit placeholders."""
 
 
@@ -138,7 +149,7 @@ class PlanCache:
                 "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)"
             )
         zone = checked_zone(request.time_zone)
-        given = parameters.literals(parsed.statement, request.parameters, bool(zone))
+        given = parameters.literals(parsed.parameters, request.parameters, bool(zone))
         fixed = security.with_fixed_clock(parsed.statement.node, self._wall_clock_us(), bool(zone))
         return parameters.fill_parameters(fixed, given)
 
@@ -161,7 +172,7 @@ class PlanCache:
         """
         zone = checked_zone(request.time_zone)
         is_large = sum(map(query_pb2.Parameter.ByteSize, request.parameters)) > VALUES_BYTES_MAX
-        convert = partial(parameters.literals, parsed.statement, request.parameters, bool(zone))
+        convert = partial(parameters.literals, parsed.parameters, request.parameters, bool(zone))
         given = await self._threads.run(convert) if is_large else convert()
         _, versions, distributions, layouts = self._tables(collections, states)
         # Text statistics make the score of each row depend on all others.
@@ -169,6 +180,7 @@ class PlanCache:
         if incremental:
             distributions = dict.fromkeys(collections, Distribution(incremental=True))
             layouts = None
+        now_us = self._wall_clock_us() if now_us is None else now_us
         spec = _PlanRequest(
             parsed,
             request.plan_class,
@@ -181,12 +193,13 @@ class PlanCache:
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
             incremental,
             now_us,
+            not zone and 0 <= now_us < NOW_US_MAX,
+            dict(parsed.reader).get(reader_values.BARE_USER),
         )
         values = [
-            given[value.name] if isinstance(value, Parameter) else value
-            for value in parsed.shape.values
+            given[value.name] if isinstance(value, Parameter) else value for value in parsed.values
         ]
-        fillings = {} if is_large or parsed.reads_clock else _describe_values(values, zone)
+        fillings = {} if is_large else _describe_values(values, parsed.shape.roles, zone)
         rest = (
             parsed.shape.key,
             tuple([given[name] for name in parsed.other_parameters]),
@@ -195,7 +208,8 @@ class PlanCache:
             spec.joins_on_leaves,
             incremental,
             parsed.accelerated,
-            parsed.reader,
+            spec.shares_clock,
+            spec.user,
             versions,
             frozenset(texts.items()),
             layouts,
@@ -217,12 +231,12 @@ class PlanCache:
                 if None in found:
                     return Missing(spellings=outcome.paths)
                 if not any(found):
-                    return outcome.fill(fillings)
+                    return outcome.template.fill(fillings, now_us)
                 self._plans.remove(key)
             elif isinstance(outcome, frozenset):
                 fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
             else:
-                return outcome if isinstance(outcome, Missing) else outcome(fillings)
+                return outcome if isinstance(outcome, Missing) else outcome.fill(fillings, now_us)
 
     def _tables(
         self, collections: Mapping[str, Collection], states: Mapping[int, State]
@@ -243,33 +257,50 @@ class PlanCache:
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
         assumptions = Assumptions(spec.known_spellings())
+        roles = {at: spec.parsed.shape.roles[at] for at in fillings}
         try:
             with self._threads.evaluator.in_zone(spec.zone):
                 bound = self._bind(spec, fillings, assumptions)
                 statistics = tuple(dict.fromkeys(bound.bindings.missing_statistics))
                 nodes, missing = tree.walk(bound.node), frozenset(assumptions.missing)
-                reads_clock = security.reads_clock(nodes)
+                misfits = _find_misfits(bound, nodes, roles)
+                if misfits and statistics:  # These may be about the marks of search words.
+                    return misfits, not missing
+                reads_clock, times = security.reads_clock(nodes), dict[int, ClockTime]()
+                if reads_clock and spec.shares_clock:
+                    bound, times = self._take_clock_times(bound, len(spec.parsed.values))
+                    nodes, reads_clock = tree.walk(bound.node), not times
                 if statistics or assumptions.needs_missing or (missing and reads_clock):
                     # Fetching spellings may leave the key as it is.
                     return Missing(statistics, missing), not missing
-                misfits = shapes.find_misfits(nodes, bound.bindings.field_of)
                 if fillings and (misfits or reads_clock):
                     return frozenset(fillings) if reads_clock else misfits, not missing
                 plan = self._build_plan(spec, bound, nodes, reads_clock)
-                fill = compile_template(plan) if fillings else lambda _: plan
-                return _Guess(missing, fill) if missing else fill, not reads_clock
+                template = PlanTemplate(plan, roles, times)
+                return _Guess(missing, template) if missing else template, not reads_clock
         except AlderError as error:
+            needed = error.numbers if isinstance(error, ValuesNeeded) else None
             if fillings:  # The error may be about a placeholder, and must quote the real values.
-                return frozenset(fillings), not assumptions.missing
+                return needed or frozenset(fillings), not assumptions.missing
+            if spec.shares_clock and (needed is not None or masking.SECRET in error.message):
+                return self._build(replace(spec, shares_clock=False), fillings)
             if paths := frozenset({*assumptions.used, *assumptions.missing}):
                 return Missing(spellings=paths, error=error), False
             raise
 
+    def _take_clock_times(self, bound: Bound, first: int) -> tuple[Bound, dict[int, ClockTime]]:
+        """Replaces all uses of the clock by placeholders, or none if some can't be replaced."""
+        folding = Folding(bound.bindings.field_of, self._threads.evaluator)
+        node, times = folding.take_clock_times(bound.node, first)
+        if security.reads_clock(tree.walk(node)):
+            return bound, {}
+        return replace(bound, node=node), times
+
     def _bind(self, spec: _PlanRequest, fillings: Fillings, assumptions: Assumptions) -> Bound:
         parsed, as_written = spec.parsed, spec.plan_class == PlanClass.GATHER
         values = [
-            Placeholder(at, fillings[at].kind) if at in fillings else value
-            for at, value in enumerate(parsed.shape.values)
+            plan_templates.build_mark(at, role, fillings[at].kind) if at in fillings else value
+            for at, (role, value) in enumerate(zip(parsed.shape.roles, parsed.values, strict=True))
         ]
         names = {
             name: self._names_of(one, spec.states[one.collection_id].schema, _reads_changes(name))
@@ -277,13 +308,13 @@ class PlanCache:
         }
         bound = bind(
             parameters.fill_parameters(parsed.shape.fill(values), spec.given),
-            parsed.statement.sql,
+            parsed.sql,
             names,
             self._threads.evaluator,
             spec.texts,
             assumptions,
             not as_written,
-            dict(parsed.reader).get(reader_values.BARE_USER),
+            spec.user,
         )
         return (
             bound if as_written else inline_subqueries(bound, below_groups=not parsed.accelerated)
@@ -295,7 +326,7 @@ class PlanCache:
         """``nodes`` are all of the statement's. They show which rewrites have anything to do."""
         node, bindings, now_us = bound.node, bound.bindings, None
         if reads_clock:
-            now_us = self._wall_clock_us() if spec.now_us is None else spec.now_us
+            now_us = spec.now_us
             node = security.with_fixed_clock(node, now_us, bool(spec.zone))
         folding = Folding(bindings.field_of, self._threads.evaluator)
         if reads_clock or any(map(folding.may_fold, nodes)):
@@ -337,16 +368,42 @@ class PlanCache:
         return found[1]
 
 
-def _describe_values(values: Sequence[Expression], zone: str) -> dict[int, Filling]:
+def _find_misfits(bound: Bound, nodes: Sequence[Node], roles: Mapping[int, Role]) -> frozenset[int]:
+    """The values on which the plan of a statement may depend, although it was bound with marks."""
+    unfit: set[Role] = set()
+    if Role.LIMIT in roles.values() and plan_templates.has_other_row_counts(bound.node):
+        unfit |= {Role.LIMIT, Role.OFFSET}
+    if Role.SEARCH in roles.values():
+        tests = [node for node in nodes if isinstance(node, WordTest) and node.is_marked]
+        # The function `score` depends on how often the words occur.
+        has_score = bound.bindings.statistics or bound.bindings.missing_statistics
+        if has_score or not all(isinstance(test.subjects[0], ColumnRef) for test in tests):
+            unfit.add(Role.SEARCH)
+    misfits = shapes.find_misfits(nodes, bound.bindings.field_of)
+    return misfits.union(at for at, role in roles.items() if role in unfit)
+
+
+def _describe_values(
+    values: Sequence[Expression], roles: Sequence[Role], zone: str
+) -> dict[int, Filling]:
     """The values that placeholders can stand for, by their position."""
-    described = {value: placeholders.describe_value(value) for value in set(values)}
-    fillings = {
-        at: filling
-        for at, value in enumerate(values)
-        # Under a time zone, times are converted while they are bound.
-        if (filling := described[value])
-        and not (zone and "TIMESTAMP" in COLUMN_TYPES[filling.kind])
-    }
+    described: dict[Expression, Filling | None] = {}
+    fillings, row_counts = {}, {}
+    for at, (value, role) in enumerate(zip(values, roles, strict=True)):
+        if role is Role.COMPARED:
+            if value not in described:
+                described[value] = placeholders.describe_value(value)
+            filling = described[value]
+            # Under a time zone, times are converted while they are bound.
+            if filling and not (zone and "TIMESTAMP" in COLUMN_TYPES[filling.kind]):
+                fillings[at] = filling
+        elif role is Role.SEARCH:
+            if filling := search_marks.describe_search(value):
+                fillings[at] = filling
+        elif role is not Role.OTHER:
+            row_counts[at] = placeholders.describe_row_count(value, least=role is Role.LIMIT)
+    if all(row_counts.values()):  # The planner adds the two, so it needs marks for both or none.
+        fillings |= {at: filling for at, filling in row_counts.items() if filling}
     # A statement can repeat a parameter, and values are filled in on the event loop.
     return fillings if sum([len(one.sql) for one in fillings.values()]) <= SQL_BYTES_MAX else {}
 

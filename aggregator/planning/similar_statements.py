@@ -1,4 +1,4 @@
-"""Recognizes a text that differs from a parsed one only in the values of its WHERE.
+"""Recognizes a text that differs from a parsed one only in the values of its shape.
 
 This needs no second SQL lexer. A literal may vary only if DuckDB's parser has found exactly that
 literal at that offset, and every other character of the two texts must be equal.
@@ -9,7 +9,6 @@ from collections.abc import Hashable, Mapping, Sequence
 from string import digits
 from typing import Final, Generic, TypeVar
 
-from aggregator.planning.shapes import Shape
 from alder_common.lru import LruCache
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression
@@ -21,6 +20,7 @@ SQL_CHARACTERS_MAX: Final = 8 << 10
 _LITERAL: Final = re.compile(r"('(?:[^']|'')*+'|(?:-|(?<![\w.$]))[0-9]++(?:\.[0-9]++)?(?![\w.]))")
 _Pieces = tuple[str, ...]
 """The text around the literals."""
+_Values = tuple[Expression, ...]
 _Varying = Mapping[int, int]
 """For each value of a shape that may vary, the position of its literal among those of the text."""
 
@@ -30,18 +30,20 @@ class SimilarStatements(Generic[T]):
 
     def __init__(self, size_max: int) -> None:
         self._varying: LruCache[_Pieces, _Varying] = LruCache(size_max)
-        self._parsed: LruCache[Hashable, tuple[T, Shape, _Varying]] = LruCache(size_max)
+        self._parsed: LruCache[Hashable, tuple[T, _Values, _Varying]] = LruCache(size_max)
 
-    def add(self, sql: str, statement: Statement, shape: Shape, parsed: T) -> None:
-        """Remembers ``parsed`` as the result for a text, whose tree has this shape."""
-        if len(sql) > SQL_CHARACTERS_MAX or not shape.values:
+    def add(self, sql: str, statement: Statement, values: _Values, parsed: T) -> None:
+        """Remembers ``parsed`` as the result for a text, whose shape has these values."""
+        if len(sql) > SQL_CHARACTERS_MAX or not values:
             return
         pieces, literals = _split_text(sql)
-        if all(map(str.isascii, pieces)) and (varying := _find_varying(literals, statement, shape)):
+        if all(map(str.isascii, pieces)) and (
+            varying := _find_varying(literals, statement, values)
+        ):
             self._varying.put(pieces, varying)
-            self._parsed.put(_build_key(pieces, literals, varying), (parsed, shape, varying))
+            self._parsed.put(_build_key(pieces, literals, varying), (parsed, values, varying))
 
-    def find(self, sql: str) -> tuple[T, tuple[Expression, ...]] | None:
+    def find(self, sql: str) -> tuple[T, _Values] | None:
         """The result for a similar text, and the values that this text has in its shape."""
         # DuckDB's parser treats NUL and Unicode spaces specially, even in strings.
         if len(sql) > SQL_CHARACTERS_MAX or "\0" in sql or masking.has_unicode_space(sql):
@@ -50,8 +52,8 @@ class SimilarStatements(Generic[T]):
         varying = self._varying.get(pieces)
         if not varying or not (entry := self._parsed.get(_build_key(pieces, literals, varying))):
             return None
-        parsed, shape, varying = entry
-        values = [*shape.values]
+        parsed, known, varying = entry
+        values = [*known]
         for number, position in varying.items():
             old, new = values[number], _read_literal(literals[position])
             values[number] = old.replace(child=new) if isinstance(old, Cast) else new
@@ -77,7 +79,7 @@ def _read_literal(text: str) -> Constant:
     return Constant("NUMERIC" if "." in text else "INTEGER", text)
 
 
-def _find_varying(literals: Sequence[str], statement: Statement, shape: Shape) -> _Varying:
+def _find_varying(literals: Sequence[str], statement: Statement, values: _Values) -> _Varying:
     # Alder's dialect may have changed the text, which shifts offsets.
     text = statement.parsed_sql
     matches = list(_LITERAL.finditer(text))
@@ -95,7 +97,7 @@ def _find_varying(literals: Sequence[str], statement: Statement, shape: Shape) -
             positions[id(constant)] = position
         else:  # The parser may have copied a literal to a second place.
             copied.add(tree.named(constant, ""))
-    constants = [value.child if isinstance(value, Cast) else value for value in shape.values]
+    constants = [value.child if isinstance(value, Cast) else value for value in values]
     return {
         number: positions[id(constant)]
         for number, constant in enumerate(constants)

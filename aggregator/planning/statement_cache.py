@@ -1,12 +1,18 @@
-"""Parses and checks statements, expands their views, and caches the results by SQL text."""
+"""Parses and checks statements, and expands their views.
+
+A text is parsed once for all values of its shape. Views and the calls that read the user's name and
+claims are replaced once for each shape too, so all values and all users share these results.
+"""
 
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import chain, count, islice
 from typing import Final
 
+from aggregator.functions.allowed import SEARCH
 from aggregator.planning.planning_threads import PlanningThreads
-from aggregator.planning.shapes import Shape, build_shape
+from aggregator.planning.shapes import Argument, Shape, build_shape
 from aggregator.planning.similar_statements import SimilarStatements
 from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
@@ -14,7 +20,6 @@ from aggregator.statement import (
     open_pivots,
     published,
     reader_values,
-    security,
     tables_read,
     views,
 )
@@ -24,7 +29,7 @@ from alder.catalog.definitions import Version
 from alder_common.lru import LruCache
 from alder_common.sql.postgres_dialect import without_prefix
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Node, Parameter, Pivot, Query
+from alder_common.syntax.nodes import Expression, Function, Node, Parameter, Pivot, Query
 from alder_common.syntax.parsing import Statement
 from alder_common.syntax.printing import to_sql
 
@@ -35,35 +40,41 @@ _ENTRY_BYTES: Final = 32 << 10
 
 @dataclass(frozen=True, slots=True)
 class ParsedStatement:
-    """A parsed and checked statement, with the tables that it reads.
+    """A parsed and checked statement, as a ``shape`` and its ``values``, and the tables it reads.
 
-    ``shape``: the statement without its WHERE values, for the plan cache. ``accelerated``: the
-    statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT whose values must be
-    queried first. ``barriers``: the views that are security barriers for the user who runs the
-    statement. ``reader``: that user's value for each of the statement's ``reader_uses``.
-    ``other_parameters``: the parameters that remain in the shape.
+    ``accelerated``: the statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT
+    whose values must be queried first. ``barriers``: the views that are security barriers for the
+    user who runs the statement. ``reader``: that user's value for each of the statement's
+    ``reader_uses``. ``other_parameters``: the ``parameters`` that remain in the shape.
     """
 
-    statement: Statement
+    sql: str
+    parameters: frozenset[str]
     shape: Shape
+    values: tuple[Expression, ...]
     tables: tuple[str, ...]
     open_pivot: OpenPivot | None
     reader_uses: tuple[reader_values.Use, ...]
-    reads_clock: bool
     other_parameters: tuple[str, ...]
+    calls_search: bool
     accelerated: bool = False
     barriers: frozenset[str] = frozenset()
     reader: tuple[tuple[reader_values.Use, reader_values.Value], ...] = ()
 
     @property
+    def statement(self) -> Statement:
+        """The tree with its values. It is built each time, because a cached plan needs no tree."""
+        return Statement(self.sql, self.shape.fill(self.values), self.parameters)
+
+    @property
     def key(self) -> Hashable:
         """Equal for statements with the same meaning, which their SQL text does not show."""
-        return self.shape.key, self.shape.values, self.accelerated, self.barriers, self.reader
+        return self.shape.key, self.values, self.accelerated, self.barriers, self.reader
 
     @property
     def weight(self) -> int:
         """The number of cache entries that the statement counts as."""
-        return 1 + max(self.shape.size, len(self.statement.sql)) // _ENTRY_BYTES
+        return 1 + max(self.shape.size, len(self.sql)) // _ENTRY_BYTES
 
 
 class StatementCache:
@@ -73,8 +84,7 @@ class StatementCache:
         self._threads = threads
         self._statements: LruCache[str, ParsedStatement] = LruCache(_STATEMENTS_MAX)
         self._similar: SimilarStatements[ParsedStatement] = SimilarStatements(_STATEMENTS_MAX)
-        self._expanded: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
-        self._filled: LruCache[Hashable, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+        self._rewritten: LruCache[Hashable, ParsedStatement] = LruCache(2 * _STATEMENTS_MAX)
 
     def knows(self, sql: str) -> bool:
         """True if a statement with this text is cached, or can be made from a similar one."""
@@ -85,12 +95,12 @@ class StatementCache:
 
         Raises AlderError: SYNTAX, UNSUPPORTED, LIMIT, FORBIDDEN.
         """
-        parsed = self._statements.get(sql) or self._from_similar(sql)
-        if parsed is None:
-            parsed = await self._threads.run(lambda: self._parse(sql))
-            self._statements.put(sql, parsed, parsed.weight)
-            if parsed.open_pivot is None:
-                self._similar.add(sql, parsed.statement, parsed.shape, parsed)
+        if known := self._statements.get(sql) or self._from_similar(sql):
+            return known
+        statement, parsed = await self._threads.run(lambda: self._parse(sql))
+        self._statements.put(sql, parsed, parsed.weight)
+        if parsed.open_pivot is None:
+            self._similar.add(sql, statement, parsed.values, parsed)
         return parsed
 
     async def expand_views(self, parsed: ParsedStatement, pinned: views.Views) -> ParsedStatement:
@@ -100,32 +110,44 @@ class StatementCache:
         """
         if not pinned:
             return parsed
-        key = parsed.key, frozenset(pinned.items())
-        if found := self._expanded.get(key):
-            return found
-        texts = [view.version.sql for view in pinned.values()]
-        trees = {sql: (await self.statement(sql)).statement.node for sql in texts}
+        key = parsed.shape.key, frozenset(pinned.items())
+        if (expanded := self._rewritten.get(key)) is None:
+            texts = [view.version.sql for view in pinned.values()]
+            selects = {sql: await self.statement(sql) for sql in texts}
 
-        def expand() -> ParsedStatement:
-            made = _parsed_statement(views.expand_views(parsed.statement, pinned, trees))
-            accelerated = any(view.accelerate for view in pinned.values())
-            barriers = frozenset(view.name for view in pinned.values() if view.barrier)
-            return replace(made, accelerated=accelerated, barriers=barriers)
+            def expand(statement: Statement) -> Statement:
+                trees = {sql: select.statement.node for sql, select in selects.items()}
+                return views.expand_views(statement, pinned, trees)
 
-        return await self._build(self._expanded, key, expand)
+            expanded = await self._build(key, partial(_rewrite_shape, parsed, expand))
+        accelerated = any(view.accelerate for view in pinned.values())
+        barriers = frozenset([view.name for view in pinned.values() if view.barrier])
+        return await self._apply(expanded, parsed, parsed.values, accelerated, barriers)
 
     async def for_reader(self, parsed: ParsedStatement, reader: Identity) -> ParsedStatement:
-        """Fills in the reader's user name and claims. The views must be expanded already."""
+        """Adds the reader's user name and claims to the values. The views must be expanded."""
         if not parsed.reader_uses:
             return parsed
-        values = {use: reader_values.value_of(use, reader) for use in parsed.reader_uses}
+        own = tuple([(use, reader_values.value_of(use, reader)) for use in parsed.reader_uses])
+        strings = [reader_values.strings_of(value) for _, value in own]
+        sizes = tuple([None if one is None else len(one) for one in strings])
 
-        def fill() -> ParsedStatement:
-            node = reader_values.fill_reader_values(parsed.statement.node, values)
-            made = _parsed_statement(replace(parsed.statement, node=node))
-            return replace(_derive(made, parsed), reader=tuple(values.items()))
+        def fill(statement: Statement) -> Statement:
+            arguments = map(Argument, count(len(parsed.values)))
+            values = {
+                use: None if size is None else [*islice(arguments, size)]
+                for use, size in zip(parsed.reader_uses, sizes, strict=True)
+            }
+            return replace(statement, node=reader_values.fill_reader_values(statement.node, values))
 
-        return await self._build(self._filled, (parsed.key, tuple(values.values())), fill)
+        key = parsed.shape.key, sizes
+        filled = self._rewritten.get(key) or await self._build(
+            key, partial(_rewrite_shape, parsed, fill)
+        )
+        arguments = [*parsed.values, *chain(*filter(None, strings))]
+        return await self._apply(
+            filled, parsed, arguments, parsed.accelerated, parsed.barriers, own
+        )
 
     async def attach_bindings(self, parsed: ParsedStatement, version: Version) -> ParsedStatement:
         """Attaches the stored name bindings of a view or saved query to its parsed SELECT.
@@ -133,9 +155,9 @@ class StatementCache:
         The bindings ensure that the names in the SELECT keep their meaning when fields are added
         later.
         """
-        key, node = (parsed.key, version), parsed.statement.node
-        return await self._build(
-            self._expanded, key, lambda: _of_tree(published.attach_bindings(node, version))
+        key = parsed.key, version
+        return self._rewritten.get(key) or await self._build(
+            key, lambda: _of_tree(published.attach_bindings(parsed.statement.node, version))
         )
 
     async def of_tree(self, node: Query) -> ParsedStatement:
@@ -153,19 +175,39 @@ class StatementCache:
         fill = partial(open_pivots.with_values, parsed.statement.node, pivot, values)
         return await self._threads.run(lambda: _of_tree(fill(), parsed))
 
-    async def _build(
-        self,
-        cache: LruCache[Hashable, ParsedStatement],
-        key: Hashable,
-        build: Callable[[], ParsedStatement],
-    ) -> ParsedStatement:
-        found = cache.get(key)
-        if found is None:
-            found = await self._threads.run(build)
-            cache.put(key, found, found.weight)
-        return found
+    async def _build(self, key: Hashable, build: Callable[[], ParsedStatement]) -> ParsedStatement:
+        made = await self._threads.run(build)
+        self._rewritten.put(key, made, made.weight)
+        return made
 
-    def _parse(self, sql: str) -> ParsedStatement:
+    async def _apply(
+        self,
+        rewritten: ParsedStatement,
+        source: ParsedStatement,
+        arguments: Sequence[Expression],
+        accelerated: bool,
+        barriers: frozenset[str],
+        reader: tuple[tuple[reader_values.Use, reader_values.Value], ...] = (),
+    ) -> ParsedStatement:
+        """The statement of one query, from the result of :func:`_rewrite_shape` for its shape."""
+        values = [
+            arguments[one.number] if isinstance(one, Argument) else one for one in rewritten.values
+        ]
+        made = replace(
+            rewritten,
+            sql=source.sql + rewritten.sql,
+            parameters=source.parameters,
+            values=tuple(values),
+            accelerated=accelerated,
+            barriers=barriers,
+            reader=reader,
+        )
+        if made.open_pivot is None:
+            return made
+        # The query for the values of the PIVOT is a part of the tree, and needs the real values.
+        return await self._threads.run(lambda: _derive(_parsed_statement(made.statement), made))
+
+    def _parse(self, sql: str) -> tuple[Statement, ParsedStatement]:
         """Parses one SELECT and checks the functions that it calls."""
         statement = dialect.parse_dialect(sql)
         if without_prefix(sql) is None:
@@ -174,33 +216,49 @@ class StatementCache:
             node = in_postgres_dialect(statement.node)
         nodes = tree.walk(node)
         self._threads.functions.check(nodes)
-        return _parsed_statement(replace(statement, node=node), nodes)
+        return statement, _parsed_statement(replace(statement, node=node), nodes)
 
     def _from_similar(self, sql: str) -> ParsedStatement | None:
         similar = self._similar.find(sql)
         if similar is None:
             return None
         known, values = similar
-        statement = Statement(sql, known.shape.fill(values), known.statement.parameters)
-        parsed = replace(known, statement=statement, shape=replace(known.shape, values=values))
+        parsed = replace(known, sql=sql, values=values)
         self._statements.put(sql, parsed, parsed.weight)
         return parsed
 
 
-def _parsed_statement(statement: Statement, nodes: Sequence[Node] = ()) -> ParsedStatement:
+def _parsed_statement(
+    statement: Statement, nodes: Sequence[Node] = (), is_rewritten: bool = False
+) -> ParsedStatement:
     """Collects what later steps need to know. ``nodes``: all of the tree's, if they are at hand."""
     query = statement.node
     nodes = nodes or tree.walk(query)
-    kinds, shape = set(map(type, nodes)), build_shape(query)
+    kinds, (shape, values) = set(map(type, nodes)), build_shape(query, is_rewritten)
     return ParsedStatement(
-        statement,
+        statement.sql,
+        statement.parameters,
         shape,
+        values,
         tuple(tables_read.tables(query)),
         open_pivots.first_open(query) if Pivot in kinds else None,
         reader_values.uses(nodes) if "current_" in statement.sql.lower() else (),
-        security.reads_clock(nodes),
         tuple(sorted(tree.parameters(shape.node))) if Parameter in kinds else (),
+        SEARCH in [node.name for node in nodes if isinstance(node, Function)],
     )
+
+
+def _rewrite_shape(
+    source: ParsedStatement, rewrite: Callable[[Statement], Statement]
+) -> ParsedStatement:
+    """Rewrites a statement with arguments in place of its values, so that the result has none.
+
+    The ``sql`` of the result is only what the rewrite has appended to the text.
+    """
+    arguments = [*map(Argument, range(len(source.values)))]
+    statement = rewrite(replace(source, values=tuple(arguments)).statement)
+    made = _parsed_statement(statement, is_rewritten=True)
+    return replace(made, sql=statement.sql.removeprefix(source.sql))
 
 
 def _of_tree(node: Query, source: ParsedStatement | None = None) -> ParsedStatement:

@@ -41,7 +41,7 @@ def _stored_number(value: Value) -> Value:
 
 def _number_if_numeral(value: Value) -> Value:
     if isinstance(value.node, Placeholder) and value.node.is_string:
-        raise placeholders.value_needed()
+        raise placeholders.ValuesNeeded(value.node)
     number = spelled_number(value.literal or "")
     return value if number is None else Value(comparisons.number_literal(number), types.NUMBER)
 

@@ -4,15 +4,14 @@ Indexes and zone maps order strings by their bytes. If all times of a column beg
 a range of times lies within a slightly wider range of strings.
 """
 
-from collections.abc import Iterator
-from datetime import datetime, timedelta
+from collections.abc import Callable
+from datetime import datetime
 from typing import Final
-
-import orjson
 
 from aggregator.predicates.comparisons import MIRRORED, time_literal
 from aggregator.predicates.model import Columns, Lookup, Rank
 from aggregator.statement.instants import TextTime
+from aggregator.statement.placeholders import Placeholder, TextBound
 from alder.v1 import leaf_pb2
 from alder_common.sql.spellings import Spellings, begins_with_date, layout_of
 from alder_common.syntax.nodes import Comparison, Expression
@@ -33,31 +32,39 @@ def look_up(node: Expression, columns: Columns) -> Lookup | None:
             operator = MIRRORED.get(operator, operator)
         case _:
             return None
-    field, literal = columns.stored(column), time_literal(value)
-    if not (
-        field and field.sql_type == "VARCHAR" and literal
-    ) or operator not in MIRRORED.keys() - {"<>"}:
+    field, write = columns.stored(column), _bound_writer(value)
+    if not (field and write) or field.sql_type != "VARCHAR":
         return None
-    terms = [*_terms(field.path, operator, literal[1], columns.spellings_of(field))]
+    terms = [
+        leaf_pb2.Term(path=field.path, operator=sign, values_json=[write(bound)])
+        for sign, bound in _list_bounds(operator, columns.spellings_of(field))
+    ]
     return Lookup(terms, rank=Rank.TEXT_TIMES) if terms else None
 
 
-def _terms(path: str, operator: str, time: str, spellings: Spellings) -> Iterator[leaf_pb2.Term]:
+def _bound_writer(value: Expression) -> Callable[[TextBound], str] | None:
+    """The function that writes a bound for this time as JSON; None if the value is no time."""
+    if isinstance(value, Placeholder):
+        return value.bound_mark if value.kind == "TIMESTAMP" else None
     try:
-        moment = datetime.fromisoformat(time)
+        moment = datetime.fromisoformat((time_literal(value) or ("", ""))[1])
     except ValueError:
-        return
-    if not begins_with_date(spellings) or moment.tzinfo or not 1 < moment.year < datetime.max.year:
-        return
+        return None
+    if moment.tzinfo or not 1 < moment.year < datetime.max.year:
+        return None
+    return lambda bound: bound.format_json(moment)
+
+
+def _list_bounds(operator: str, spellings: Spellings) -> list[tuple[str, TextBound]]:
+    if operator not in MIRRORED.keys() - {"<>"} or not begins_with_date(spellings):
+        return []
     layout = layout_of(spellings)
     for zone in _UTC:
         layout = layout.removesuffix(zone)
     if len(layout) > _DATE and not set(layout[_DATE + 1 :]) - set("0:."):
-        low = high = moment.isoformat(layout[_DATE])[: min(len(layout), _SECONDS)]
+        low = high = TextBound(0, layout[_DATE], min(len(layout), _SECONDS))
     else:
         # An offset from UTC is less than a day.
-        low, high = (str(moment.date() + timedelta(days)) for days in (-1, 1))
+        low, high = TextBound(-1, " ", _DATE), TextBound(1, " ", _DATE)
     bounds = [] if "<" in operator else [(">=", low)]
-    bounds += [] if ">" in operator else [("<", high + _AFTER_ALL)]
-    for sign, text in bounds:
-        yield leaf_pb2.Term(path=path, operator=sign, values_json=[orjson.dumps(text).decode()])
+    return bounds if ">" in operator else [*bounds, ("<", high._replace(suffix=_AFTER_ALL))]

@@ -138,7 +138,7 @@ class Plan:
     shown_sql: str = ""
     """What EXPLAIN shows, if that is not ``sql``."""
     now_us: int | None = None
-    """The value of now(), if the statement reads the clock. Such a plan must not be cached."""
+    """The value of now(), if the statement reads the clock."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,7 @@ Values are never inserted as SQL text, so no part of a value can be parsed as SQ
 
 import datetime
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence, Set
 from typing import Final, TypeVar
 
 from aggregator.statement import memberships
@@ -14,7 +14,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import Constant, Expression, Node, Parameter
-from alder_common.syntax.parsing import SQL_BYTES_MAX, Statement
+from alder_common.syntax.parsing import SQL_BYTES_MAX
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 _NUMBER = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?\Z")
@@ -22,24 +22,24 @@ N = TypeVar("N", bound=Node)
 
 
 def literals(
-    statement: Statement, parameters: Sequence[query_pb2.Parameter], zoned: bool = False
+    names: Set[str], parameters: Sequence[query_pb2.Parameter], zoned: bool = False
 ) -> dict[str, Expression]:
-    """The value of each parameter of a statement, by name. ``zoned``: it has a time zone.
+    """The value of each of a statement's parameters ``names``. ``zoned``: it has a time zone.
 
     Raises AlderError: INVALID_ARGUMENT if values and parameters don't match, LIMIT if a list is too
     long.
     """
     values = by_name(parameters)
-    missing = in_order(statement.parameters - values.keys())
+    missing = in_order(names - values.keys())
     if missing:
         raise invalid(
-            f"the statement has {_count(len(statement.parameters))}, but no value is given for "
+            f"the statement has {_count(len(names))}, but no value is given for "
             f"{', '.join('$' + name for name in missing)}"
         )
-    unused = in_order(values.keys() - statement.parameters)
+    unused = in_order(values.keys() - names)
     if unused:
         raise invalid(
-            f"the statement has {_count(len(statement.parameters))}, so the value given for "
+            f"the statement has {_count(len(names))}, so the value given for "
             f"{', '.join('$' + name for name in unused)} is not used"
         )
     return {name: _literal(parameter, zoned) for name, parameter in values.items()}

@@ -5,14 +5,16 @@ printed as a mark, which each query replaces (:mod:`aggregator.planning.plan_tem
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from operator import attrgetter
 from typing import Final, NamedTuple
 
 import orjson
 
+from aggregator.functions.text_query import Words
 from aggregator.statement import instants
-from alder.common_errors import unsupported
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder_common.sql.text_times import key_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression, Node, TypeName
@@ -20,6 +22,7 @@ from alder_common.syntax.printing import quote_string
 
 COLUMN_TYPES: Final[Mapping[str, frozenset[str]]] = {
     "STRING": frozenset({"VARCHAR"}),
+    "INTEGER_STRING": frozenset({"VARCHAR"}),
     "INTEGER": frozenset({"INTEGER", "BIGINT", "DOUBLE"}),
     "NUMERIC": frozenset({"DOUBLE"}),
     "TIMESTAMP": frozenset({"TIMESTAMP"}),
@@ -27,12 +30,29 @@ COLUMN_TYPES: Final[Mapping[str, frozenset[str]]] = {
     "DATE_STRING": frozenset({"TIMESTAMP", "DATE"}),
 }
 """For each kind, the types of columns that all its values are compared with in the same way."""
-SQL_MARK: Final = re.compile(rf"TRY_CAST\('{masking.SECRET}(\d+)' AS \w+\)")
-JSON_MARK: Final = re.compile(rf'"{masking.SECRET}(\d+)"')
+MARK: Final = rf"""TRY_CAST\('{masking.SECRET}\d+' AS \w+\)|"{masking.SECRET}[^"]+\""""
+"""The pattern of a mark in SQL or in an index term."""
+ROWS_MAX: Final = 1 << 30
+"""The plan for a LIMIT or OFFSET of this size is not shared."""
 PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
 _SQL_TYPES: Final = {"INTEGER": "BIGINT", "NUMERIC": "DOUBLE", "TIMESTAMP": "TIMESTAMP"}
 _EXACT_IN_DOUBLE: Final = 1 << 53
+_NUMERAL: Final = re.compile(r"0|-?[1-9]\d{0,14}", re.ASCII)
 _SHORT_DECIMAL: Final = re.compile(r"-?(?=[\d.]{3,16}\Z)\d+\.\d+", re.ASCII)
+
+
+class TextBound(NamedTuple):
+    """A bound for strings that spell times: the start of a time, after adding some ``days``."""
+
+    days: int
+    separator: str
+    length: int
+    suffix: str = ""
+
+    def format_json(self, moment: datetime) -> str:
+        """The bound for this time, in an index term."""
+        text = (moment + timedelta(self.days)).isoformat(self.separator)
+        return orjson.dumps(text[: self.length] + self.suffix).decode()
 
 
 class Placeholder(Expression, frozen=True):
@@ -49,7 +69,11 @@ class Placeholder(Expression, frozen=True):
     @property
     def json_mark(self) -> str:
         """What stands for the value in an index term."""
-        return f'"{masking.SECRET}{self.number}"'
+        return f'"{masking.SECRET}{self.number}{"|integer" if self.kind == "INTEGER" else ""}"'
+
+    def bound_mark(self, bound: TextBound) -> str:
+        """What stands in an index term for a string that is derived from the value, a time."""
+        return f'"{masking.SECRET}{self.number}|{"|".join(map(str, bound))}"'
 
     def lower(self) -> Node:
         # This is valid SQL, so that DuckDB can infer types around it.
@@ -66,11 +90,46 @@ class Filling(NamedTuple):
     kind: str
     sql: str
     json: str
+    phrases: tuple[Words, ...] = ()
+    """Those of a text query."""
 
 
-def value_needed() -> AlderError:
-    """The error with which the binder asks for the real values. No user sees it."""
-    return unsupported("the meaning of this comparison depends on its values")
+Fillings = Mapping[int, Filling]
+"""The values of one query, by the numbers of their placeholders."""
+
+
+class ValuesNeeded(AlderError):
+    """Asks for the real values of the placeholders among ``nodes``, or of all. No user sees it."""
+
+    def __init__(self, *nodes: Node) -> None:
+        super().__init__(Reason.UNSUPPORTED, "the plan of this statement depends on its values")
+        self.numbers = frozenset([one.number for one in tree.find_all(Placeholder, *nodes)])
+
+
+def replacement_of(mark: str) -> Callable[[Fillings], str]:
+    """The function that gives the text in place of a mark."""
+    number, *parts = re.split(r"""['"]""", mark)[1].removeprefix(masking.SECRET).split("|")
+    at = int(number)
+    if parts == ["integer"] or mark.endswith(" AS BIGINT)"):
+        # The value may be a string, which the binder has read as an integer.
+        form = attrgetter("json" if parts else "sql")
+        return lambda values: str(form(values[at])).strip("'\"")
+    if parts:
+        bound = TextBound(int(parts[0]), parts[1], int(parts[2]), parts[3])
+        return lambda values: bound.format_json(datetime.fromisoformat(values[at].json[1:-1]))
+    return (lambda values: values[at].json) if mark[0] == '"' else lambda values: values[at].sql
+
+
+def describe_row_count(value: Expression, least: int) -> Filling | None:
+    """Like :func:`describe_value`, for a LIMIT or OFFSET."""
+    is_short = isinstance(value, Constant) and len(value.text) < 18
+    count = tree.row_count(value, ROWS_MAX) if is_short else None
+    return None if count is None or count < least else Filling("ROWS", str(count), "")
+
+
+def describe_moment(moment: datetime) -> Filling:
+    """Like :func:`describe_value`, for a time in UTC."""
+    return Filling("TIMESTAMP", f"CAST('{moment}' AS TIMESTAMP)", f'"{moment}"')
 
 
 def describe_value(value: Expression) -> Filling | None:
@@ -83,7 +142,9 @@ def describe_value(value: Expression) -> Filling | None:
         case Constant("STRING", text) if text.isprintable():
             if moment := key_of(text):
                 return _describe_time(instants.time_literal(text, moment), "TIME_STRING")
-            return _describe_string("STRING", text)
+            return _describe_string(
+                "INTEGER_STRING" if _NUMERAL.fullmatch(text) else "STRING", text
+            )
     return _describe_time(value, "TIMESTAMP") if isinstance(value, Cast) else None
 
 
@@ -92,7 +153,9 @@ def _describe_time(value: Expression, kind: str) -> Filling | None:
         case Constant(_, day):
             return _describe_string("DATE_STRING", day)
         case Cast(Constant("STRING", text), TypeName("TIMESTAMP", (), ()), False):
-            if PLAIN_TIME.fullmatch(text) and key_of(text):
+            # Text bounds are computed in Python, which has no hour 24, and may be a day away.
+            is_usual = "0002" < text < "9999" and text[11:13] < "24"
+            if is_usual and PLAIN_TIME.fullmatch(text) and key_of(text):
                 return Filling(kind, f"CAST('{text}' AS TIMESTAMP)", f'"{text}"')
     return None
 

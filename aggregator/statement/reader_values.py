@@ -1,8 +1,9 @@
 """``current_user()``, ``current_claim(name)`` and ``current_claim_list(name)``.
 
 The calls are replaced by the reader's values after views are expanded and before names are bound.
-So nothing in the reader's statement can shadow them, conditions on them use indexes like any
-literal, and leaves cache partials by SQL that contains the values.
+So nothing in the reader's statement can shadow them. They are values of the statement's shape like
+any literal: conditions on them use indexes, and readers share a plan, into which each query fills
+its own values. Leaves cache partials and results by SQL that contains the values.
 
 ``current_user`` without parentheses parses as a column name. A view or saved query is stored with
 the parentheses, so that a document with such a field can't decide who reads it. Elsewhere, and in
@@ -10,7 +11,7 @@ the definitions of earlier releases, a column of that name comes first.
 """
 
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from aggregator.functions.allowed import CURRENT_CLAIM, CURRENT_CLAIM_LIST, CURRENT_USER, OF_READER
@@ -26,6 +27,8 @@ from alder_common.syntax.printing import to_sql
 Use = tuple[str, str]
 """A function and the claim that it reads; "" for none."""
 Value = str | tuple[str, ...] | None
+Strings = Sequence[Expression] | None
+"""A node for each string of a value; None for NULL."""
 BARE_USER: Final[Use] = "", ""
 """``current_user`` without parentheses, which may turn out to be a column."""
 
@@ -43,8 +46,8 @@ def value_of(use: Use, reader: Identity) -> Value:
     return (claim_text if function == CURRENT_CLAIM else claim_texts)(reader.claims, claim)
 
 
-def fill_reader_values(query: Query, values: Mapping[Use, Value]) -> Query:
-    """Replaces the calls with literals. The binder decides what a bare ``current_user`` means."""
+def fill_reader_values(query: Query, values: Mapping[Use, Strings]) -> Query:
+    """Replaces the calls. The binder decides what a bare ``current_user`` means."""
 
     def with_name(item: Expression) -> Expression:
         # A default name is the expression's text, which must not vary with the reader. The results
@@ -58,7 +61,9 @@ def fill_reader_values(query: Query, values: Mapping[Use, Value]) -> Query:
     def fill(node: Node) -> Node:
         if isinstance(node, Expression):
             if (use := _use(node)) and use != BARE_USER:
-                return tree.named(literal_of(values[use], use[0] == CURRENT_CLAIM_LIST), node.alias)
+                return tree.named(
+                    _build_value(values[use], use[0] == CURRENT_CLAIM_LIST), node.alias
+                )
             node = _with_elements(node, values)
         elif isinstance(node, Order) and tree.function_name(node.expression) in OF_READER:
             # DuckDB refuses to sort by a plain string literal.
@@ -70,17 +75,17 @@ def fill_reader_values(query: Query, values: Mapping[Use, Value]) -> Query:
     return tree.replace_outermost(query, Node, fill)
 
 
-def _with_elements(node: Expression, values: Mapping[Use, Value]) -> Expression:
+def _with_elements(node: Expression, values: Mapping[Use, Strings]) -> Expression:
     """Rewrites a membership test on a list claim to an IN list, which can use indexes."""
     searched = memberships.list_of(node)
     listed = searched or memberships.find_unnested_list(node)
     use = None if listed is None else _use(listed)
     if use is None or use[0] != CURRENT_CLAIM_LIST:
         return node
-    if (texts := values[use]) is None:
+    if (strings := values[use]) is None:
         # DuckDB takes a NULL list for an empty one here, so `x <> ALL(...)` would show all rows.
         return tree.named(tree.cast(tree.NULL, "BOOLEAN"), node.alias)
-    return (searched and memberships.in_elements(node, [*map(tree.string, texts)])) or node
+    return (searched and memberships.in_elements(node, strings)) or node
 
 
 def with_explicit_user(sql: str) -> str:
@@ -125,11 +130,22 @@ def _use(node: Node) -> Use | None:
     raise invalid(f"{function} needs a claim's name as a string literal: {function}('tenant')")
 
 
-def literal_of(value: Value, is_list: bool = False) -> Expression:
-    """The literal for one of the reader's values."""
-    if isinstance(value, str):
-        return tree.string(value)
-    if value is None:
+def strings_of(value: Value) -> Strings:
+    """The literal for each string of one of the reader's values."""
+    return (
+        None if value is None else [*map(tree.string, [value] if isinstance(value, str) else value)]
+    )
+
+
+def literal_of(user: Value) -> Expression:
+    """The literal for the reader's name."""
+    return _build_value(strings_of(user), is_list=False)
+
+
+def _build_value(strings: Strings, is_list: bool) -> Expression:
+    if strings is None:
         return tree.cast(tree.NULL, "VARCHAR[]" if is_list else "VARCHAR")
-    listed = tree.function(memberships.LIST, *(tree.string(one) for one in value))
-    return listed if value else tree.cast(listed, "VARCHAR[]")
+    if not is_list:
+        return strings[0]
+    listed = tree.function(memberships.LIST, *strings)
+    return listed if strings else tree.cast(listed, "VARCHAR[]")

@@ -117,7 +117,7 @@ def with_fixed_clock(node: Query, now_us: int, zoned: bool = False) -> Query:
         return tree.cast(tree.cast(now, "TIMESTAMP"), CLOCK[name])
 
     def fix_clock(part: Expression) -> Expression:
-        match _clock_call(part), tree.arguments(part):
+        match clock_call(part), tree.arguments(part):
             case "", _:
                 return part
             case "age", [since]:
@@ -133,10 +133,10 @@ def with_fixed_clock(node: Query, now_us: int, zoned: bool = False) -> Query:
 
 def reads_clock(nodes: Iterable[Node]) -> bool:
     """True if one of these nodes reads the current time."""
-    return any(map(_clock_call, nodes))
+    return any(map(clock_call, nodes))
 
 
-def _clock_call(node: Node) -> str:
+def clock_call(node: Node) -> str:
     """The name of the function if a node itself reads the current time; else ""."""
     match node:
         case ColumnRef([name]) if name.lower() in CLOCK_COLUMNS:

@@ -21,6 +21,8 @@ _STRINGS: Final = {
 }
 _STRING_LITERAL: Final = re.compile(r"'(?:[^']|'')*'")
 _PHRASES_MAX: Final = 256
+MARKED: Final = f"{masking.SECRET[1:]}x"
+"""The start of a word that stands for any phrase (:mod:`aggregator.statement.search_marks`)."""
 
 
 class Alternatives(Or, frozen=True):
@@ -39,8 +41,16 @@ class WordTest(Expression, frozen=True):
         """True if the strings are joined, so that one regular expression serves all fields."""
         return self.forms not in {("text",), ("value",)}
 
+    @property
+    def is_marked(self) -> bool:
+        """True if each query has a phrase of its own in this place."""
+        return self.phrase.words[0].startswith(MARKED)
+
     def lower(self) -> Node:
-        pieces = _print_test(self.phrase, "joined" if self.is_joined else self.forms[0])
+        if self.is_marked:  # This is valid SQL, so that DuckDB can infer types around it.
+            end = f" AS VARCHAR), '{self.phrase.words[0]} {self.forms[0]}')"
+            return SqlText(("contains(CAST(", end), self.subjects)
+        pieces = print_test(self.phrase, "joined" if self.is_joined else self.forms[0])
         return SqlText(pieces, (self._subject(),) * (len(pieces) - 1))
 
     def as_call(self) -> Expression:
@@ -63,7 +73,7 @@ class WordTest(Expression, frozen=True):
 
 
 @lru_cache(_PHRASES_MAX)
-def _print_test(phrase: Words, form: str) -> tuple[str, ...]:
+def print_test(phrase: Words, form: str) -> tuple[str, ...]:
     """The SQL of a test, split at its subject."""
     build = {"text": text_search.holds_sql, "value": text_search.value_holds_sql}
     sql = build.get(form, text_search.joined_holds_sql)("a0", phrase.words, phrase.prefix)

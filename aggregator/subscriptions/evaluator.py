@@ -83,7 +83,7 @@ def statement_id(run: Run, allowed: Authorized) -> str:
     parameters = [one.SerializeToString(deterministic=True) for one in request.parameters]
     marks = published.list_marks(parsed.statement.node)
     views = marks, sorted(parsed.barriers), tuple(value for _, value in parsed.reader), run.lent_by
-    text = repr((parsed.statement.sql, parsed.tables, views, parameters, run.zone))
+    text = repr((parsed.sql, parsed.tables, views, parameters, run.zone))
     return hashlib.sha256(text.encode()).hexdigest()
 
 

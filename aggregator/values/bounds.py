@@ -98,7 +98,7 @@ def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
     if kind is None:
         return False
     if isinstance(bound.node, Placeholder):
-        raise placeholders.value_needed()
+        raise placeholders.ValuesNeeded(bound.node)
     if not warn_of_epoch(context, value, [bound.literal or ""]):
         name = context.label(value) or UNNAMED
         context.warn(
@@ -194,7 +194,7 @@ def _mismatch_tests(context: Context, value: Value, bound: Value) -> Sequence[Ex
     if bound.kind not in {Kind.TEXT, Kind.MIXED} or not coercions.is_flexible(value):
         return []
     if isinstance(bound.node, Placeholder):
-        raise placeholders.value_needed()
+        raise placeholders.ValuesNeeded(bound.node)
     tests = [tree.comparison("<>", _is_time(context, value), _is_time(context, bound))]
     if bound.kind is Kind.MIXED or _tables_read(bound.node):
         return tests

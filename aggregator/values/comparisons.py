@@ -77,6 +77,7 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         if right.literal is not None and column.labels and not is_equality(operator):
             return followed.compare_label(operator, left, right, column)
     right = _special_float(left, right)
+    [right] = _read_integer_strings(left, [right])
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
@@ -89,6 +90,16 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
         return _both_mixed(context, operator, left, right)
     return by_keys(context, operator, left, right, as_one=False)
+
+
+def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
+    """Beside a number, placeholders for strings such as a tenant's ``'17'`` stand for integers."""
+    nodes = [one.node for one in operands if isinstance(one.node, Placeholder)]
+    if [node.kind for node in nodes] != ["INTEGER_STRING"] * len(operands):
+        return operands
+    if value.kind is not Kind.NUMBER and not value.type.numeric:
+        return operands
+    return [Value(node.replace(kind="INTEGER"), types.NUMBER) for node in nodes]
 
 
 def _special_float(value: Value, operand: Value) -> Value:
@@ -177,11 +188,11 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     value, *others = _narrow_types([value, *others], True)
     if column := value.type.column:
         others = [followed.literal(context, one, column, True) for one in others]
-    others = [_special_float(value, one) for one in others]
+    others = _read_integer_strings(value, [_special_float(value, one) for one in others])
     options = [one.node for one in others]
     literals = [one.literal for one in others if one.literal is not None]
     if literals and any(isinstance(option, Placeholder) for option in options):
-        raise placeholders.value_needed()
+        raise placeholders.ValuesNeeded(*options)
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
         return _among_literals(context, value, literals, options)
     are_numbers = all(one.kind is Kind.NUMBER for one in others)

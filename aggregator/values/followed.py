@@ -83,7 +83,7 @@ def literal(context: Context, value: Value, column: TableColumn, equality: bool)
     if not (column.source_type or (has_order(context, column) and not equality)):
         return value
     if (text := value.literal) is None:
-        raise placeholders.value_needed()
+        raise placeholders.ValuesNeeded(value.node)
     if column.source_type == BYTES:
         is_hex = re.fullmatch(r"\\x([0-9a-fA-F]{2})*", text)
         if "\\" in text and not is_hex:

@@ -23,7 +23,8 @@ from alder_common.lru import LruCache
 logger = logging.getLogger(__name__)
 CLOCK_SKEW_S: Final = 60
 """How far the issuer's clock may be ahead of ours. This tolerance does not apply to expiry."""
-_VERIFIED_MAX: Final = 1_000
+_VERIFIED_MAX: Final = 10_000
+"""Each tenant has a token of its own."""
 _LAST_SECOND: Final = 2**53
 _REGISTRY: Final = jws.JWSRegistry(
     algorithms=[

@@ -7,10 +7,12 @@ import callers
 import psycopg
 import pyarrow as pa
 import pytest
+from asked_shard import calls_of
 from http_client import Http
 from postgres_client import connected
 from waiting import eventually
 
+from aggregator.planning.planning_threads import PlanningThreads
 from alder.catalog.model import CollectionSettings
 from alder.client import Error
 from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
@@ -60,6 +62,15 @@ def site(tmp_path_factory):
                 "CREATE QUERY v_saved(current_user) AS SELECT n FROM orders "
                 "WHERE owner = current_user AND owner <> $current_user"
             )
+            admin.execute(
+                "CREATE VIEW v_recent AS SELECT n, org FROM orders "
+                "WHERE tenant = current_claim('tenant') AND _time > now() - INTERVAL 1 DAY"
+            )
+            admin.execute(
+                "CREATE QUERY v_page(least, size := 20) AS SELECT org FROM orders "
+                "WHERE n >= $least AND owner = current_user AND _time > now() - INTERVAL 1 DAY "
+                "ORDER BY n LIMIT $size"
+            )
         yield site
 
 
@@ -74,6 +85,86 @@ def test_each_reader_gets_own_rows_from_warm_caches(site, view):
         found = [rows(site, token, sql) for token in TOKENS * 2]
         assert found == [[(1,)], [(2,)], [(3,)]] * 2
     assert rows(site, jwt("eve"), f"FROM {view}") == []
+
+
+def tenant(number):
+    claims = {"tenant": f"t{number}", "org": {"id": -number}, "groups": [f"t{number}", "z"]}
+    return jwt(f"u{number}", **claims)
+
+
+@pytest.fixture
+def planning_jobs(monkeypatch):
+    """Statements are parsed, expanded, bound and planned only in these."""
+    return calls_of(monkeypatch, PlanningThreads, "run")
+
+
+@pytest.mark.parametrize("view", sorted(CONDITIONS.keys() - {"v_method"}))
+def test_tenants_share_a_plan_but_no_rows_and_no_partials(site, view, planning_jobs):
+    def read(token, number):
+        page = f"FROM {view} WHERE n > {-number} ORDER BY n LIMIT {number} OFFSET 0"
+        return rows(site, token, page), rows(site, token, f"SELECT count(*), sum(n) FROM {view}")
+
+    read(tenant(1), 1)
+    planning_jobs.clear()
+    for number in range(2, 6):
+        assert read(tenant(number), number) == ([(0,)], [(1, 0)])
+        assert read(tenant(1000 + number), number) == ([], [(0, None)])
+    assert [read(token, 7) for token in TOKENS] == [([(n,)], [(1, n)]) for n in (1, 2, 3)]
+    assert planning_jobs == []
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT org FROM v_recent WHERE n = {n} ORDER BY org DESC LIMIT {limit} OFFSET 0",
+        "EXECUTE v_page({n}, {limit})",
+        "EXECUTE v_page(size := {limit}, least := {n})",
+        "EXECUTE v_page({n})",
+    ],
+)
+def test_new_values_times_and_pages_are_not_planned(site, sql, planning_jobs):
+    rows(site, tenant(1), sql.format(n=0, limit=1))
+    planning_jobs.clear()
+    for number in range(2, 6):
+        assert rows(site, tenant(number), sql.format(n=0, limit=number)) == [(-number,)]
+        assert rows(site, tenant(number), sql.format(n=number, limit=number)) == []
+    assert planning_jobs == []
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT current_claim('tenant')",
+        "SELECT current_claim('tenant') FROM orders WHERE tenant = current_claim('tenant')",
+        "SELECT tenant FROM orders WHERE upper(tenant) = upper(current_claim('tenant'))",
+        "SELECT max(tenant) FILTER (tenant = current_claim('tenant')) FROM orders",
+        "SELECT (SELECT tenant FROM orders WHERE owner = current_user())",
+        "SELECT tenant FROM (SELECT tenant, owner FROM orders) WHERE owner = current_user",
+        "SELECT tenant FROM orders WHERE match(tenant, current_claim('tenant'))",
+        "SELECT tenant FROM orders WHERE tenant IN ('nobody', current_claim('tenant'))",
+        "SELECT current_claim_list('groups')[1]",
+    ],
+)
+def test_a_plan_that_contains_a_readers_value_is_not_shared(site, sql):
+    tokens = [
+        callers.jwt_of(f"u{n}", roles=["admin"], tenant=f"t{n}", groups=[f"t{n}"]) for n in (1, 2)
+    ]
+    assert [rows(site, token, sql) for token in tokens * 2] == [[("t1",)], [("t2",)]] * 2
+
+
+def test_explain_shows_only_the_readers_own_values(site):
+    for own, other in [("t11", "t22"), ("t22", "t11")] * 2:
+        token = callers.jwt_of("admin", tenant=own)
+        for command in "EXPLAIN", "EXPLAIN ANALYZE":
+            text = str(rows(site, token, f"{command} FROM v_claim WHERE n = 0 LIMIT 3"))
+            assert (own in text, other in text) == (True, False)
+
+
+def test_subscribers_share_a_plan_but_no_results(site):
+    with site.connect(TOKENS[0]) as ana, site.connect(TOKENS[1]) as ben:
+        for sql in "FROM v_claim", "SELECT sum(n) FROM v_claim":
+            with ana.subscribe(sql) as hers, ben.subscribe(sql) as his:
+                assert (next(hers).added, next(his).added) == ([(1,)], [(2,)])
 
 
 @pytest.mark.parametrize("claim", [None, [], {"a": "a"}, [["a"]], "a\0", "", "A"])

@@ -17,11 +17,11 @@ from alder_common.catalog.slots import split_evenly
 class Planning:
     """Plans statements over collections of documents, each of which is on two leaves."""
 
-    def __init__(self, documents):
+    def __init__(self, documents, wall_clock_us=lambda: NOW_US):
         self._runner = asyncio.Runner()
         self.threads = PlanningThreads()
         self.statements = StatementCache(self.threads)
-        self.plans = PlanCache(self.threads, lambda: NOW_US)
+        self.plans = PlanCache(self.threads, wall_clock_us)
         shards = tuple(
             Shard(number, begin, end, f"leaf-{number}")
             for number, (begin, end) in enumerate(split_evenly(2))

@@ -10,11 +10,11 @@ import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from aggregator.planning import plan_cache
 from aggregator.planning.plan_cache import PlanCache
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import StatementCache
 from aggregator.reads.plan import Plan, State
-from aggregator.statement import placeholders
 from alder.catalog.model import Collection, Shard
 from alder.errors import AlderError
 from alder.v1 import query_pb2
@@ -36,6 +36,10 @@ STATEMENTS = (
     "SELECT count(*) FROM c WHERE t BETWEEN {} AND {} AND s <> {}",
     "SELECT t FROM c WHERE t IN ({}, {}) AND f <= {}",
     "SELECT count(s) FILTER (n = {}) FROM c WHERE f = {} HAVING count(*) > {}",
+    "SELECT a.n FROM c a JOIN (FROM c WHERE s = {}) b ON a.n = b.n AND b.f > {} WHERE a.s = {}",
+    "WITH w AS (FROM c WHERE s = {}) SELECT n FROM w WHERE n > {} UNION SELECT f FROM w LIMIT {}",
+    "SELECT n FROM c a WHERE EXISTS (FROM c b WHERE a.n = b.n AND b.s = {}) LIMIT {} OFFSET {}",
+    "SELECT (SELECT max(n) FROM c WHERE s = {}) FROM c WHERE match(s, {}) AND n = {}",
 )
 VALUES = st.one_of(
     st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"]), max_size=12),
@@ -90,7 +94,8 @@ def asking() -> Iterator[Asking]:
 @contextmanager
 def without_templates() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(placeholders, "describe_value", lambda value: None)
+        patch.setattr(plan_cache, "_describe_values", lambda *_: {})
+        patch.setattr(plan_cache, "NOW_US_MAX", 0)
         yield
 
 

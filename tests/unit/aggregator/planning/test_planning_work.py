@@ -10,7 +10,7 @@ from planner_model import Planning
 from aggregator.planning import plan_cache
 from alder_common.sql import text_search
 
-CALLS_MAX = 4_000
+CALLS_MAX = 1_500
 TIME = "2026-01-01T10:00:00+02:00"
 
 
@@ -31,10 +31,10 @@ def planning():
 )
 def test_a_match_is_planned_in_few_calls(planning, monkeypatch, sql):
     planning.plan(sql.format("warm"))
-    profile, run = cProfile.Profile(), planning.threads.run
-    monkeypatch.setattr(planning.threads, "run", lambda call: run(lambda: profile.runcall(call)))
-    [read] = planning.plan(sql.format("refused")).reads
+    profile, jobs = cProfile.Profile(), calls_of(monkeypatch, planning.threads, "run")
+    [read] = profile.runcall(planning.plan, sql.format("refused")).reads
     assert [term.operator for term in read.fragment.terms] == [text_search.OPERATOR]
+    assert jobs == []
     assert 100 < pstats.Stats(profile).total_calls < CALLS_MAX
 
 
@@ -47,6 +47,10 @@ def test_a_match_is_planned_in_few_calls(planning, monkeypatch, sql):
         ("_time >= TIMESTAMP '2026-01-0{} 10:00:00'", "2026-01-0{} 10:00:00"),
         ("_time >= '2026-01-0{}T10:00:00+02:00'", "2026-01-0{} 08:00:00"),
         ("_time < '2026-01-0{}'", "2026-01-0{}"),
+        ("t > TIMESTAMP '2026-01-0{} 10:00:00'", "2026-01-0{} 10:00:00"),
+        ("n IN (SELECT n FROM c WHERE s = 'v{}')", "'v{}'"),
+        ("s = 'a' ORDER BY n LIMIT 10 OFFSET {}", "LIMIT 1{}"),
+        ("match(m, 'w{} -other')", "%w{}%"),
         ("n = 1.5 AND match(m, 'out') AND s = 'v{}'", "'v{}'"),
     ],
 )
@@ -55,7 +59,7 @@ def test_new_values_are_not_bound(planning, monkeypatch, condition, written):
     planning.plan(sql.format(1))
     binds = calls_of(monkeypatch, plan_cache, "bind")
     for number in range(2, 5):
-        [read] = planning.plan(sql.format(number)).reads
+        read = planning.plan(sql.format(number)).reads[-1]
         assert written.format(number) in read.fragment.sql
     assert binds == []
 

@@ -37,6 +37,14 @@ SELECT n FROM c WHERE EXISTS (FROM unnest(l) u(e) WHERE e.k = {}) AND {} IN (FRO
 SELECT n FROM c WHERE len(list_filter(l, lambda e: e.k = {})) > {}
 SELECT n FROM c WHERE s = {} AND n = ? AND f = {}
 SELECT n FROM c WHERE s = {} UNION ALL SELECT n FROM c WHERE s = {}
+SELECT n FROM c WHERE s = {} ORDER BY n LIMIT {} OFFSET {}
+SELECT n FROM c OFFSET {} ROWS FETCH FIRST {} ROWS ONLY
+WITH w AS (FROM c WHERE s = {}) FROM w JOIN (FROM c WHERE n = {} LIMIT {}) d ON d.s = {} LIMIT {}%
+SELECT (FROM c WHERE s = {}) FROM c WHERE n IN (FROM c WHERE s = {}) OR EXISTS (FROM c WHERE n>{})
+WITH w AS (FROM c WHERE s = {}) FROM w WHERE n = {} UNION FROM (PIVOT w ON s) WHERE n = {}
+FROM c WHERE CASE (FROM c WHERE s = {}) WHEN n THEN true WHEN f THEN n = {} END
+FROM c WHERE (FROM c WHERE s = {}) NOT BETWEEN n AND {} AND NULLIF(n = {}, true) AND s = {}
+POSTGRES SELECT n FROM c WHERE n IN (SELECT n FROM c WHERE s = {}) LIMIT {} OFFSET {}
 POSTGRES SELECT n FROM c WHERE s = {} AND n = {}::int AND t > {}
 """.replace("\\n", "\0").splitlines()
 STRINGS = [
@@ -94,9 +102,9 @@ def test_new_values_are_not_parsed(parse, monkeypatch):
     parse(sql.format("first", 1, "2026-01-01", 5))
     parses = calls_of(monkeypatch, dialect, "parse_dialect")
     for number in range(2, 9):
-        parse(sql.format(f"it''s é{number}", number * 1.5, f"2026-01-0{number}", 5))
+        parse(sql.format(f"it''s é{number}", number * 1.5, f"2026-01-0{number}", number))
     assert parses == []
-    parse(sql.format("first", 1, "2026-01-01", 6))
+    parse(sql.replace("n, 1", "n, 2").format("first", 1, "2026-01-01", 5))
     assert len(parses) == 1
 
 
