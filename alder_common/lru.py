@@ -61,7 +61,8 @@ class LruCache(Generic[K, V]):
 
     def get_all(self, keys: Iterable[K]) -> list[V | None]:
         """Like :meth:`get` for each key, but takes the lock only once."""
-        entries, found, misses = self._entries, list[V | None](), 0
+        entries, misses = self._entries, 0
+        found: list[V | None] = []
         with self._lock:
             for key in keys:
                 if (entry := entries.get(key)) is None:

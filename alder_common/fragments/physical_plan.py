@@ -10,6 +10,8 @@ Leaves run these plans. Aggregators compute them too, so that EXPLAIN need not r
 from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
+from functools import lru_cache
+from operator import attrgetter
 from typing import Final
 
 from alder.v1 import leaf_pb2, query_pb2
@@ -18,8 +20,14 @@ TOP_N_ROWS_MIN: Final = 1 << 15
 """Fewer rows are sorted in less time than the search for the first ones takes."""
 LOOKUP_ROWS_MAX: Final = 1 << 15
 """For more rows of a shard's segments, starting DuckDB costs little beside reading them."""
+FEW_ROWS_MAX: Final = 1 << 10
+"""Up to this many candidates are fetched for conditions that no index of the search has decided."""
 WHOLE_ROWS_MAX: Final = 1 << 15
 """Up to this many rows are handed over whole, because an index lookup would cost more."""
+SEARCHED_ROWS_MIN: Final = 1 << 18
+"""Up to this many rows are aggregated from cached columns, whatever an index would leave."""
+SELECTIVE_SHARE: Final = 32
+"""Reading 1/N of the rows costs less than a pass over all."""
 TABLE_ROWS_MAX: Final = 1 << 20
 """A collection with up to this many rows may be handed over as a table, which DuckDB caches."""
 PICKED_SHARE: Final = 512
@@ -30,6 +38,7 @@ class Operator(StrEnum):
     """The operators, with their names in EXPLAIN."""
 
     ESTIMATE = "estimate"
+    SEARCH = "index search"
     TOP_N = "top-N"
     LOOKUP = "direct lookup"
     STORED_PARTIALS = "stored partials"
@@ -74,11 +83,17 @@ class FragmentMode:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """An operator and the reason for it. A lookup reads at most ``rows_max`` rows per shard."""
+    """An operator and the reason for it. A search or lookup reads at most ``rows_max`` rows."""
 
     operator: Operator
     reason: str
     rows_max: int = 0
+
+
+_step: Final = lru_cache(64)(Step)
+"""Most queries have the same few steps, and finding one costs less than creating it."""
+_EQUAL: Final = frozenset({"=", "in"})
+_OPERATOR: Final = attrgetter("operator")
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,9 +120,9 @@ def physical_plan(
         return [Step(Operator.ENGINE, "every row is checked for values of a new type")]
     if fragment.inputs or statistics.is_joined:
         return [Step(Operator.ENGINE, "the fragment joins tables")]
-    last = Step(Operator.ENGINE, "runs any fragment over a scan")
+    last = _step(Operator.ENGINE, "runs any fragment over a scan")
     if mode.hands_over:
-        last = Step(Operator.HANDOVER, "the aggregator is in this process and reads the scan")
+        last = _step(Operator.HANDOVER, "the aggregator is in this process and reads the scan")
     if fragment.HasField("selection"):
         return [*_for_selection(fragment, statistics.rows, mode), last]
     return [*_for_aggregation(fragment, statistics, mode), last]
@@ -119,22 +134,29 @@ def accepts_any_rows(fragment: leaf_pb2.Fragment) -> bool:
     return selection.HasField("limit") and not selection.orders
 
 
-def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -> Iterator[Step]:
-    selection = fragment.selection
+def _search(fragment: leaf_pb2.Fragment, rows_max: int, mode: FragmentMode) -> list[Step]:
+    if not (rows_max and mode.point_lookup) or _EQUAL.isdisjoint(map(_OPERATOR, fragment.terms)):
+        return []
+    return [_step(Operator.SEARCH, f"an equality may leave at most {rows_max} rows", rows_max)]
+
+
+def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -> list[Step]:
+    selection, rows_max, reason = fragment.selection, 0, "few rows may be left"
     is_top_n = selection.orders and selection.limit > 0 and rows >= TOP_N_ROWS_MIN
-    if is_top_n:
-        yield Step(Operator.TOP_N, "ORDER BY with LIMIT needs only the first rows")
-    if not mode.point_lookup:
-        return
     if accepts_any_rows(fragment):
-        yield Step(Operator.LOOKUP, "LIMIT accepts the first matches", LOOKUP_ROWS_MAX)
+        rows_max, reason = LOOKUP_ROWS_MAX, "LIMIT accepts the first matches"
     elif not mode.hands_over:
         if is_top_n or fragment.terms or (rows <= LOOKUP_ROWS_MAX and not selection.orders):
-            yield Step(Operator.LOOKUP, "few rows may be left", LOOKUP_ROWS_MAX)
+            rows_max = LOOKUP_ROWS_MAX
     elif is_top_n or (fragment.terms and rows > WHOLE_ROWS_MAX):
         is_table = rows <= TABLE_ROWS_MAX and not (is_top_n or fragment.key_filters)
-        rows_max = rows // PICKED_SHARE if is_table else LOOKUP_ROWS_MAX
-        yield Step(Operator.LOOKUP, "few rows may be left", rows_max)
+        rows_max = max(rows // PICKED_SHARE, 1) if is_table else LOOKUP_ROWS_MAX
+    steps = _search(fragment, rows_max, mode)
+    if is_top_n:
+        steps.append(_step(Operator.TOP_N, "ORDER BY with LIMIT needs only the first rows"))
+    if rows_max and mode.point_lookup:
+        steps.append(_step(Operator.LOOKUP, reason, rows_max))
+    return steps
 
 
 def _for_aggregation(
@@ -147,5 +169,7 @@ def _for_aggregation(
     aggregates = fragment.partial_aggregate or fragment.HasField("aggregation")
     if mode.memoise and aggregates and statistics.has_stored_partials and not fragment.key_filters:
         yield Step(Operator.STORED_PARTIALS, "the groups may follow from an accelerated view")
+    if mode.defers_builds and statistics.rows > SEARCHED_ROWS_MIN and not fragment.key_filters:
+        yield from _search(fragment, min(LOOKUP_ROWS_MAX, statistics.rows // SELECTIVE_SHARE), mode)
     if mode.kernels and fragment.HasField("aggregation") and not fragment.key_filters:
         yield Step(Operator.KERNELS, "the aggregates are counts, sums, averages or extremes")

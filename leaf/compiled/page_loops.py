@@ -12,7 +12,7 @@ _ZERO: Final = array("q", [0])
 
 
 class Malformed(Exception):
-    """A loop can't read a block. The caller reads it in numpy, which says what is wrong with it."""
+    """The loops can't read some blocks. The caller reads them in numpy, which reports damage."""
 
 
 def are_loaded() -> bool:

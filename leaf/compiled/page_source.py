@@ -315,6 +315,58 @@ def pick_strings(
     return int(used)
 
 
+def open_lists(
+    offsets: Pointer,
+    valid: Pointer,
+    starts: Pointer,
+    element_ends: Pointer,
+    elements: Pointer,
+    pages: Pointer,
+    sizes: Pointer,
+    ends: Pointer,
+    places: Pointer,
+    runs: int,
+    room: int,
+) -> int:
+    """Finds the elements of the lists that :func:`locate` has found, and counts them.
+
+    A page of lists ends with a page of their elements. Notes where that begins in each run, and the
+    indexes of the elements there. If there are more than ``room``, the indexes are incomplete.
+    """
+    begin, used = 0, np.int64(0)
+    for run in range(runs):
+        data, size = pages[run], sizes[run]
+        rows, count, at = page_header(data, size, np.int64(0))
+        starts[run] = at + 4 + big_endian(data, at, 4) if count > 0 and size >= at + 4 else size
+        at, last, first, total = at + 4, np.int64(0), np.int64(0), np.int64(0)
+        is_whole = count > 0 and starts[run] <= size and are_integers(data, starts[run], at, count)
+        for cell in range(begin, ends[run]):
+            index = np.int64(-1)
+            if size and count and places[cell] >= 0:
+                if not is_whole or places[cell] >= rows:
+                    return -1
+                index = _rank(data, np.int64(0), places[cell])
+            valid[cell] = index >= 0
+            if index >= 0:
+                if data[at]:  # The lengths are stored as deltas.
+                    first, total, last = np.int64(0), np.int64(0), np.int64(0)
+                    for before in range(index):
+                        length, total = integer_at(data, at, count, before, last, total)
+                        first, last = first + length, np.int64(before)
+                else:
+                    first += big_endian(data, at + 1, 8) * (index - last)
+                    first += range_sum(data, at + 18, count, np.int64(data[at + 17]), last, index)
+                length, total = integer_at(data, at, count, index, last, total)
+                if first < 0 or not 0 <= length <= 1 << PAGE_BITS:
+                    return -1
+                for element in range(min(length, room - used)):
+                    elements[used + element] = first + element
+                used, last = used + length, index
+            offsets[cell + 1] = min(used, room)
+        begin, element_ends[run] = ends[run], used
+    return int(used)
+
+
 def _all_integers(numbers: Pointer, data: Pointer, at: Number, count: Number) -> None:
     stepped, width = np.int64(data[at]), np.int64(data[at + 17])
     base, stored, begin = big_endian(data, at + 1, 8), count - stepped, at + 18
@@ -425,6 +477,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
     locate: (*["int64"] * 6, "uint8"),
     pick_numbers: ("int64", "float64", "uint8", *BLOCKS, *["int64"] * 4),
     pick_strings: ("uint8", "int32", "uint8", *BLOCKS, *["int64"] * 3),
+    open_lists: ("int32", "uint8", *["int64"] * 3, *BLOCKS, "int64", "int64"),
     decode_numbers: (
         *("int64", "int32", "int16", "int8", "uint8"),
         *("int64", "float64", "uint8", "int64", "int64"),

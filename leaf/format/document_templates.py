@@ -13,7 +13,7 @@ from enum import StrEnum
 from functools import cached_property
 from itertools import repeat
 from json import JSONDecoder
-from typing import Final
+from typing import Final, NamedTuple
 
 import orjson
 import pyarrow as pa
@@ -67,12 +67,11 @@ class Style(StrEnum):
     """A decimal without trailing zeros, but with at least one digit after the point: 17.0."""
 
 
-_QUOTED: Final = frozenset({Style.PLAIN, Style.ESCAPED, Style.TIME, Style.ISO_TIME})
+QUOTED: Final = frozenset({Style.PLAIN, Style.ESCAPED, Style.TIME, Style.ISO_TIME})
 _TIMES: Final = frozenset({Style.TIME, Style.ISO_TIME})
 
 
-@dataclass(frozen=True, slots=True)
-class Slot:
+class Slot(NamedTuple):
     """A placeholder in a template: the column that supplies the value, and how it is formatted."""
 
     column: str
@@ -232,7 +231,7 @@ class _Reader:
             style = _style(tag, value, self._quoted)
             self._decimals_are_short |= style is Style.NUMBER and _is_short(tag, value)
             if style is not None:
-                inner = int(style in _QUOTED)
+                inner = int(style in QUOTED)
                 self._parts.append(text[self._literal_from : begin + inner])
                 self._parts.append(Slot(column, style))
                 self._literal_from = self._at - inner

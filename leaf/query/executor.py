@@ -32,7 +32,7 @@ from leaf.kernels.tail_partials import ScanTask, later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
-from leaf.query.few_rows import job_over_few_rows
+from leaf.query.few_rows import engine_over_few_rows, kernels_over_few_rows
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
@@ -41,7 +41,7 @@ from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut, reading_whole
-from leaf.query.top_n import found_by_equality, keep_first_rows
+from leaf.query.top_n import keep_first_rows
 from leaf.remote.reading import Context, Reading
 from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
@@ -52,6 +52,7 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
 
+_ACCESS_PATHS: Final = attrgetter("access_paths")
 _REMOTE_BYTES: Final = attrgetter("segments.remote_bytes")
 
 
@@ -136,6 +137,8 @@ class _Run:
     mode: FragmentMode
     requested: RequestedGroups
     joined: EngineInput | None = None
+    lookup: PointLookup | None = None
+    """Set once the index search has found few rows."""
     choice: Choice = Choice.KERNELS
     notes: list[str] = field(default_factory=list)
 
@@ -143,7 +146,7 @@ class _Run:
         prepared, shards = self.prepared, self.shards
         statistics = Statistics(
             sum(map(attrgetter("rows_total"), shards)),
-            any(one.stored and one.stored.kept for one in shards),
+            bool([one for one in shards if one.stored and one.stored.kept]),
             has_new_types=bool(prepared.columns.watched),
             is_joined=self.joined is not None,
         )
@@ -154,9 +157,9 @@ class _Run:
             return FragmentResult(pa.table({}))
         for step in steps:
             self.notes.append(f"{step.operator}: {step.reason}")
-            if step.operator not in _BRIEF:
+            if step.operator in _LONG:
                 self.reader.cancellation.may_take_long()
-            paths = [dict(shard.access_paths) for shard in shards]
+            paths = [*map(dict, map(_ACCESS_PATHS, shards))]
             try:
                 if (result := _OPERATORS[step.operator](self, step)) is not None:
                     return result
@@ -184,15 +187,30 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
     return estimated(run.shards, run.prepared.fragment)
 
 
+def _search(run: _Run, step: Step) -> None:
+    lookup = PointLookup(run.prepared, run.reader, step.rows_max)
+    try:
+        if not lookup.search(run.shards):
+            run.notes.pop()
+            return
+    except Unsupported as refusal:
+        known = f", at least {lookup.estimate}" if lookup.estimate else ""
+        raise Unsupported(f"{refusal}{known}") from None
+    run.lookup = lookup
+    run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
+
+
 def _top_n(run: _Run, _: Step) -> None:
     prepared = run.prepared
-    if not (run.mode.point_lookup and found_by_equality(run.shards, prepared)):
+    if run.lookup:
+        run.notes.pop()  # The rows are few, or the search has found the first ones.
+    else:
         keep_first_rows(run.shards, prepared.fragment, prepared.row_filter(run.reader), run.tools)
 
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
-    lookup = PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards))
+    lookup = run.lookup or PointLookup(run.prepared, run.reader, step.rows_max)
+    return FragmentResult(lookup.result(run.shards, run.mode.hands_over))
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:
@@ -246,8 +264,10 @@ def _name_rollup(run: _Run) -> None:
 
 
 def _kernels(run: _Run, _: Step) -> FragmentResult:
-    context = run.shards, run.prepared, run.reader, run.tools, run.mode.memoise
-    if run.mode.point_lookup and run.mode.defers_builds and (job := job_over_few_rows(*context)):
+    if run.lookup:
+        job = kernels_over_few_rows(
+            run.shards, run.lookup, run.prepared, run.tools, run.mode.memoise
+        )
         found = job.run(run.requested)
     else:
         with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
@@ -281,6 +301,15 @@ def _changed_tails(run: _Run) -> list[ScanTask]:
 
 def _engine(run: _Run, step: Step) -> FragmentResult:
     prepared, fragment, columns = run.prepared, run.prepared.fragment, run.prepared.columns
+    hands_over = step.operator is Operator.HANDOVER
+    if run.lookup:
+        for shard in run.shards:
+            shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
+        with suppress(Unsupported):
+            return engine_over_few_rows(run.shards, run.lookup, prepared, run.tools, hands_over)
+        for shard in run.shards:
+            shard.forget_scanned()
+    run.reader.cancellation.may_take_long()
     is_cached = run.mode.memoise and fragment.partial_aggregate
     scan = EngineScan(
         fragment,
@@ -290,7 +319,7 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
         run.tools,
         run.reader.cancellation,
         prepared.name if is_cached and not (run.joined or columns.watched) else b"",
-        hands_over=step.operator is Operator.HANDOVER,
+        hands_over=hands_over,
         repeats=run.choice is Choice.KERNELS,
     )
     result = engine_result(run.shards, scan)
@@ -303,6 +332,7 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
 
 _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None]]] = {
     Operator.ESTIMATE: _estimate,
+    Operator.SEARCH: _search,
     Operator.TOP_N: _top_n,
     Operator.LOOKUP: _lookup,
     Operator.STORED_PARTIALS: _stored_partials,
@@ -311,8 +341,8 @@ _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None
     Operator.ENGINE: _engine,
 }
 """An operator returns the result, or None after it has narrowed the rows for the next one."""
-_BRIEF: Final = Operator.TOP_N, Operator.LOOKUP, Operator.KERNELS
-"""These operators know themselves whether they may take long."""
+_LONG: Final = Operator.ESTIMATE, Operator.STORED_PARTIALS
+"""The other operators know themselves whether they may take long."""
 
 
 def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:

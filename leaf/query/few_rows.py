@@ -1,6 +1,6 @@
-"""Gathers the few rows that an equality leaves for an aggregation, so that it reads no others."""
+"""Finishes a fragment over copies of the few rows that the index search has found."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final, cast
 
@@ -8,19 +8,20 @@ import pyarrow as pa
 
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array
-from alder_common.fragments.physical_plan import LOOKUP_ROWS_MAX
+from alder_common.fragments.physical_plan import FEW_ROWS_MAX
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query.kernel_choice import BUILT_ROWS_MAX, SELECTIVE_SHARE
-from leaf.query.model import FragmentTools
-from leaf.query.point_lookup import PointLookup
+from leaf.query.lookup_result import count_rows, engine_columns
+from leaf.query.model import FragmentResult, FragmentTools
+from leaf.query.point_lookup import NEEDS_ENGINE, PointLookup
 from leaf.query.prepared import PreparedFragment
-from leaf.query.selective import search_of, stored_values_of
 from leaf.query.shard_read import ShardAtCut
+from leaf.scan.row_fetch import Values, fetch_values
 from leaf.scan.row_values import ShardPart, ValueReader
+from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import fingerprint
-from leaf.snapshot.selection import SelectedRows, stored_column
+from leaf.snapshot.selection import SelectedRows
 
 _ROW_IDS: Final = "_birth"
 
@@ -32,55 +33,66 @@ class _Shape:
     fragment: leaf_pb2.Fragment
     name: bytes
     columns: Sequence[str] | None
+    has_expressions: bool
 
 
-def job_over_few_rows(
+def engine_over_few_rows(
     shards: Sequence[ShardAtCut],
+    lookup: PointLookup,
     prepared: PreparedFragment,
-    reader: ValueReader,
+    tools: FragmentTools,
+    hands_over: bool,
+) -> FragmentResult:
+    """Runs the fragment's SQL over its candidates, or hands these over.
+
+    Raises Unsupported if they need a scan, and what :meth:`Engine.run` raises.
+    """
+    fragment, reader = prepared.fragment, shards[0].reader
+    if fragment.key_filters and not prepared.values_decide:
+        raise Unsupported
+    columns = engine_columns(prepared.columns, (*prepared.columns.by_name,))
+    if count_rows(found := lookup.rows(shards)) > FEW_ROWS_MAX:
+        raise Unsupported
+    table = columns.table(found, reader)
+    if hands_over:
+        return FragmentResult(table, projection=columns.select_list)
+    zone, cancellation = fragment.time_zone, reader.cancellation
+    return FragmentResult(
+        tools.engine.run(table, columns.sql, fragment.sql, cancellation, zone=zone)
+    )
+
+
+def kernels_over_few_rows(
+    shards: Sequence[ShardAtCut],
+    lookup: PointLookup,
+    prepared: PreparedFragment,
     tools: FragmentTools,
     memoise: bool,
-) -> KernelJob | None:
-    """The aggregation over copies of the matching rows; None unless an index leaves few.
+) -> KernelJob:
+    """The aggregation over copies of the matching rows.
 
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
-    if prepared.has_many_rows or not prepared.terms:
-        return None
-    rows = sum([shard.rows_total for shard in shards])
-    if rows <= BUILT_ROWS_MAX or not any(one.places for one in shards):
-        return None
-    rows_max = min(LOOKUP_ROWS_MAX, rows // SELECTIVE_SHARE // len(shards))
-    searches = [search_of(shard, prepared, rows_max) for shard in shards]
-    if any(one.places and not search for one, search in zip(shards, searches, strict=True)):
-        return None
+    reader = shards[0].reader
     shape, tables = _shape_of(prepared, reader), list[pa.Table]()
     if (names := shape.columns) is None:
-        return None
-    for shard, search in zip(shards, searches, strict=True):
+        raise Unsupported("indexes leave few rows")
+    # One statement over the rows costs less than one for each expression and one to finish.
+    if lookup.undecided or (shape.has_expressions and lookup.estimate <= FEW_ROWS_MAX):
+        raise Unsupported(NEEDS_ENGINE if lookup.undecided else "an expression needs DuckDB")
+    sealed = {id(one.found): one for one in shards if one.partly_visible.isdisjoint(one.places)}
+    for rows, _ in lookup.rows(shards):
         # A statement that is repeated, as by a dashboard, reuses the rows of whole segments.
-        keeps = memoise and prepared.runs > 1 and shard.partly_visible.isdisjoint(shard.places)
-        key = keeps and (prepared.name, shard.view.segments.scopes[shard.places].tobytes())
-        if key and (known := tools.partials.get(key)) is not None:
-            tables.append(known)
-        elif search:
-            if (found := search.rows()) is None:
-                for one in shards:
-                    one.forget_scanned()
-                prepared.has_many_rows = True
-                return None
-            values = stored_values_of(found, names, reader.cancellation) if len(found) else []
-            tables.append(_table(values, names, len(found)))
-            if key:
+        shard = sealed.get(id(rows)) if memoise and prepared.runs > 1 else None
+        key = shard and (prepared.name, shard.view.segments.scopes[shard.places].tobytes())
+        if not key or (table := tools.partials.get(key)) is None:
+            table = _table(fetch_values(rows, names, reader), names, rows.rows_count)
+            if shard and key:
                 owner = shard.view.segments[shard.places[-1]]
-                tools.partials.put(key, tables[-1], tables[-1].nbytes, owner=owner)
-    for shard in [one for one in shards if one.tail_tasks]:
-        for own in PointLookup(prepared, reader, rows_max).matching(shard, shard.tail_tasks):
-            if own.rows_count:
-                columns = [stored_column(own, name) for name in names]
-                tables.append(_table(columns, names, own.rows_count))
+                tools.partials.put(key, table, table.nbytes, owner=owner)
+        tables.append(table)
     tasks, view = [], shards[0].view
-    if tables := [one for one in tables if one.num_rows]:
+    if tables:
         chunk = MemtableChunk(0, tables[0] if len(tables) == 1 else pa.concat_tables(tables))
         part = ShardPart(chunk, view.streams, view.replica, temporary=True)
         tasks.append(ScanTask(part, SelectedRows(chunk, None)))
@@ -88,10 +100,9 @@ def job_over_few_rows(
     return KernelJob(tools.kernels, shape.fragment, shape.name, projection, tasks, reader, False)
 
 
-def _table(columns: Sequence[pa.Array], names: Sequence[str], rows: int) -> pa.Table:
+def _table(values: Mapping[str, Values], names: Sequence[str], rows: int) -> pa.Table:
     """A chunk of the live tail must have row ids, although no aggregate here reads them."""
-    if not rows:
-        return pa.table({})
+    columns = map(values.__getitem__, names)
     return pa.Table.from_arrays([integer_array(bytes(8 * rows)), *columns], [_ROW_IDS, *names])
 
 
@@ -111,6 +122,7 @@ def _shape_of(prepared: PreparedFragment, reader: ValueReader) -> _Shape:
     read = {name for one in values for name in one.columns}
     needs = reader.projection([one for one in given.columns if one.name in read]).needs
     is_copied = not (needs.row_ids or needs.reads_lists)
-    shape = _Shape(fragment, name, needs.stored if is_copied else None)
+    has_expressions = any(one.sql for one in values)
+    shape = _Shape(fragment, name, needs.stored if is_copied else None, has_expressions)
     prepared.columns.derived.put(key, shape)
     return shape

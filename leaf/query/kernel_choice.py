@@ -11,6 +11,7 @@ from enum import Enum
 from math import prod
 from typing import Final
 
+from alder_common.fragments.physical_plan import SELECTIVE_SHARE
 from leaf.compiled.library import LIBRARY
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.states import is_number
@@ -28,7 +29,6 @@ _SCANNED_SHARE: Final = 4
 """With few groups, building beats a scan of 1/N of the rows."""
 _BUILT_FACTOR: Final = 64
 """Bounds the work that is lost if the kernels give up, as a multiple of BUILT_ROWS_MAX."""
-SELECTIVE_SHARE: Final = 32
 _SEARCHED_ROWS_FEW: Final = 1 << 10
 _SEARCHED_SHARE: Final = 1 << 13
 """DuckDB reads a page of strings to test a candidate for words. For more than 1/N of the rows, that

@@ -1,9 +1,7 @@
-"""Makes the result of a point lookup from its rows: their columns, in order and up to the limit."""
+"""Fetches the columns of the few rows that are left: sort keys first, and then all others."""
 
-from collections.abc import Iterator, Sequence
-from functools import partial
-from itertools import groupby, islice
-from operator import call
+from collections.abc import Sequence
+from itertools import groupby
 from typing import Final, NamedTuple, cast
 
 import numpy as np
@@ -11,16 +9,19 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog.field_types import ROW_COLUMN
+from alder.catalog.field_types import ROW_COLUMN, quote
 from alder.v1 import leaf_pb2
 from leaf.compiled import page_loops
-from leaf.query.document_objects import is_object, objects_at
+from leaf.engine.projection import TABLE, engine_names, is_stored, projection, reads_lists
+from leaf.format.segment_meta import TEMPLATES
 from leaf.query.prepared import InputColumns, PreparedFragment
-from leaf.query.selective import BRIEF_VALUES, selections
 from leaf.remote.reading import CONTEXT
+from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.scan.checks import TAGS
+from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.lookup_values import BoundColumn
+from leaf.scan.row_fetch import BRIEF_VALUES, fetch_values
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
@@ -31,167 +32,166 @@ from leaf.snapshot.selection import SelectedRows
 
 
 class Matched(NamedTuple):
-    """Rows of a shard that meet all conditions, and the shard's partitions."""
+    """Some rows of a shard, and the shard's partitions."""
 
     rows: SegmentRows | SelectedRows
     streams: Streams
 
-    def columns(
-        self, readers: Sequence[BoundColumn], reader: ValueReader
-    ) -> list[pa.Array | pa.ChunkedArray]:
-        """The values of at least one row. Raises AlderError(CORRUPT)."""
-        reading, plan = CONTEXT.get()
+
+class RowColumns:
+    """Reads some input columns of a fragment, for some rows."""
+
+    def __init__(self, columns: InputColumns, names: Sequence[str], for_engine: bool) -> None:
+        """Raises Unsupported for columns that DuckDB must compute, unless it reads the table.
+
+        The table ``for_engine`` then begins with the stored columns that these are computed from.
+        """
+        if not columns.by_name.keys() >= {*names}:
+            raise Unsupported
+        readers: dict[str, BoundColumn | str] = {}
+        computed = []
+        for one in map(columns.by_name.__getitem__, names):
+            try:
+                readers[one.name] = one.path if is_document_part(one) else columns.reader(one.name)
+            except Unsupported:
+                if not for_engine or reads_lists(one) or not is_stored(one):
+                    raise
+                computed.append(one)
+        plan = projection(computed, columns.fields, columns.keyed)
+        self._inputs, self._readers = plan.needs.stored, [*readers.values()]
+        paths = [one for one in self._readers if isinstance(one, str)]
+        self._parts = DocumentParts(paths) if paths else None
+        stored = (name for one in self._readers if not isinstance(one, str) for name in one.needed)
+        self.stored: Final = [*dict.fromkeys([*self._inputs, *stored]), *[TEMPLATES] * bool(paths)]
+        self.needed: Final = [*self.stored, *[DOCUMENTS] * bool(paths)]
+        """The columns to request from object storage."""
+        kinds = [*map(column_type, self._inputs)]
+        kinds += [pa.string() if isinstance(one, str) else one.kind for one in self._readers]
+        known_as = engine_names(len(kinds))
+        self.schema: Final = pa.schema(zip(known_as if for_engine else names, kinds, strict=True))
+        items = [
+            f"{known}::{columns.by_name[name].sql_type} AS {quote(name)}"
+            for known, name in zip(known_as[len(self._inputs) :], readers, strict=True)
+        ]
+        self.select_list: Final = ", ".join([plan.select_list, *items] if computed else items)
+        """Makes the input columns from a table ``for_engine``."""
+        self.sql: Final = f"SELECT {self.select_list} FROM {TABLE}"
+
+    def table(self, found: Sequence[Matched], reader: ValueReader) -> pa.Table:
+        """The values of the rows, in their order. Raises AlderError: CORRUPT, DEADLINE, LIMIT."""
+        if not (self._readers or self._inputs):
+            return pa.table({ROW_COLUMN: pa.repeat(True, count_rows(found))})
+        if len(found) == 1:
+            return self._table(found[0], reader)
+        tables = [self._table(one, reader) for one in found]
+        return pa.concat_tables(tables) if tables else self.schema.empty_table()
+
+    def _table(self, matched: Matched, reader: ValueReader) -> pa.Table:
+        (rows, streams), (reading, plan) = matched, CONTEXT.get()
         if reading and not plan:
-            with reading_ahead(self._steps(), [name for one in readers for name in one.needed]):
-                return self.columns(readers, reader)
-        rows, streams = self
-        names = [one.stored for one in readers if one.stored]
-        is_many = rows.rows_count * len(names) > BRIEF_VALUES
-        if is_many or len(names) < len(readers):
+            parts = rows.by_segment() if isinstance(rows, SegmentRows) else [(rows.part, rows.rows)]
+            steps = (Step(part, own) for part, own in parts if isinstance(part, Segment))
+            with reading_ahead(steps, self.needed):
+                return self._table(matched, reader)
+        if (count := rows.rows_count) * len(self.stored) > BRIEF_VALUES:
             reader.cancellation.may_take_long()
-        if isinstance(rows, SelectedRows):
-            return [one.of(rows, streams) for one in readers]
-        unread, groups = 0, [names]
-        if is_many:
-            unread = sum(one.rows for one in rows.segments if not all(map(one.has_cached, names)))
-            names = [one for one in names if not rows.prefers_decoded(one)]
-            groups = [one for one in (names[::2], names[1::2]) if one]
-        found = reader.map(rows.values, groups, unread)
-        known = {
-            name: values
-            for group, own in zip(groups, found, strict=True)
-            for name, values in zip(group, own or (), strict=False)
-        }
-        others = [one for one in readers if one.stored not in known]
-        rest = _by_segment(rows, streams, others, reader, unread)
-        return [known[one.stored] if one.stored in known else next(rest) for one in readers]
-
-    def _steps(self) -> Iterator[Step]:
-        for one in selections(self.rows) if isinstance(self.rows, SegmentRows) else [self.rows]:
-            if isinstance(one.part, Segment):
-                yield Step(one.part, one.rows)
+        stored = fetch_values(rows, self.stored, reader)
+        texts = self._parts.read(rows, reader) if self._parts else {}
+        arrays = [*map(stored.__getitem__, self._inputs)]
+        arrays += [
+            texts[one]
+            if isinstance(one, str)
+            else stored[one.stored]
+            if one.stored
+            else one.build(stored, count, streams)
+            for one in self._readers
+        ]
+        return pa.Table.from_arrays(arrays, schema=self.schema)
 
 
-def _by_segment(
-    rows: SegmentRows,
-    streams: Streams,
-    readers: Sequence[BoundColumn],
-    reader: ValueReader,
-    unread: int,
-) -> Iterator[pa.ChunkedArray]:
-    """Reads each column in each segment by itself; on all cores if many rows are ``unread``."""
-    reader.cancellation.may_take_long()
-    parts, order = list(selections(rows)), rows.positions.argsort()
-    places = None if (order[1:] > order[:-1]).all() else pa.array(order.argsort())
-    reads = [partial(one.of, part, streams) for one in readers for part in parts]
-    pieces = iter(reader.map(call, reads, unread))
-    for one in readers:
-        chunks = [chunk for piece in islice(pieces, len(parts)) for chunk in piece.chunks]
-        column = pa.chunked_array(chunks, one.kind)
-        yield column if places is None else column.take(places)
+def engine_columns(columns: InputColumns, names: tuple[str, ...]) -> RowColumns:
+    """The cached reader of some input columns for DuckDB. Raises Unsupported."""
+    if (found := columns.derived.get(names)) is None:
+        columns.derived.put(names, found := RowColumns(columns, names, for_engine=True))
+    return cast(RowColumns, found)
 
 
 class ResultColumns:
-    """The columns and the order of a fragment's result. All values of its WHERE share them."""
+    """The columns and the order of a selection. All values of its WHERE share them."""
 
     def __init__(self, selection: leaf_pb2.Selection, columns: InputColumns) -> None:
         """Raises Unsupported for columns that need DuckDB."""
         self._selection = selection
-        self._objects = {
-            one.name: one.path
-            for one in columns.bindings
-            if is_object(one) and one.name in selection.columns
-        }
-        readers = {
-            name: columns.reader(name) for name in selection.columns if name not in self._objects
-        }
-        if self._objects:
-            readers[DOCUMENTS] = BoundColumn(leaf_pb2.ColumnBinding(path=DOCUMENTS), (), False)
-        self._readers = list(readers.values())
-        self.stored: Final = [one.stored for one in self._readers if one.stored]
-        self.needed: Final = [name for one in self._readers for name in one.needed]
-        self._schema = pa.schema([(name, one.kind) for name, one in readers.items()])
-        self._orders = [
-            columns.reader(one.column or one.nulls_first_column) for one in selection.orders
-        ]
-        if not all(one.kind in TAGS for one in self._orders):
+        self.selected: Final = RowColumns(columns, selection.columns, for_engine=False)
+        self._orders: dict[str, leaf_pb2.RowOrder] = {}
+        for one in selection.orders:
+            self._orders.setdefault(one.column or one.nulls_first_column, one)
+        self._keys = RowColumns(columns, [*self._orders], for_engine=False)
+        if not all(columns.reader(name).kind in TAGS for name in self._orders):
             raise Unsupported
+        self._sort_keys = [
+            (name, "descending" if one.descending else "ascending")
+            for name, one in self._orders.items()
+        ]
 
     def table(self, found: Sequence[Matched], is_sorted: bool, reader: ValueReader) -> pa.Table:
         """The result. ``is_sorted``: the rows are the first by the first sort key, in order.
 
         Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT.
         """
-        if not self._readers:
-            count = sum(one.rows.rows_count for one in found)
-            return pa.table({ROW_COLUMN: pa.repeat(True, count)})
-        if len(found) > 1 or (found and isinstance(found[0].rows, SelectedRows)):
-            found = _joined(found) if page_loops.are_loaded() else found
-        if not (self._orders and found) or (is_sorted and len(self._orders) == 1):
-            table = self._table(found, reader)
-        elif len(found) == 1 and isinstance(rows := found[0].rows, SegmentRows):
-            rows = rows.taken(self._sorted(found, reader))
-            table = self._table([Matched(rows, found[0].streams)], reader)
-        else:
-            chosen = self._sorted(found, reader)
-            begins = np.cumsum([0, *(one.rows.rows_count for one in found[:-1])])
-            order = chosen.argsort()
-            parts = np.split(chosen[order], chosen[order].searchsorted(begins[1:]))
-            found = [
-                Matched(one.rows.taken(part - begin), one.streams)
-                for one, part, begin in zip(found, parts, begins, strict=True)
-                if len(part)
-            ]
-            table = self._table(found, reader).take(pa.array(order.argsort()))
-        return self._with_objects(table, reader) if self._objects else table
-
-    def _table(self, found: Sequence[Matched], reader: ValueReader) -> pa.Table:
-        schema, readers = self._schema, self._readers
-        tables = [
-            pa.Table.from_arrays(one.columns(readers, reader), schema=schema)
-            for one in found
-            if one.rows.rows_count
-        ]
-        if len(tables) == 1:
-            return tables[0]
-        return pa.concat_tables(tables) if tables else schema.empty_table()
-
-    def _with_objects(self, table: pa.Table, reader: ValueReader) -> pa.Table:
-        """The result, with the selected objects in the place of the documents that have them."""
-        found = objects_at(
-            table[DOCUMENTS], list(self._objects.values()), reader.engine, reader.cancellation
-        )
-        made = dict(zip(self._objects, found, strict=True))
-        names = self._selection.columns
-        return pa.table({name: made[name] if name in made else table[name] for name in names})
+        if not (self._orders and found) or (is_sorted and len(self._selection.orders) == 1):
+            return self.selected.table(found, reader)
+        chosen = self._sorted(found, reader)
+        if len(found) == 1 and isinstance(rows := found[0].rows, SegmentRows):
+            return self.selected.table([Matched(rows.taken(chosen), found[0].streams)], reader)
+        order = chosen.argsort()
+        table = self.selected.table(take_rows(found, chosen[order]), reader)
+        return table.take(pa.array(order.argsort()))
 
     def _sorted(self, found: Sequence[Matched], reader: ValueReader) -> NDArray[np.int64]:
-        """The indexes of the top-N rows, in order. Raises Unsupported for NaN and intervals."""
-        selection, names = self._selection, [*map(str, range(len(self._orders)))]
-        parts = [one.columns(self._orders, reader) for one in found]
-        keys = pa.concat_tables([pa.table(one, names) for one in parts])
-        for column, one in zip(keys.columns, selection.orders, strict=True):
-            if pa.types.is_interval(column.type) or (column.null_count and one.nulls_first_column):
+        """The indexes of the top-N rows, in order. Raises Unsupported for NaN."""
+        keys, selection = self._keys.table(found, reader), self._selection
+        for column, one in zip(keys.columns, self._orders.values(), strict=True):
+            if column.null_count and one.nulls_first_column:
                 raise Unsupported
             if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
                 raise Unsupported
-        directions = ["descending" if one.descending else "ascending" for one in selection.orders]
-        order = pc.sort_indices(keys, sort_keys=list(zip(names, directions, strict=True)))
-        places = np.asarray(order).astype(np.int64)
+        places = np.asarray(pc.sort_indices(keys, sort_keys=self._sort_keys)).astype(np.int64)
         return places[: selection.limit] if selection.HasField("limit") else places
 
 
-def result_columns(prepared: PreparedFragment) -> ResultColumns:
-    """The cached columns of a fragment's selection. Raises Unsupported."""
-    data, cache = prepared.fragment.selection.SerializeToString(), prepared.columns.derived
-    if (found := cache.get(data)) is None:
-        found = ResultColumns(leaf_pb2.Selection.FromString(data), prepared.columns)
-        cache.put(data, found)
+def result_columns(prepared: PreparedFragment) -> ResultColumns | None:
+    """The cached columns of a fragment's selection; None if they need DuckDB."""
+    data, columns = prepared.fragment.selection.SerializeToString(), prepared.columns
+    if (found := columns.derived.get(data)) is None:
+        try:
+            found = ResultColumns(leaf_pb2.Selection.FromString(data), columns)
+        except Unsupported:
+            return None
+        columns.derived.put(data, found)
     return cast(ResultColumns, found)
 
 
-def _joined(found: Sequence[Matched]) -> list[Matched]:
+def count_rows(found: Sequence[Matched]) -> int:
+    """The number of rows in all parts."""
+    return sum([one.rows.rows_count for one in found])
+
+
+def take_rows(found: Sequence[Matched], indexes: NDArray[np.int64]) -> list[Matched]:
+    """The rows at some ascending indexes, which count through all parts."""
+    taken, begin = [], 0
+    for rows, streams in found:
+        first, end = indexes.searchsorted([begin, begin + rows.rows_count]).tolist()
+        if first < end:
+            taken.append(Matched(rows.taken(indexes[first:end] - begin), streams))
+        begin += rows.rows_count
+    return taken
+
+
+def join_segments(found: Sequence[Matched]) -> list[Matched]:
     """Joins the rows of single segments of each shard, so that they are read together."""
+    if not page_loops.are_loaded():
+        return [*found]
     joined: list[Matched] = []
     for _, same in groupby(found, lambda one: (id(one.streams), _segment_of(one) is None)):
         own = list(same)

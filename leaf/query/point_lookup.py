@@ -1,78 +1,219 @@
-"""Point lookup: reads the few rows that are left, and compares their values without DuckDB.
+"""The pipeline for few rows: candidates from indexes, then conditions on their values alone.
 
-Setting up DuckDB costs more than comparing a few rows. This runs fragments that only select or
-count rows by simple conditions. Indexes may leave rows that don't match, so the conditions are
-checked again, unless the indexes are exact (I3). An exact count needs no row to be read.
+Conditions are checked in the order of their cost. The search compares stored values in all segments
+at once. Other simple conditions are checked in each segment or chunk of the live tail. The rest go
+to DuckDB, in one statement over the columns that they read. Indexes may leave rows that don't
+match, so their conditions are checked again, unless the indexes are exact (I3).
 
 Whatever may differ from SQL is refused before any row is returned: NaN in a sort key, casts that
 may fail, too many rows. DuckDB then runs the fragment.
 """
 
 from collections.abc import Iterable, Sequence
-from typing import Final
+from functools import cached_property
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
 
 from alder.v1 import leaf_pb2
-from alder_common.arrays.buffers import integer_array, single_array
-from alder_common.fragments.physical_plan import accepts_any_rows
+from alder_common.arrays.buffers import integer_array, single_array, true_mask
+from alder_common.fragments.physical_plan import FEW_ROWS_MAX, accepts_any_rows
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.index_filter import CandidateRows
-from leaf.query.lookup_result import Matched, result_columns
+from leaf.query.lookup_result import (
+    Matched,
+    engine_columns,
+    join_segments,
+    result_columns,
+    take_rows,
+)
 from leaf.query.prepared import PreparedFragment
-from leaf.query.selective import search_of
+from leaf.query.selective import NO_ROWS, Search, search_of
 from leaf.query.shard_read import ShardAtCut
-from leaf.scan.checks import AnyElement, Check, Comparison
+from leaf.scan.checks import AnyElement, Check, ValueCheck
 from leaf.scan.list_reads import whole_batch
 from leaf.scan.lookup_values import flat_rows
-from leaf.scan.row_filter import RowFilter
-from leaf.scan.row_values import ValueReader
+from leaf.scan.row_fetch import selections
+from leaf.scan.row_filter import RowCondition, RowFilter, all_of
+from leaf.scan.row_values import ValueReader, plain_column
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
-from leaf.snapshot.selection import SelectedRows, stored_column
+from leaf.segment.segment_rows import SegmentRows
+from leaf.snapshot.selection import Rows, SelectedRows, stored_column
 
+NEEDS_ENGINE: Final = "a condition needs DuckDB"
 _TOO_MANY: Final = "indexes leave too many rows"
+_NUMBERS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
+_HANDED_ROWS_MAX: Final = 256
+"""Fetching all columns of so many rows costs less than a second statement in DuckDB."""
 
 
 class PointLookup:
-    """Selects or counts rows without DuckDB, reading up to ``rows_max`` rows of each shard."""
+    """Finds the rows of one run of a fragment, reading up to ``rows_max`` rows of each shard.
+
+    Methods raise Unsupported, and AlderError: CORRUPT, DEADLINE, LIMIT.
+    """
 
     def __init__(self, prepared: PreparedFragment, reader: ValueReader, rows_max: int) -> None:
-        """Raises Unsupported for a fragment that needs DuckDB."""
         self._rows_max = rows_max
         self._prepared, self._reader = prepared, reader
         self._cancellation = reader.cancellation
         self._fragment = prepared.fragment
         self._flat = prepared.columns.projection.needs if prepared.columns.unnests else None
         self._terms_decide = prepared.terms_decide
-        # If the index terms are the whole WHERE, indexes may leave nothing to check.
-        self._known_checks = None if self._terms_decide and not self._flat else self._made_checks()
+        self._searches: Sequence[Search] = ()
+        self._is_sorted = False
+        selects = prepared.fragment.HasField("selection")
+        self._result = result_columns(prepared) if selects else None
+        self.estimate = 0
+        """The number of candidates that the most selective index has reported to the search."""
 
-    def result(self, shards: Sequence[ShardAtCut]) -> pa.Table:
-        """The rows, or their count. Raises Unsupported, AlderError: CORRUPT, DEADLINE, LIMIT."""
+    def search(self, shards: Sequence[ShardAtCut]) -> bool:
+        """Sets ``found`` in all shards. False if they have no index that the loops can search."""
+        prepared, selection = self._prepared, self._fragment.selection
+        is_top_n = bool(selection.orders and selection.limit)
+        column = self._sort_column() if is_top_n and prepared.values_decide else ""
+        found = self._search(shards, column)
+        if found is None and column and self.estimate <= FEW_ROWS_MAX:
+            column, found = "", self._search(shards, "")  # A sort key may be NULL.
+        if found == {}:
+            return False
+        # Top-N and scans can skip rows by the order of a column, and check conditions on codes.
+        accepts_many = column or (prepared.values_decide and not is_top_n)
+        if found is None or not (accepts_many or sum(map(len, found.values())) <= FEW_ROWS_MAX):
+            self._searches = ()
+            prepared.has_many_rows |= self.estimate > FEW_ROWS_MAX
+            raise Unsupported(_TOO_MANY)
+        self._is_sorted = bool(column)
+        for shard in shards:
+            shard.found = found.get(shard, NO_ROWS)
+        return True
+
+    def _search(
+        self, shards: Sequence[ShardAtCut], sort_column: str
+    ) -> dict[ShardAtCut, SegmentRows] | None:
+        """The rows of the shards that have segments to read; None if they are too many."""
+        prepared, rows_max = self._prepared, self._rows_max
+        if not self._fragment.HasField("selection"):
+            rows_max //= len(shards)
+        searches = {one: search_of(one, prepared, rows_max) for one in shards if one.places}
+        if not all(searches.values()):
+            return {}
+        if prepared.has_many_rows:
+            return None
+        self._searches, self.estimate, found = cast("list[Search]", [*searches.values()]), 0, {}
+        for shard, search in zip(searches, self._searches, strict=True):
+            rows = self._search_shard(search, sort_column)
+            self.estimate += search.estimate
+            if rows is None:
+                return None
+            found[shard] = rows
+        return found
+
+    def _search_shard(self, search: Search, sort_column: str) -> SegmentRows | None:
+        selection = self._fragment.selection
+        if sort_column:
+            descending, alone = selection.orders[0].descending, len(selection.orders) == 1
+            return search.first(sort_column, descending, selection.limit, alone)
+        if not (self._prepared.values_decide and self._fragment.HasField("selection")):
+            return search.rows()
+        if self._result:
+            selected = self._result.selected
+            search.needed_later, search.requested_later = selected.stored, selected.needed
+        return search.rows(selection.limit if accepts_any_rows(self._fragment) else None)
+
+    def _sort_column(self) -> str:
+        """The stored column of the first sort key, if it has numbers; else ""."""
+        binding = self._prepared.columns.by_name.get(self._fragment.selection.orders[0].column)
+        column = (binding and plain_column(binding)) or ""
+        return column if column.startswith(_NUMBERS) else ""
+
+    def result(self, shards: Sequence[ShardAtCut], hands_over: bool) -> pa.Table:
+        """The selected rows, or their count. ``hands_over``: the caller runs DuckDB anyway."""
         for shard in shards:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
-        if not self._fragment.HasField("selection"):
+        fragment, undecided = self._fragment, self.undecided
+        if undecided and not self._searches:
+            raise Unsupported(NEEDS_ENGINE)
+        if not fragment.HasField("selection"):
             return self._counted(shards)
-        columns = result_columns(self._prepared)
-        left = self._fragment.selection.limit if accepts_any_rows(self._fragment) else None
+        if (columns := self._result) is None:
+            raise Unsupported("a column needs DuckDB")
+        if undecided and hands_over and self.estimate <= _HANDED_ROWS_MAX:
+            raise Unsupported(NEEDS_ENGINE)
+        limit = fragment.selection.limit if accepts_any_rows(fragment) else None
+        found = self.rows(shards, None if undecided else limit)
+        if undecided and found:
+            found = take_rows(found, self._evaluated(found, undecided)[:limit])
+        is_sorted = self._is_sorted and len(found) == 1 and isinstance(found[0].rows, SegmentRows)
+        return columns.table(found, is_sorted, self._reader)
+
+    def rows(self, shards: Sequence[ShardAtCut], left: int | None = None) -> list[Matched]:
+        """The rows that meet all but the ``undecided`` conditions: all, or the first ``left``."""
+        for search in self._searches:
+            search.note_work()
         found: list[Matched] = []
         for shard in shards:
-            rows = shard.found
-            if rows is None and (search := search_of(shard, self._prepared, self._rows_max)):
-                search.needed_later, search.requested_later = columns.stored, columns.needed
-                rows = search.rows(left)
-            if rows is not None:
-                found.append(Matched(rows, shard.view.streams))
-                left = None if left is None else left - len(rows)
+            own: list[SegmentRows | SelectedRows] = []
+            if (rows := shard.found) is not None:
+                own = self._checked_candidates(rows, shard)
+                own = own if left is None else _first(own, left)
+                left = None if left is None else left - sum([one.rows_count for one in own])
             tasks = shard.each_task() if rows is None else shard.tail_tasks
             for selected in self.matching(shard, tasks, left) if tasks else ():
-                found.append(Matched(selected, shard.view.streams))
+                own.append(selected)
                 left = None if left is None else left - selected.rows_count
-        found = [one for one in found if one.rows.rows_count]
-        is_sorted = len(found) == 1 and any(one.found is found[0].rows for one in shards)
-        return columns.table(found, is_sorted, self._reader)
+            found += [Matched(one, shard.view.streams) for one in own if one.rows_count]
+        return found if self._searches and self._prepared.values_decide else join_segments(found)
+
+    def _checked_candidates(
+        self, rows: SegmentRows, shard: ShardAtCut
+    ) -> list[SegmentRows | SelectedRows]:
+        prepared = self._prepared
+        if prepared.values_decide or not (
+            checks := [one for one in self._conditions[0] if one not in prepared.value_checks]
+        ):
+            return [rows]
+        self._cancellation.may_take_long()
+        shard.rows_scanned -= len(rows)  # The search has counted them.
+        return [self._checked(one, shard, checks) for one in selections(rows)]
+
+    def _evaluated(self, found: Sequence[Matched], conditions: Sequence[RowCondition]) -> Rows:
+        """The indexes of the rows that meet some conditions according to DuckDB."""
+        self._cancellation.may_take_long()
+        value = all_of(conditions)
+        columns = engine_columns(self._prepared.columns, (*[one.name for one in value.bindings],))
+        met = self._reader.run(columns.table(found, self._reader), columns.sql, value)
+        return np.flatnonzero(true_mask(met))
+
+    @property
+    def undecided(self) -> Sequence[RowCondition]:
+        """The conditions that only DuckDB can evaluate."""
+        if self._terms_decide and not (self._flat or self._searches):
+            return ()  # Indexes may be exact. If they are not, making the checks fails.
+        return () if self._prepared.values_decide else self._conditions[1]
+
+    @cached_property
+    def _conditions(self) -> tuple[Sequence[Check], Sequence[RowCondition]]:
+        """The checks of the simple conditions, and the other conditions."""
+        if self._prepared.values_decide:
+            return self._prepared.value_checks, ()
+        if (checks := self._prepared.term_checks) is not None:
+            return checks, ()
+        self._cancellation.may_take_long()
+        row_filter = self._prepared.row_filter(self._reader)
+        if not row_filter.complete:
+            raise Unsupported(NEEDS_ENGINE)
+        every = row_filter.conditions
+        checks = [*row_filter.checks, *(check for one in every for check in one.checks)]
+        return checks, [one for one in every if not one.checks]
+
+    def _checks(self) -> Sequence[Check]:
+        checks, undecided = self._conditions
+        if undecided and not self._searches:
+            raise Unsupported(NEEDS_ENGINE)
+        return checks
 
     def matching(
         self, shard: ShardAtCut, tasks: Iterable[ScanTask], left: int | None = None
@@ -100,8 +241,11 @@ class PointLookup:
         """Counts the matching rows. Reads none if an index has the exact count."""
         count = 0
         for shard in shards:
-            search = search_of(shard, self._prepared, self._rows_max)
+            decides = self._prepared.values_decide
+            search = search_of(shard, self._prepared, self._rows_max) if decides else None
             sealed = search.count() if search else None if shard.places else 0
+            if search and sealed is not None:
+                search.note_work()
             count += sealed or 0
             for task in shard.tasks if sealed is None else shard.tail_tasks:
                 self._cancellation.check()
@@ -113,21 +257,6 @@ class PointLookup:
                     count += self._matching_rows(task, shard, candidates, None).rows_count
         names = [call.name for call in self._fragment.aggregation.aggregates]
         return pa.Table.from_arrays([integer_array([count])] * len(names), names=names)
-
-    def _checks(self) -> Sequence[Check]:
-        if self._known_checks is None:
-            self._known_checks = self._made_checks()
-        return self._known_checks
-
-    def _made_checks(self) -> Sequence[Check]:
-        if (checks := self._prepared.term_checks) is not None:
-            return checks
-        self._cancellation.may_take_long()
-        row_filter = self._prepared.row_filter(self._reader)
-        conditions = row_filter.conditions
-        if not row_filter.complete or not all(one.checks for one in conditions):
-            raise Unsupported("a condition needs DuckDB")
-        return [*row_filter.checks, *(check for one in conditions for check in one.checks)]
 
     def _filter_by_indexes(self, task: ScanTask, shard: ShardAtCut) -> CandidateRows | None:
         """Looks up a sealed segment's candidate rows in its indexes; None for the live tail."""
@@ -171,7 +300,7 @@ class PointLookup:
         if isinstance(selected.part, Segment) and shard.rows_scanned > self._rows_max:
             raise Unsupported(_TOO_MANY)
         streams = shard.view.streams
-        if self._flat or not all(type(one) is Comparison for one in checks):
+        if self._flat or not all(isinstance(one, ValueCheck) for one in checks):
             self._cancellation.may_take_long()
         if checks and selected.rows_count:
             row_filter = RowFilter((), (), False, self._reader)
@@ -185,3 +314,13 @@ class PointLookup:
                 met = check.of(single_array(stored_column(selected, check.column)))
                 selected = selected.taken(np.flatnonzero(met))
         return selected
+
+
+def _first(
+    parts: Sequence[SegmentRows | SelectedRows], count: int
+) -> list[SegmentRows | SelectedRows]:
+    taken = []
+    for rows in parts:
+        taken.append(rows if rows.rows_count <= count else rows.taken(np.arange(count)))
+        count -= taken[-1].rows_count
+    return taken

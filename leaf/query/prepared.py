@@ -22,7 +22,7 @@ from leaf.engine.projection import (
     watched_columns,
     with_members,
 )
-from leaf.scan.checks import Check, Comparison, TermChecks, key_check
+from leaf.scan.checks import TermChecks, ValueCheck, key_check
 from leaf.scan.conditions import comparable_paths, conditions
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.row_filter import RowCondition, RowFilter
@@ -33,7 +33,7 @@ from leaf.snapshot.partial_cache import fingerprint
 
 _CACHE_BYTES: Final = 16 << 20
 _ENTRY_BYTES: Final = 16 << 10
-_SHAPES_MAX: Final = 8
+_SHAPES_MAX: Final = 16
 _EXPANSION: Final = 8
 """A prepared fragment takes about this many times the memory of its message."""
 
@@ -94,10 +94,20 @@ class PreparedFragment:
         self.terms: Final = conditions(fragment, columns.comparable)
         self.runs = 0
         self.has_many_rows = False
-        """True once an index has left too many rows for an aggregation to copy them."""
+        """True once the index search has left too many rows."""
         is_exact = fragment.terms_exact and len(self.terms) == len(fragment.terms)
         self.terms_decide: Final = self._terms_include_keys() if self._keys else is_exact
         """True if a row that meets all index terms also passes the WHERE and the key filters."""
+        checks = columns.checks.of(self.terms)
+        self.term_checks: Final = checks if self.terms_decide and not fragment.key_filters else None
+        """Checks of the index terms, if these are the whole WHERE and none needs DuckDB."""
+        if checks is None:
+            checks = [check for term in self.terms for check in columns.checks.of([term]) or ()]
+        checks = [] if columns.unnests else checks
+        self.value_checks: Final = [one for one in checks if isinstance(one, ValueCheck)]
+        """Checks of those index terms that need only the values of one stored column."""
+        self.values_decide: Final = self.terms_decide and len(self.value_checks) == len(self.terms)
+        """True if a row that passes the ``value_checks`` meets all conditions."""
 
     def _key_columns(self) -> list[tuple[leaf_pb2.ColumnBinding, pa.Array]]:
         fragment, bindings = self.fragment, self.columns.by_name
@@ -113,20 +123,6 @@ class PreparedFragment:
     def name(self) -> bytes:
         """The name under which the fragment's partials are cached."""
         return fingerprint(self.fragment, self.columns.keyed)
-
-    @cached_property
-    def term_checks(self) -> Sequence[Check] | None:
-        """Checks of the index terms, if these are the whole WHERE and none needs DuckDB."""
-        if self.fragment.key_filters or not self.terms_decide:
-            return None
-        return self.columns.checks.of(self.terms)
-
-    @property
-    def comparisons(self) -> Sequence[Comparison]:
-        """The whole WHERE as comparisons of stored columns; empty if it has anything else."""
-        checks = self.term_checks or ()
-        is_simple = {*map(type, checks)} == {Comparison} and not self.columns.unnests
-        return cast(Sequence[Comparison], checks) if is_simple else ()
 
     def _terms_include_keys(self) -> bool:
         listed = {one.path: list(one.values) for one in self.terms if one.operator == "in"}

@@ -1,46 +1,42 @@
 """Finds the few rows of a shard's segments that an equality leaves, for all segments at once.
 
 The calls of a search depend on its conditions, and not on the number of segments. It needs the
-compiled loops, and simple conditions that make up the whole WHERE. Otherwise, and if too many rows
-are left, operators search each segment by itself (:mod:`leaf.query.index_filter`).
+compiled loops. Without them, and if too many rows are left, operators search each segment by itself
+(:mod:`leaf.query.index_filter`).
 """
 
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from collections.abc import Sequence
+from functools import reduce
 from math import inf, prod
-from typing import Any, Final
+from operator import and_
+from typing import Any, Final, TypeGuard, cast
 
 import numpy as np
-import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import numbers_of, single_array
-from alder_common.fragments.derived_columns import derived_column
 from leaf.compiled import page_loops
 from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
 from leaf.compiled.page_source import ROW_BITS
-from leaf.engine.duckdb_pool import Cancellation
-from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import Index
 from leaf.indexes import zones
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import LARGE_ROWS_MIN
 from leaf.query.shard_read import ShardAtCut
-from leaf.remote.reading import CONTEXT
 from leaf.remote.requests import AT_ONCE
-from leaf.scan.checks import Comparison
+from leaf.scan.checks import Comparison, ValueCheck
 from leaf.scan.conditions import EQUAL_OR_IN
+from leaf.scan.row_fetch import fetch_values
+from leaf.scan.row_values import ValueReader
 from leaf.segment.equalities import Equality
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import Positions, SegmentRows, raw_columns
-from leaf.snapshot.selection import SelectedRows, stored_column
 
 VALUES_MAX: Final = 64
 """A longer IN list is looked up in each segment's whole dictionary."""
-BRIEF_VALUES: Final = 1 << 10
 _BRIEF_ENTRIES: Final = 1 << 14
-"""To read more values, or more entries of an index, may take long."""
+"""To read more entries of an index may take long."""
 _FIRST_WAVE: Final = 8
 _WAVE_MAX: Final = 256
 """Segments are searched in waves, which bounds memory, and lets a LIMIT stop early."""
@@ -51,15 +47,17 @@ _CHECKED_ROWS_MAX: Final = 1 << 11
 """More rows are not read to check a range that has an index."""
 _LIKELY_ROWS_MAX: Final = 4
 _SPARE_ROWS: Final = 1.5
-_NO_ROWS: Final = SegmentRows((), np.empty(0, np.int64))
+NO_ROWS: Final = SegmentRows((), np.empty(0, np.int64))
 
 
 class _GivenUp(Exception):
     """Operators must search each segment by itself."""
 
 
-def is_equality(check: Comparison) -> bool:
+def is_equality(check: ValueCheck) -> TypeGuard[Comparison]:
     """True for a comparison that a term or hash index may find."""
+    if not isinstance(check, Comparison):
+        return False
     is_listed = check.operator in EQUAL_OR_IN and len(check.values) <= VALUES_MAX
     return is_listed and check.column.startswith(("string:", "int:", "bool:", "_key"))
 
@@ -76,8 +74,9 @@ def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> "
         if shard.rows_total >= LARGE_ROWS_MIN:
             LIBRARY.load_in_background()
         return None
-    checks = prepared.comparisons
-    return Search(shard, checks, rows_max) if checks and any(map(is_equality, checks)) else None
+    checks = prepared.value_checks
+    equalities = [*filter(is_equality, checks)]
+    return Search(shard, checks, equalities, rows_max) if equalities else None
 
 
 class Search:
@@ -87,13 +86,22 @@ class Search:
     CORRUPT, DEADLINE.
     """
 
-    def __init__(self, shard: ShardAtCut, checks: Sequence[Comparison], rows_max: int) -> None:
+    def __init__(
+        self,
+        shard: ShardAtCut,
+        checks: Sequence[ValueCheck],
+        equalities: Sequence[Comparison],
+        rows_max: int,
+    ) -> None:
         self._shard, self._checks, self._rows_left = shard, checks, rows_max
-        self._equalities = [*filter(is_equality, checks)]
+        self._equalities = equalities
         self._candidates = self._searched = self._with_rows = self._counted = 0
         self._paths: list[str] = []
+        self._order: list[str] = []
         # A round of requests takes longer than many searches.
         self._first_wave = AT_ONCE if shard.view.segments.remote_bytes else _FIRST_WAVE
+        self.estimate = 0
+        """The rows that the most selective index has, in the segments searched so far."""
         self.needed_later: Sequence[str] = ()
         """Columns that are read along with those of the checks, if very few rows are left."""
         self.requested_later: Sequence[str] = ()
@@ -106,7 +114,7 @@ class Search:
 
     def rows(self, enough: int | None = None, counts: bool = False) -> SegmentRows | None:
         """All rows, or the first ``enough``."""
-        found, places = _NO_ROWS, self._shard.places
+        found, places = NO_ROWS, self._shard.places
         size = _WAVE_MAX if enough is None else self._first_wave
         try:
             while places and (enough is None or len(found) < enough):
@@ -115,7 +123,6 @@ class Search:
                 found, places, size = found + more, places[done:], min(2 * size, _WAVE_MAX)
         except (_GivenUp, Malformed):
             return None
-        self._note()
         return found if enough is None or len(found) <= enough else found.taken(slice(enough))
 
     def first(self, column: str, descending: bool, limit: int, alone: bool) -> SegmentRows | None:
@@ -124,7 +131,8 @@ class Search:
         Unless the column decides ``alone``, rows that tie with the last one are included.
         """
         places, bests = self._best_first(column, descending)
-        found, keys, size = _NO_ROWS, np.empty(0, np.int64), self._first_wave
+        self._order = [f"order({_path_of(column)})"]
+        found, keys, size = NO_ROWS, np.empty(0, np.int64), self._first_wave
         try:
             while places:
                 if len(keys) >= limit:
@@ -137,16 +145,15 @@ class Search:
                 wanted = limit - len(keys) if len(keys) < limit else inf
                 more, done = self._wave(places[:size], wanted, False)
                 places, bests, size = places[done:], bests[done:], min(4 * size, _WAVE_MAX)
-                if len(more) > 2 * limit:
+                if more.rows_count > 2 * limit:
                     more = _in_best_zones(more, column, descending, limit)
-                if len(more):
-                    own = _keys(more, column, self._shard.cancellation)
+                if more.rows_count:
+                    own = _keys(more, column, self._shard.reader)
                     keys = np.concatenate([keys, own]) if len(keys) else own
                     order = _first(keys, descending, limit, alone)
                     found, keys = (found + more).taken(order), keys[order]
         except (_GivenUp, Malformed):
             return None
-        self._note()
         return found
 
     def _best_first(self, column: str, descending: bool) -> tuple[Sequence[int], list[Any]]:
@@ -202,19 +209,20 @@ class Search:
             self._candidates += count
             chosen = sorted({*chosen}.difference(whole))
         if not chosen:
-            return _NO_ROWS, done
+            return NO_ROWS, done
         positions, unchecked = self._intersection(found, chosen)
-        if partly := [at for at in chosen if places[at] in partly_visible]:
+        if partly_visible and (partly := [at for at in chosen if places[at] in partly_visible]):
             positions = self._visible(positions, places, partly)
         used = chosen[-1] + 1
         return self._checked(SegmentRows(segments[:used], positions), unchecked), done
 
     def _intersection(
         self, found: Sequence[Equality], chosen: Sequence[int]
-    ) -> tuple[Positions, list[Comparison]]:
+    ) -> tuple[Positions, list[ValueCheck]]:
         """The rows that the indexes leave, and the checks that these may still fail."""
         totals = [sum([one.counts[at] for at in chosen]) for one in found]
         first, *others = sorted(range(len(found)), key=totals.__getitem__)
+        self.estimate = max(self.estimate, self._candidates + totals[first])
         if totals[first] > self._rows_left or not found[first].is_listed:
             raise _GivenUp
         if self._candidates + totals[first] > _BRIEF_ENTRIES:
@@ -261,12 +269,15 @@ class Search:
             found.append((segment, selected.numbers()))
         return self._checked(SegmentRows.of(found), self._checks)
 
-    def _checked(self, rows: SegmentRows, checks: Sequence[Comparison]) -> SegmentRows:
+    def _checked(self, rows: SegmentRows, checks: Sequence[ValueCheck]) -> SegmentRows:
         """The rows that pass some checks. No value is read for a range that zone maps decide."""
         unknown = []
-        for check in checks if len(rows) else ():
-            is_range = check.operator[0] in "<>" and type(check.values[0]) is not str
-            if is_range and len(rows) and (own := rows.zones(check.column)) is not None:
+        for check in checks if rows.rows_count else ():
+            if (
+                _is_range(check)
+                and rows.rows_count
+                and (own := rows.zones(check.column)) is not None
+            ):
                 possible, sure = zones.matches(own, check.operator, check.values)
                 if not possible.all():
                     self._paths.append(f"{zones.PATH}({_path_of(check.column)})")
@@ -274,56 +285,36 @@ class Search:
                 if sure.all():
                     continue
             unknown.append(check)
-        if not (unknown and len(rows)):
+        if not (unknown and (count := rows.rows_count)):
             return rows
-        if len(rows) > _CHECKED_ROWS_MAX:
+        if count > _CHECKED_ROWS_MAX:
             ranges = [one.column for one in unknown if one not in self._equalities]
             if any(one.index for one in raw_columns(rows.segments, ranges)):
                 raise _GivenUp
         names, later = [one.column for one in unknown], tuple[str, ...]()
-        if len(rows) <= _LIKELY_ROWS_MAX:
+        if count <= _LIKELY_ROWS_MAX:
             names, later = [*names, *self.needed_later], (*self.requested_later,)
-        values = stored_values_of(rows, names, self._shard.cancellation, later)
-        met = unknown[0].of(values[0])
-        for check, column in zip(unknown[1:], values[1:], strict=False):
-            met = met & check.of(column)
+        if later and self._shard.reading:
+            with rows.reading([*names, *later]):
+                values = fetch_values(rows, names, self._shard.reader)
+        else:
+            values = fetch_values(rows, names, self._shard.reader)
+        met = reduce(and_, [one.of(single_array(values[one.column])) for one in unknown])
         return rows if met.all() else rows.taken(met)
 
-    def _note(self) -> None:
+    def note_work(self) -> None:
+        """Adds what the search has read to the shard's statistics."""
         shard = self._shard
-        shard.access_paths.update(dict.fromkeys(self._paths))
+        shard.access_paths.update(dict.fromkeys(self._paths + self._order))
         shard.rows_candidate += self._candidates
         shard.rows_scanned += self._candidates - self._counted
         shard.segments_pruned += len(shard.places) - self._with_rows
 
 
-def stored_values_of(
-    rows: SegmentRows, names: Sequence[str], cancellation: Cancellation, later: Sequence[str] = ()
-) -> list[pa.Array]:
-    """The values of stored columns in at least one row. Raises AlderError(CORRUPT).
-
-    The columns ``later`` are requested from object storage along with them.
-    """
-    reading, plan = CONTEXT.get()
-    if reading and not plan:
-        with rows.reading([*names, *later]):
-            return stored_values_of(rows, names, cancellation)
-    if len(rows) * len(names) > BRIEF_VALUES:
-        pages = sum([one.rows for one in rows.segments]) // PAGE_ROWS + len(rows.segments)
-        if pages * len(names) > BRIEF_VALUES // 2:
-            cancellation.may_take_long()
-        cancellation.will_process(len(rows) * len(names))
-    if not any(map(_is_derived, names)) and (found := rows.values(names)) is not None:
-        return found
-    cancellation.may_take_long()
-    parts, places = list(selections(rows)), pa.array(rows.positions.argsort().argsort())
-    columns = ([single_array(stored_column(one, name)) for one in parts] for name in names)
-    return [pa.concat_arrays(one).take(places) for one in columns]
-
-
-def selections(rows: SegmentRows) -> Iterator[SelectedRows]:
-    """The rows of each segment, in the order of their positions."""
-    return (SelectedRows(segment, own) for segment, own in rows.by_segment())
+def _is_range(check: ValueCheck) -> TypeGuard[Comparison]:
+    """True for a comparison that zone maps may decide."""
+    is_ordered = isinstance(check, Comparison) and check.operator[0] in "<>"
+    return is_ordered and type(cast(Comparison, check).values[0]) is not str
 
 
 def _enough_segments(
@@ -353,8 +344,8 @@ def _in_best_zones(rows: SegmentRows, column: str, descending: bool, limit: int)
     return rows.taken(own.lows <= np.partition(own.highs, limit - 1)[limit - 1])
 
 
-def _keys(rows: SegmentRows, column: str, cancellation: Cancellation) -> NDArray[Any]:
-    (values,) = stored_values_of(rows, [column], cancellation)
+def _keys(rows: SegmentRows, column: str, reader: ValueReader) -> NDArray[Any]:
+    values = single_array(fetch_values(rows, [column], reader)[column])
     keys = numbers_of(values)
     if values.null_count or (keys.dtype.kind == "f" and np.isnan(keys).any()):
         raise _GivenUp
@@ -367,11 +358,6 @@ def _first(keys: NDArray[Any], descending: bool, limit: int, alone: bool) -> Pos
     if not alone and len(keys) > limit:
         limit += int(np.count_nonzero(keys[order[limit:]] == keys[order[limit - 1]]))
     return order[:limit]
-
-
-@lru_cache(256)
-def _is_derived(column: str) -> bool:
-    return derived_column(column.partition(":")[2]) is not None
 
 
 def _path_of(column: str) -> str:

@@ -66,6 +66,7 @@ class ShardAtCut:
         filtering: Filtering,
         stored: PartialStore | None = None,
     ) -> None:
+        self.reader: Final = filtering.reader
         self.cancellation: Final = filtering.reader.cancellation
         self.reading: Final = CONTEXT.get().reading
         """For the threads that scan, which may run after the fragment has returned."""
@@ -80,7 +81,7 @@ class ShardAtCut:
         self.kept: list[ScanTask] = []
         self.rollup = ""
         self.found: SegmentRows | None = None
-        """If set, the only rows of segments that the result can have. They meet all conditions."""
+        """If set, the only rows of segments that the result can have."""
         self.changes, self._rows_max = None, at.rows_max
         if except_at is None:
             filled, places, tail, self.rows_total = at.summary

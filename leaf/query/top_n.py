@@ -24,25 +24,21 @@ from numpy.typing import NDArray
 
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import numbers_of, validity
-from alder_common.fragments.physical_plan import LOOKUP_ROWS_MAX
 from leaf.engine.projection import Projection, reads_lists, unnested_path
 from leaf.format.zonemap import Zone, Zones
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
-from leaf.query.prepared import PreparedFragment
 from leaf.query.scan import Scan, ScanPart
-from leaf.query.selective import search_of
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import Batch
 from leaf.scan.checks import TAGS, Comparison
 from leaf.scan.row_filter import RowFilter
-from leaf.scan.row_values import RowValue, plain_column
+from leaf.scan.row_values import RowValue
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import Rows, SelectedRows
 
 _TAGS: Final = frozenset({"int", "float", "timestamp", "date", "string"})
-_NUMBERS: Final = "int:", "float:", "timestamp:", "date:", "_time"
 _TIES_MAX: Final = 1 << 12
 _GROWTH: Final = 4
 _ZONES_MAX: Final = 256
@@ -119,32 +115,6 @@ class _Found:
     values: Values
     nulls: Rows
     exact: bool
-
-
-def found_by_equality(shards: Sequence[ShardAtCut], prepared: PreparedFragment) -> bool:
-    """Sets ``found`` in all shards to their first rows, if an equality leaves few enough.
-
-    Raises AlderError: CORRUPT, DEADLINE.
-    """
-    selection, found = prepared.fragment.selection, []
-    order, columns = selection.orders[0], prepared.columns
-    binding = columns.by_name.get(order.column)
-    column = (binding and plain_column(binding)) or ""
-    if not column.startswith(_NUMBERS) or not any(one.places for one in shards):
-        return False
-    for shard in shards:
-        search = search_of(shard, prepared, LOOKUP_ROWS_MAX)
-        alone = len(selection.orders) == 1
-        rows = search.first(column, order.descending, selection.limit, alone) if search else None
-        if rows is None and shard.places:
-            for one in shards:
-                one.forget_scanned()
-            return False
-        found.append(rows)
-    for shard, rows in zip(shards, found, strict=True):
-        shard.found = rows
-        shard.access_paths[f"order({column.partition(':')[2] or column})"] = None
-    return True
 
 
 def keep_first_rows(

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.v1 import leaf_pb2
-from alder_common.arrays.buffers import numbers_of, single_array, true_mask, validity
+from alder_common.arrays.buffers import list_offsets, numbers_of, single_array, true_mask, validity
 from alder_common.catalog import members
 from leaf.format.pages import is_integral
 from leaf.rows.pushed_rows import column_type
@@ -192,17 +192,30 @@ class Exclusion:
 
 
 @dataclass(frozen=True, slots=True)
-class _AnyString:
+class AnyString:
     """Keeps the rows whose list of strings has an element that matches."""
 
     comparison: Comparison
 
+    @property
+    def column(self) -> str:
+        """The stored column of lists."""
+        return self.comparison.column
+
     def mask(self, batch: Batch) -> Mask:
-        lists, found = batch.compact(self.comparison.column), np.zeros(len(batch), dtype=bool)
-        ends = np.cumsum(numbers_of(lists.value_lengths().fill_null(0)))
-        elements = np.flatnonzero(self.comparison.of(lists.flatten()))
-        found[ends.searchsorted(elements, "right")] = True
-        return found
+        """True for the rows that match."""
+        return self.of(batch.compact(self.column))
+
+    def of(self, lists: pa.Array) -> Mask:
+        """True for the lists that match."""
+        found, ends = np.zeros(len(lists), dtype=bool), list_offsets(lists)
+        elements = self.comparison.of(lists.values.slice(ends[0], ends[-1] - ends[0]))
+        found[ends.searchsorted(np.flatnonzero(elements) + ends[0], "right") - 1] = True
+        return _without_nulls(found, lists)
+
+
+ValueCheck = Comparison | AnyString
+"""A check that needs only the values of one stored column."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -355,7 +368,7 @@ def _other_check(term: Condition, binding: leaf_pb2.ColumnBinding, keyed: bool) 
         strings = stored_values(term, _STRING_LIST, mixed=False)
         if not strings or binding.overflow or {*binding.types} - {EMPTY_LIST} != {_STRING_LIST}:
             raise Unsupported
-        return _AnyString(Comparison(column_name(_STRING_LIST, term.path), "in", strings))
+        return AnyString(Comparison(column_name(_STRING_LIST, term.path), "in", strings))
     values = BoundColumn(binding, binding.types, keyed)
     if not term.tags:
         return _ComputedColumn(_comparison(term, "", _tag_of(values.kind)), values)

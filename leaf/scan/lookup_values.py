@@ -5,10 +5,12 @@ The types are those that DuckDB would give. Any other column is refused, and Duc
 fragment.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
+import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -20,6 +22,7 @@ from alder.catalog.field_types import (
     single_sql_type,
 )
 from alder.v1 import leaf_pb2
+from alder_common.arrays.buffers import single_array
 from alder_common.catalog.members import SCALARS
 from alder_common.fragments.derived_columns import derived_column
 from leaf.engine.projection import is_stored, reads_lists
@@ -28,10 +31,8 @@ from leaf.rows.row_ids import Streams
 from leaf.scan import list_reads
 from leaf.scan.batches import BATCH_BYTES_MAX, CODED, engine_schema
 from leaf.scan.unsupported import Unsupported
-from leaf.segment.documents import DOCUMENTS
-from leaf.segment.raw_blocks import FORMS
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import ColumnNeeds, SelectedRows, selected_table, stored_column
+from leaf.snapshot.selection import ColumnNeeds, SelectedRows, row_id_columns, stored_column
 
 _SYSTEM: Final = {
     "_id": pa.string(),
@@ -76,29 +77,49 @@ class BoundColumn:
             self.kind = _SYSTEM[path]
             name = "_key" if path == "_id" and keyed else path
             self._needs = _FROM_ROW_IDS.get(name) or ColumnNeeds((name,))
-        names = self._needs.stored
-        self.needed: Final = names
+        self.needed: Final = (*self._needs.stored, *["_birth"] * self._needs.row_ids)
         """The stored columns from which the values are made."""
-        is_plain = len(names) == 1 and names[0] != DOCUMENTS and not names[0].startswith("json:")
-        is_plain = is_plain and column_type(names[0]) == self.kind and self.kind in FORMS
-        self.stored: Final = names[0] if is_plain and not derived_column(path) else None
-        """The stored column that has exactly these values, if the compiled loops can read it."""
+        is_stored_as_is = len(self.needed) == 1 and not self._needs.row_ids
+        self.stored: Final = (
+            self.needed[0] if is_stored_as_is and self._is_kind(column_type(self.needed[0])) else ""
+        )
+        """The stored column that has exactly these values, if there is one."""
 
-    def of(self, selected: SelectedRows, streams: Streams) -> pa.ChunkedArray:
+    def of(self, selected: SelectedRows, streams: Streams) -> pa.Array | pa.ChunkedArray:
         """The values of the selected rows. Raises AlderError(CORRUPT)."""
-        if self._needs == ColumnNeeds(()):
-            return pa.chunked_array([pa.nulls(selected.rows_count, self.kind)])
-        if not self._needs.row_ids and len(self._needs.stored) == 1:
-            columns = [stored_column(selected, self._needs.stored[0])]
+        stored = {name: stored_column(selected, name) for name in self.needed}
+        return self.build(stored, selected.rows_count, streams)
+
+    def build(
+        self, stored: Mapping[str, pa.Array | pa.ChunkedArray], rows: int, streams: Streams
+    ) -> pa.Array | pa.ChunkedArray:
+        """Makes the values of some rows from their values in the ``needed`` columns."""
+        if not self.needed:
+            return pa.nulls(rows, self.kind)
+        if self._needs.row_ids:
+            columns = row_id_columns(np.asarray(stored["_birth"]), streams, self._needs, None)
         else:
-            columns = selected_table(selected, streams, self._needs).columns
-        if self._made_of_birth:
-            texts = [one.cast(self.kind) for one in columns]
-            return pc.binary_join_element_wise(*texts, "/", null_handling="skip")
-        made = [
-            one if one.type == self.kind else one.cast(self.kind, safe=False) for one in columns
+            columns = [*map(stored.__getitem__, self.needed)]
+        made = [self._converted(one) for one in columns if one.null_count < rows] or [
+            pa.nulls(rows, self.kind)
         ]
+        if self._made_of_birth:
+            return pc.binary_join_element_wise(*made, "/", null_handling="skip")
         return made[0] if len(made) == 1 else pc.coalesce(*made)
+
+    def _is_kind(self, kind: pa.DataType) -> bool:
+        """Unlike ``==``, this also compares the name of a list's elements."""
+        return bool(kind.equals(self.kind, check_metadata=True))
+
+    def _converted(self, column: pa.Array | pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+        if self._is_kind(column.type):
+            return column
+        if not isinstance(self.kind, pa.ListType) or isinstance(column.type, pa.ListType):
+            return column.cast(self.kind, safe=False)
+        # Lists that are empty, or have only nulls, are stored as their JSON.
+        texts = single_array(column).dictionary_encode()
+        lists = pa.array(map(orjson.loads, texts.dictionary.to_pylist()), self.kind)
+        return lists.take(texts.indices)
 
 
 def flat_rows(selected: SelectedRows, streams: Streams, needs: ColumnNeeds) -> SelectedRows:
@@ -125,6 +146,8 @@ def _kind(binding: leaf_pb2.ColumnBinding, present: Sequence[str]) -> pa.DataTyp
         return pa.null()
     if binding.sql_type == "DOUBLE" and _NUMBERS.issuperset(present):
         return pa.float64()
+    if binding.sql_type.endswith("[]"):
+        present = [tag for tag in present if tag != EMPTY_LIST]
     for tag in present or binding.types:
         if tag != EMPTY_LIST and single_sql_type(tag) == binding.sql_type and len(present) < 2:
             kind = arrow_type(tag)

@@ -190,12 +190,8 @@ class RowFilter:
         """Which rows meet the conditions according to DuckDB; None if it fails on them."""
         if self._engine_failed:
             return None
-        # Only in a WHEN does DuckDB skip the later conditions for a row that fails an earlier one.
-        test = " AND ".join(f"({one.value.expression})" for one in some)
-        zone = max(one.value.zone for one in some)
-        value = RowValue(_bindings(some), f"CASE WHEN {test} THEN true ELSE false END", zone)
         try:
-            mask = true_mask(self.values(batch, value))
+            mask = true_mask(self.values(batch, all_of(some)))
         except Unsupported:
             self._engine_failed = True
             return None
@@ -205,6 +201,14 @@ class RowFilter:
 
     def _plan(self, some: Sequence[RowCondition]) -> Projection:
         return self.reader.projection(_bindings(some))
+
+
+def all_of(some: Sequence[RowCondition]) -> RowValue:
+    """A value that is true where all conditions are, and false elsewhere."""
+    # Only in a WHEN does DuckDB skip the later conditions for a row that fails an earlier one.
+    test = " AND ".join(f"({one.value.expression})" for one in some)
+    zone = max(one.value.zone for one in some)
+    return RowValue(_bindings(some), f"CASE WHEN {test} THEN true ELSE false END", zone)
 
 
 def _bindings(some: Sequence[RowCondition]) -> tuple[leaf_pb2.ColumnBinding, ...]:

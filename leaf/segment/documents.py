@@ -156,7 +156,7 @@ class DocumentReader:
         ``code`` is None for a document that is stored as text.
         """
         if isinstance(code, int):
-            return [name for name in self._template(code).columns if name in self._columns]
+            return [name for name in self.template(code).columns if name in self._columns]
         return [DOCUMENTS] if DOCUMENTS in self._columns else []
 
     def _joined(
@@ -164,7 +164,7 @@ class DocumentReader:
     ) -> Sequence[Value]:
         if isinstance(code, int):
             with self._using():
-                return self._template(code).join(columns, count)
+                return self.template(code).join(columns, count)
         return columns[DOCUMENTS][1] if columns else [None] * count
 
     @cached_property
@@ -196,7 +196,7 @@ class DocumentReader:
             for number, own, count in zip(numbers, inputs, counts.tolist(), strict=True):
                 if number == _NONE:
                     continue
-                if isinstance(template := self._template(number), Template):
+                if isinstance(template := self.template(number), Template):
                     parts.append(template.filled(own, count))
                 else:
                     parts.append(template.render(own, count))
@@ -217,7 +217,7 @@ class DocumentReader:
         users: dict[Slot | str, list[int]] = {}
         for at, number in enumerate(numbers):
             if number != _NONE:
-                template = self._template(number)
+                template = self.template(number)
                 for key in (
                     template.slots if isinstance(template, Template) else self._needs(number)
                 ):
@@ -247,7 +247,8 @@ class DocumentReader:
         parts = self._pages.column(name, rows)
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
 
-    def _template(self, number: int) -> Template | TypedTemplate:
+    def template(self, number: int) -> Template | TypedTemplate:
+        """The template with this code in the column TEMPLATES."""
         if not 0 <= number < len(self._templates):
             raise corrupt(f"{self._what()} is missing")
         return self._templates[number]

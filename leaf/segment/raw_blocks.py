@@ -14,7 +14,7 @@ from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
 from leaf.format.dictionary import TERMS_PER_PAGE
 from leaf.format.frame import all_unframed, unframed
 from leaf.format.pages import PAGE_ROWS
-from leaf.format.segment_meta import HASH_PAGE, PAGE, ZONES, ColumnMeta, Index, suffix
+from leaf.format.segment_meta import HASH_PAGE, PAGE, TEMPLATES, ZONES, ColumnMeta, Index, suffix
 from leaf.rows.pushed_rows import column_type
 from leaf.segment.blocks import SegmentBlocks, read_together
 from leaf.segment.read_counts import may_evict, note_cached
@@ -25,7 +25,7 @@ FORMS: Final = {
     pa.bool_(): page_source.BOOLEANS,
     pa.string(): page_source.STRINGS,
 }
-"""The types whose values the compiled loops can read."""
+"""The types whose values the compiled loops can read, also as the elements of lists."""
 ZONE_FIELDS: Final = 5
 _COLUMN_BITS: Final = 32
 _BLOCK_MASK: Final = (1 << BLOCK_BITS) - 1
@@ -42,19 +42,22 @@ class RawColumn:
     ``facts`` is empty if they can't read it. ``index`` is the kind of its main index.
     """
 
-    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "meta", "name", "what")
+    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "kind", "meta", "name", "what")
 
     def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta | None) -> None:
         """Raises AlderError(CORRUPT)."""
         self.blocks, self.name, self.meta = blocks, name, meta
         self.key = (blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)) << BLOCK_BITS
         self.what = blocks.what(f"a block of column {name!r}")
+        self.kind = pa.int64() if name == TEMPLATES else column_type(name)
+        """The type in which the loops read it. Templates are read as their codes."""
         self.index: Index | None = None
         self.hash_bits = 0
         self.facts = bytes(8 * page_source.FACTS) if meta is None else self._facts(meta)
 
     def _facts(self, meta: ColumnMeta) -> bytes:
-        form = FORMS.get(column_type(self.name))
+        kind = self.kind
+        form = FORMS.get(kind.value_type if isinstance(kind, pa.ListType) else kind)
         if form is None or self.name.startswith("json:") or meta.zone_rows != PAGE_ROWS:
             return b""
         if meta.indexes and meta.indexes[0].kind in (Index.TERMS, Index.HASHES, Index.SORTED):

@@ -19,6 +19,7 @@ from alder.common_errors import corrupt
 from alder_common.arrays.buffers import numbers_of, validity
 from alder_common.sql.inner_strings import spellings_inside
 from alder_common.sql.spellings import Spellings, spellings_of
+from leaf.format.document_templates import Template
 from leaf.format.frame import payload_bytes
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
@@ -277,6 +278,11 @@ class Segment(SegmentSummary):
         This is cheaper than reading the same documents by row number. Raises AlderError(CORRUPT).
         """
         return self._opened.documents.zone(zone)
+
+    def template(self, number: int) -> Template | None:
+        """A document template; None if it is the layout of typed rows. Raises CORRUPT."""
+        found = self._opened.documents.template(number)
+        return found if isinstance(found, Template) else None
 
     def tables(self) -> Iterator[pa.Table]:
         """Yields all rows with all their columns, in tables of a few thousand rows each.

@@ -1,10 +1,11 @@
 """Some rows of many segments, and their values, which are read for all segments at once."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from array import array
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import AbstractContextManager, nullcontext
-from itertools import chain, starmap
+from itertools import chain, filterfalse, starmap
 from operator import attrgetter
-from typing import Final, cast
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -14,15 +15,16 @@ from leaf.compiled import page_loops, page_source
 from leaf.compiled.page_loops import Malformed, integers, run, zeros
 from leaf.compiled.page_source import BLOCK_BITS, PAGE_BITS, ROW_BITS, ROW_MASK
 from leaf.format.pages import PAGE_ROWS
-from leaf.format.segment_meta import ZONES
+from leaf.format.segment_meta import TEMPLATES, ZONES
 from leaf.format.zonemap import Zones
 from leaf.remote.reading import CONTEXT
-from leaf.rows.pushed_rows import column_type
 from leaf.segment.raw_blocks import ZONE_FIELDS, RawColumn, fetch
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 
 Positions = NDArray[np.int64]
+_Column = Sequence[RawColumn]
+"""One column in each segment."""
 
 _VALUES_MAX: Final = 1 << 19
 _PAGES_MAX: Final = 1 << 11
@@ -33,6 +35,9 @@ _PICKED_MIN: Final = 64
 _DECODED_PER_PICKED: Final = 2
 """Decoding so many pages of numbers costs as much as caching one page in its stored form."""
 _STRING_BYTES: Final = 64
+_ELEMENTS: Final = 8
+"""First guesses at the size of a string and of a list."""
+_FACTS: Final = attrgetter("facts")
 _STRING: Final = pa.string()
 _BOOL: Final = pa.bool_()
 _DATE: Final = pa.date32()
@@ -44,11 +49,12 @@ class SegmentRows:
     A position is an index into ``segments``, shifted by ROW_BITS, plus a row of that segment.
     """
 
-    __slots__ = ("_known", "positions", "segments")
+    __slots__ = ("_known", "positions", "rows_count", "segments")
 
     def __init__(self, segments: Sequence[Segment], positions: Positions) -> None:
         self.segments: Final = segments
         self.positions: Final = positions
+        self.rows_count: Final = len(positions)
         self._known: dict[str, pa.Array] = {}
 
     @classmethod
@@ -59,8 +65,6 @@ class SegmentRows:
 
     def __len__(self) -> int:
         return len(self.positions)
-
-    rows_count = property(__len__)
 
     def __add__(self, other: "SegmentRows") -> "SegmentRows":
         if not (len(self.positions) and len(other.positions)):
@@ -112,34 +116,38 @@ class SegmentRows:
         is_cheap = sum(one.rows for one in unread) <= _DECODED_PER_PICKED * PAGE_ROWS * pages
         return bool(is_cheap) and all(one.is_narrow(name) for one in unread)
 
-    def values(self, names: Sequence[str]) -> list[pa.Array] | None:
-        """The values of stored columns, by compiled loops; None if these can't read all of them."""
-        if self._known and self._known.keys() >= {*names}:
-            return [*map(self._known.__getitem__, names)]
-        count, kinds = len(self.positions), [*map(column_type, names)]
-        if not (page_loops.are_loaded() and 0 < count * len(names) <= _VALUES_MAX):
-            return None
-        if count > _PICKED_MIN * len(self.segments) and all(
-            one.has_cached(name) for one in self.segments for name in names
-        ):
-            return None
-        order = sorted(range(len(names)), key=[one == _STRING for one in kinds].__getitem__)
-        columns = raw_columns(self.segments, [names[at] for at in order])
+    def values(self, names: Iterable[str]) -> Mapping[str, pa.Array]:
+        """The values of stored columns by name, of those that the compiled loops can read.
+
+        The column TEMPLATES has the number of each row's template in its segment.
+        """
+        count, known = len(self.positions), self._known
+        names = [*filterfalse(known.__contains__, dict.fromkeys(names))]
+        if not (0 < count * len(names) <= _VALUES_MAX and page_loops.are_loaded()):
+            return known
+        is_dense = count > _PICKED_MIN * len(self.segments) and TEMPLATES not in names
+        if is_dense and all(one.has_cached(name) for one in self.segments for name in names):
+            return known
+        every, width = raw_columns(self.segments, names), len(self.segments)
+        numbers, strings = list[_Column](), list[_Column]()
         try:
-            found = _read(columns, [kinds[at] for at in order], self.positions)
+            for at, name in enumerate(names):
+                own = every[at * width : (at + 1) * width]
+                if all(map(_FACTS, own)):
+                    if isinstance(kind := own[0].kind, pa.ListType):
+                        known[name] = _read_lists(own, kind, self.positions)
+                    else:
+                        (strings if kind == _STRING else numbers).append(own)
+            return _read(numbers, strings, self.positions, known) if numbers or strings else known
         except Malformed:
-            return None
-        if found is None:
-            return None
-        self._known.update(zip(map(names.__getitem__, order), found, strict=True))
-        return [*map(self._known.__getitem__, names)]
+            return known
 
 
 def raw_columns(segments: Sequence[Segment], names: Sequence[str]) -> list[RawColumn]:
     """Each named column in each segment. Raises AlderError(CORRUPT)."""
     found = [one.raw_columns.get(name) for name in names for one in segments]
     if all(found):
-        return cast("list[RawColumn]", found)
+        return found  # type: ignore[return-value]
     # A column begins with the head of its dictionary, which a step without rows requests.
     steps = (Step(one, np.empty(0, np.int64)) for one in segments)
     with nullcontext() if CONTEXT.get().plan else reading_ahead(steps, names):
@@ -149,51 +157,98 @@ def raw_columns(segments: Sequence[Segment], names: Sequence[str]) -> list[RawCo
 
 
 def _read(
-    columns: Sequence[RawColumn], kinds: Sequence[pa.DataType], positions: Positions
-) -> list[pa.Array] | None:
-    """Reads numbers and codes, and then strings. These must be the last of the columns."""
-    facts = integers(b"".join([one.facts for one in columns]))
-    if len(facts) < page_source.FACTS * len(columns):
-        return None
-    count, width, first = len(positions), len(kinds), len(kinds) - kinds.count(_STRING)
+    numbers: Sequence[_Column],
+    strings: Sequence[_Column],
+    positions: Positions,
+    known: dict[str, pa.Array],
+) -> dict[str, pa.Array]:
+    """Adds numbers, and then strings, to ``known``. Raises Malformed, also for too many."""
+    every = [*numbers, *strings]
+    columns = [*chain(*every)]
+    facts = integers(b"".join(map(_FACTS, columns)))
+    count, width, first = len(positions), len(every), len(numbers)
     cells, segments = count * width, len(columns) // width
-    addresses, ends, places, values = zeros(cells), zeros(cells), zeros(cells), zeros(cells)
+    addresses = zeros(cells)
+    ends, places, values = addresses[:], addresses[:], addresses[:]
     valid = bytearray(cells)
     located = addresses, ends, places, facts, positions, values, valid, count, segments
     if first or page_source.CODES in facts[:: page_source.FACTS]:
-        if (runs := run(page_source.locate, *located, 0, width, 0)) > _PAGES_MAX:
-            return None
-        pages = fetch(columns, addresses[:runs])
-        arrays = values, values, valid, pages, addresses, ends, places, facts
-        run(page_source.pick_numbers, *arrays, runs)
-    if first < width:
+        runs = run(page_source.locate, *located, 0, width, 0)
+        arrays = _pages(columns, addresses[:runs]), addresses, ends, places
+        run(page_source.pick_numbers, values, values, valid, *arrays, facts, runs)
+    if strings:
         runs = run(page_source.locate, *located, first, width, 1)
-        if runs > _PAGES_MAX and len(set(addresses[:runs])) > _PAGES_MAX:
-            return None
-        pages, strings = fetch(columns, addresses[:runs]), cells - first * count
-        offsets, text, size = bytearray(4 * strings + 4), bytearray(), strings * _STRING_BYTES
-        while size > len(text):
-            if size > _TEXT_BYTES_MAX:
-                return None
-            text = bytearray(size)
-            texts = text, offsets, valid, pages, addresses, ends, places
-            size = run(page_source.pick_strings, *texts, first * count, runs, size)
-        del text[size:]
-        starts, data = pa.py_buffer(offsets), pa.py_buffer(text)
-    numbers, found = pa.py_buffer(values), []
-    for at, kind in enumerate(kinds):
-        begin, end = at * count, (at + 1) * count
+        arrays = _pages(columns, addresses[:runs]), addresses, ends, places
+        starts, text = _pick_strings(valid, arrays, first * count, cells)
+    for at, column in enumerate(columns[::segments]):
+        begin, end, kind = at * count, (at + 1) * count, column.kind
         bitmap = _packed(valid[begin:end]) if valid.find(0, begin, end) >= 0 else None
-        if at >= first:
-            buffers = [starts.slice(4 * (begin - first * count), 4 * count + 4), data]
-        elif kind == _BOOL:
-            buffers = [_packed(np.asarray(values[begin:end]))]
-        elif kind == _DATE:
-            buffers = [pa.py_buffer(np.asarray(values[begin:end]).astype(np.int32))]
+        if at < first:
+            buffers = [_numbers(values[begin:end], kind)]
         else:
-            buffers = [numbers.slice(8 * begin, 8 * count)]
-        found.append(pa.Array.from_buffers(kind, count, [bitmap, *buffers]))
-    return found
+            buffers = [starts.slice(4 * (at - first) * count, 4 * count + 4), text]
+        known[column.name] = pa.Array.from_buffers(kind, count, [bitmap, *buffers])
+    return known
+
+
+def _read_lists(columns: Sequence[RawColumn], kind: pa.ListType, positions: Positions) -> pa.Array:
+    """Reads a column of lists. Raises Malformed, also if there are too many elements."""
+    count, facts = len(positions), integers(b"".join(map(_FACTS, columns)))
+    addresses, ends, places, valid = zeros(count), zeros(count), zeros(count), bytearray(count)
+    are_strings = kind.value_type == _STRING
+    located = addresses, ends, places, facts, positions, places, valid, count, len(columns)
+    runs = run(page_source.locate, *located, 0, 1, int(are_strings))
+    pages, offsets = _pages(columns, addresses[:runs]), bytearray(4 * count + 4)
+    starts, element_ends, elements, total = zeros(runs), zeros(runs), zeros(0), _ELEMENTS * count
+    while total > len(elements):
+        if total > _VALUES_MAX:
+            raise Malformed
+        elements = zeros(total)
+        opened = offsets, valid, starts, element_ends, elements, pages, ends, places
+        total = run(page_source.open_lists, *opened, runs, total)
+    pages = [page[start:] for page, start in zip(pages, starts, strict=True)]
+    arrays, present = (pages, addresses, element_ends, elements), bytearray(total + 1)
+    if are_strings:
+        buffers = [*_pick_strings(present, arrays, 0, total)]
+    else:
+        values = zeros(total + 1)
+        run(page_source.pick_numbers, values, values, present, *arrays, facts, runs)
+        buffers = [_numbers(values, kind.value_type)]
+    child = pa.Array.from_buffers(kind.value_type, total, [_bitmap(present[:total]), *buffers])
+    return pa.Array.from_buffers(
+        kind, count, [_bitmap(valid), pa.py_buffer(offsets)], children=[child]
+    )
+
+
+def _pages(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]:
+    if len(addresses) > _PAGES_MAX and len(set(addresses)) > _PAGES_MAX:
+        raise Malformed
+    return fetch(columns, addresses)
+
+
+def _pick_strings(
+    valid: bytearray, located: Sequence[Sized], first: int, end: int
+) -> tuple[pa.Buffer, pa.Buffer]:
+    """The offsets and the text of the values from ``first`` to ``end``."""
+    offsets, text = bytearray(4 * (end - first + 1)), bytearray()
+    size, runs = (end - first + 1) * _STRING_BYTES, len(located[0])
+    while size > len(text):
+        if size > _TEXT_BYTES_MAX:
+            raise Malformed
+        text = bytearray(size)
+        size = run(page_source.pick_strings, text, offsets, valid, *located, first, runs, size)
+    del text[size:]
+    return pa.py_buffer(offsets), pa.py_buffer(text)
+
+
+def _numbers(values: "array[int]", kind: pa.DataType) -> pa.Buffer:
+    if kind == _BOOL:
+        return _packed(np.asarray(values))
+    return pa.py_buffer(np.asarray(values).astype(np.int32) if kind == _DATE else values)
+
+
+def _bitmap(valid: bytearray) -> pa.Buffer | None:
+    return _packed(valid) if 0 in valid else None
 
 
 def _packed(flags: bytearray | Positions) -> pa.Buffer:

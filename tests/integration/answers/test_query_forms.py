@@ -15,11 +15,15 @@ from listening_server import listening
 from waiting import eventually
 
 from alder.client import Error
+from alder_common.fragments import physical_plan
 from alder_server.serve.standalone import StandaloneSettings
 from bench.generators import visits
 from bench.harness import form_clients
 from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
+from leaf.compiled import page_loops
+from leaf.compiled.library import Library
+from leaf.format.mixed_templates import MixedTemplates
 from leaf.settings import LeafSettings
 
 SEGMENT_ROWS, SEGMENTS, TAIL_ROWS = 1_500, 4, 600
@@ -99,6 +103,16 @@ def differences(clients, reference, calls, form, tenant):
                 return
 
 
+@pytest.fixture(autouse=True)
+def routes_of_large_collections(monkeypatch):
+    """The events are too few to be searched as those of an application would be."""
+    monkeypatch.setattr(page_loops, "LIBRARY", Library())
+    page_loops.LIBRARY.load()
+    for name in ("SEARCHED_ROWS_MIN", "WHOLE_ROWS_MAX", "TOP_N_ROWS_MIN"):
+        monkeypatch.setattr(physical_plan, name, 0)
+    monkeypatch.setattr(physical_plan, "PICKED_SHARE", 8)
+
+
 @pytest.mark.parametrize("round_number", range(int(volume.size(1, 12))))
 def test_forms_return_the_rows_of_duckdb(tmp_path, request, round_number):
     seed = (request.config.getoption("--seed") or 0) + round_number
@@ -133,3 +147,80 @@ def test_forms_return_the_rows_of_duckdb(tmp_path, request, round_number):
         assert len(reference.run(calls.draw(forms.base_form(), 0)).rows) > 5
     if wrong:
         pytest.fail("\n".join([f"--seed {seed}: {len(wrong)} differ", *wrong[:25]]), pytrace=False)
+
+
+SPELLINGS = (
+    *("1", "-0", "-0.0", "1.50", "2.5", "1e3", "1e-7", "1E+21", "0.00001", "12345678901.5", "true"),
+    *(
+        "18446744073709551616",
+        '"x"',
+        '"3e5"',
+        '"é"',
+        r'"\u00e9"',
+        r'"a\"b"',
+        r'"\u001f\n"',
+        r'"\/"',
+    ),
+    *("null", "{}", "[]", "[1, 2]", '["a", "b"]', "[1.5,2e30]", '[{"b": 1.0}, 2]', '"\ue000"'),
+    *('{"b": 1, "b": 2}', '{"b": {"0": 7}}', '{ "b" : [true, null] }', '{"b": "null"}'),
+)
+"""JSON values that are written in several ways, or that a template may not reproduce."""
+SELECTED = (
+    "_doc",
+    "*",
+    "o, o.a, o.a.b, p",
+    "tags, numbers, flags, halves, _id, _offset",
+    "upper(o::VARCHAR), tags[1], len(numbers)",
+)
+
+
+def spelled_line(rng, number, shapes):
+    """A document of one of some shapes, so that most documents have a template."""
+    a, p, space = rng.choice(shapes)
+    if rng.random() < 0.05:
+        a = rng.choice(SPELLINGS)
+    size = number // 100 if number < SEGMENT_ROWS else rng.randrange(4)
+    lists = {
+        "tags": rng.choices(["x", "", "é", f"t{number}"], k=size),
+        "numbers": [rng.choice([number, -1 << 60, None]) for _ in range(size)],
+        "flags": [rng.random() < 0.5 for _ in range(size)],
+        "halves": [rng.randrange(99) + 0.5 for _ in range(size)],
+    }
+    lists = {name: one for name, one in lists.items() if rng.random() < 0.98}
+    if number % 5:  # No template has a placeholder for these lists.
+        lists = {name: lists[name] for name in ("tags", "flags") if name in lists}
+    own = f'"id":{space}{number},{space}"k":{space}"k{rng.randrange(300)}"'
+    objects = f'"o":{space}{{"a":{space}{a},{space}"n":{space}{number}}},"p":{p}'
+    return f"{{{own},{objects},{json.dumps(lists, separators=(',' + space, ':'))[1:]}".encode()
+
+
+@pytest.mark.parametrize("seed", range(int(volume.size(1, 12))))
+def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypatch, seed):
+    rng, lines = random.Random(seed), []
+    for first in range(0, SIZE.events, SEGMENT_ROWS):
+        objects = ['{"c": "x"}', '{"c": 2.5}', "null", f'{{"c": {rng.choice(SPELLINGS)}}}']
+        shapes = [
+            (one, rng.choice(objects), rng.choice(["", " "])) for one in rng.sample(SPELLINGS, 9)
+        ]
+        numbers = range(first, min(first + SEGMENT_ROWS, SIZE.events))
+        lines += [spelled_line(rng, number, shapes) for number in numbers]
+    fills, fill = [], MixedTemplates.fill
+    monkeypatch.setattr(MixedTemplates, "fill", lambda *given: fills.append(1) or fill(*given))
+    leaf = LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0, seal_age_s=1e6)
+    settings = StandaloneSettings(leaf=leaf)
+    with (
+        listening(tmp_path, http=False, postgres=False, settings=settings) as server,
+        server.connect() as picking,
+        server.connect() as scanning,
+    ):
+        load(picking, lines, 1)
+        scanning.execute("SET direct_lookup = false")
+        for key in range(count := int(volume.size(60, 300))):
+            where = f"k = 'k{key}' {rng.choice(['', 'AND id % 8 = 0', 'AND id < 1500'])}"
+            sql = (
+                f"SELECT {rng.choice(SELECTED)} FROM {forms.EVENTS} WHERE {where} ORDER BY id DESC"
+            )
+            found, expected = (one.execute(sql).fetch_arrow_table() for one in (picking, scanning))
+            assert found.schema.equals(expected.schema, check_metadata=True), sql
+            assert found.to_pylist() == expected.to_pylist(), sql
+    assert len(fills) > count // 2

@@ -79,7 +79,7 @@ def test_new_segments_are_first_read_on_a_thread(asked):
     [
         "select n from c where word = 'w4' and n % 3 = 0",
         "select n from c where n between 5 and 7",
-        "select _doc from c where word = 'w4'",
+        "select _doc from c where word = 'w4' and word like '%4'",
         "select n from c order by n desc limit 3",
     ],
 )

@@ -1,16 +1,20 @@
 """Objects that a point lookup cuts out of documents are those that a fragment's SQL gives."""
 
-from contextlib import closing
+import json
+import random
+from contextlib import closing, suppress
 from pathlib import Path
 
 import pyarrow as pa
+import volume
 from asked_shard import asked_shard
 
 from alder.catalog.paths import child
 from alder.v1 import leaf_pb2
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import projection
-from leaf.query.document_objects import objects_at
+from leaf.format.json_objects import UnsureError, object_text
+from leaf.scan.document_objects import objects_at
 
 DOCUMENTS = [
     '{"a": {"b": [1.50, "\\u00e9"], "c": null}, "it\'s": {}}',
@@ -32,6 +36,36 @@ def test_objects_are_spelt_as_the_projection_spells_them() -> None:
             sql = projection(bindings, {}, False).sql
             expected = engine.run(table, sql, "SELECT * FROM rows", Cancellation())
             assert objects_at(table["p0"], paths, engine, Cancellation()) == expected.columns
+
+
+def random_json(rng, depth=0):
+    kind = rng.randrange(8 if depth < 3 else 5) if depth else 7
+    if kind == 0:
+        return rng.choice(["null", "true", "-0", "-0.0", "1.50", "1E2", str(rng.getrandbits(66))])
+    if kind <= 2:
+        return repr(rng.choice([round(rng.random(), 2), rng.random()]) * 10 ** rng.randint(-9, 22))
+    if kind <= 4:
+        text = "".join(rng.choices('ab "\\/\n\x1f\x7fé\u2028😀', k=rng.randrange(3)))
+        return json.dumps(text, ensure_ascii=rng.random() < 0.5)
+    values = [random_json(rng, depth + 1) for _ in range(rng.randrange(4))]
+    if kind == 5:
+        return f"[{', '.join(values)}]"
+    keys = rng.choices(['"a"', '"b"', '"0"', '"\\u0061"', '"\\u0022"'], [9, 9, 3, 1, 1], k=4)
+    return f"{{{' ,'.join(f'{key}: {one}' for key, one in zip(keys, values, strict=False))}}}"
+
+
+def test_parsing_gives_the_text_of_duckdb_or_gives_up() -> None:
+    rng, paths, known = random.Random(1), ["a", "b", "a.b", "a.0", "b.a.a"], 0
+    documents = [random_json(rng) for _ in range(volume.cases(8_000))]
+    with closing(Engine(1 << 28)) as engine:
+        columns = objects_at(pa.array(documents), paths, engine, Cancellation())
+    for path, column in zip(paths, columns, strict=True):
+        for document, expected in zip(documents, column.to_pylist(), strict=True):
+            with suppress(UnsureError):
+                found = object_text(document.encode(), path.split("."))
+                assert (found and found.decode()) == expected, (document, path)
+                known += expected is not None
+    assert known > len(documents) // 4
 
 
 def test_a_lookup_puts_them_among_its_columns(tmp_path: Path) -> None:

@@ -12,11 +12,14 @@ from asked_shard import asked_shard, calls_of, python_calls
 from checked_loops import in_python
 from shard_model import put, seal_now
 
+from alder_common.engine.prepared_connection import PreparedConnection
 from leaf.compiled import page_loops
 from leaf.compiled.library import Library
+from leaf.engine import duckdb_pool
 from leaf.format.hashing import hash_value, hash_values
-from leaf.query import few_rows, lookup_result, selective
-from leaf.scan import row_values
+from leaf.query import executor, selective
+from leaf.query.scan import Scan
+from leaf.scan import row_fetch, row_values
 from leaf.scan.threads import ScanThreads
 from leaf.segment import equalities, segment_rows
 from leaf.segment.page_cache import PageCache
@@ -26,6 +29,7 @@ SIZES = [9_000, 20_000, 40, 3_000, 1]
 ROWS = sum(SIZES) + 300
 COLUMNS = ["kind", "word", "n", "big", "few", "f", "flag", "mixed", "_id", "_time"]
 OTHERS = ["n > 9000", "n <= 12345", "f > 0.5", "kind <> 'a'", "few is null", "word >= 'é'"]
+HARDER = ["(kind = 'cc' or word like '%7%')", "n % 3 = 0", "mixed > 2"]
 SCAN = {"point_lookup": False, "kernels": False, "excluded_indexes": frozenset({"terms", "hashes"})}
 
 
@@ -41,6 +45,8 @@ def document(rng, n, part):
         "f": round(rng.random(), 2) if part % 2 else rng.random() * 1e300,
         "flag": n % 997 == 0,
         "mixed": rng.choice([1, 2.5]),
+        "odd": rng.choice([1, "x"]),
+        "tags": rng.sample(["x", "", "é", f"t{n}"], rng.randrange(1, 4)),
     }
     absent = {"few"} if part == 3 else {"f"} if 9_000 < n < 20_000 else ()
     return {k: v for k, v in made.items() if k == "n" or (k not in absent and rng.random() > 0.05)}
@@ -49,7 +55,7 @@ def document(rng, n, part):
 @pytest.fixture(autouse=True)
 def loaded(monkeypatch, with_page_loops):
     monkeypatch.setattr("alder_common.fragments.physical_plan.TOP_N_ROWS_MIN", 0)
-    monkeypatch.setattr(few_rows, "BUILT_ROWS_MAX", 0)
+    monkeypatch.setattr("alder_common.fragments.physical_plan.SEARCHED_ROWS_MIN", 0)
 
 
 @pytest.fixture(scope="module")
@@ -80,7 +86,7 @@ def statement(rng, rows):
 
 
 def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
-    rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "_note")
+    rng, searches = random.Random(2), calls_of(monkeypatch, selective.Search, "note_work")
     count = volume.cases(150)
     for _ in range(count):
         (sql, where), at = statement(rng, asked.rows), rng.choice([None, None, 9_000, 21_234])
@@ -98,10 +104,39 @@ def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
     assert len(searches) > 2 * count
 
 
+def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):
+    rng, statements = random.Random(6), calls_of(monkeypatch, duckdb_pool, "_result")
+    scans, attached = calls_of(monkeypatch, Scan, "__init__"), []
+    monkeypatch.setattr(
+        PreparedConnection,
+        "attach",
+        lambda self, name, rows, attach=PreparedConnection.attach: (
+            attached.append(rows.num_rows) or attach(self, name, rows)
+        ),
+    )
+    for number in range(volume.cases(120)):
+        where = f"kind = 'rare{number}' and {rng.choice(HARDER)}"
+        sql = rng.choice(
+            [
+                f"select n, word, mixed, _doc from c where {where} order by n desc limit 5",
+                f"select n, _id, odd from c where {where} order by n % 7, n limit 5",
+                f"select distinct flag from c where {where} order by 1",
+                f"select n from c where {where} order by word, n limit 5",
+            ]
+        )
+        expected = asked.ask(sql, **SCAN)
+        for calls in (statements, scans, attached):
+            calls.clear()
+        assert {*map(repr, asked.ask(sql, defers_builds=True))} == {*map(repr, expected)}, sql
+        assert len(statements) <= 1, sql
+        assert not scans, sql
+        assert sum(attached) < 50, sql
+
+
 def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, monkeypatch):
     rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "in_order")
     monkeypatch.setattr(row_values, "PARALLEL_ROWS_MIN", 1)
-    monkeypatch.setattr(lookup_result, "BRIEF_VALUES", 0)
+    monkeypatch.setattr(row_fetch, "BRIEF_VALUES", 0)
     with closing(ScanThreads(2)) as threads:
         monkeypatch.setattr(asked, "tools", replace(asked.tools, threads=threads))
         for _ in range(volume.cases(40)):
@@ -115,7 +150,7 @@ def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, mo
 
 
 def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
-    rng, copies = random.Random(3), calls_of(monkeypatch, few_rows, "_table")
+    rng, copies = random.Random(3), calls_of(monkeypatch, executor, "kernels_over_few_rows")
     for _ in range(volume.cases(40)):
         where, key = statement(rng, asked.rows)[1], rng.choice(["kind", "few", "flag"])
         sql = f"select {key}, count(*), sum(n), count(word) from c where {where} group by 1"
@@ -168,6 +203,7 @@ def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
     for _ in range(volume.cases(150)):
         rows = [(one, np.array(rng.sample(range(one.rows), 2))) for one in segments]
         names = ["string:word", "string:kind", "int:big", "int:n", "float:f", "bool:flag"]
+        names += ["list<string>:tags"] * 2
         segment_rows.SegmentRows.of(rows).values(rng.sample(names, 2))
         name, value = rng.choice(
             [("string:word", "é7é7"), ("string:kind", "rare7"), ("int:few", 9)]

@@ -1,0 +1,85 @@
+"""Fetches the stored values of some rows of a shard, for all their segments and columns at once."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache, partial
+from itertools import filterfalse, islice
+from operator import call
+from typing import Final, TypeAlias
+
+import pyarrow as pa
+
+from alder_common.fragments.derived_columns import derived_column
+from leaf.format.pages import PAGE_ROWS
+from leaf.format.segment_meta import TEMPLATES
+from leaf.remote.reading import CONTEXT
+from leaf.rows.pushed_rows import column_type
+from leaf.scan.row_values import ValueReader
+from leaf.segment.reader import Segment
+from leaf.segment.segment_rows import SegmentRows
+from leaf.snapshot.selection import SelectedRows, stored_column
+
+Values: TypeAlias = pa.Array | pa.ChunkedArray
+BRIEF_VALUES: Final = 1 << 10
+"""To read more values may take long."""
+
+
+def fetch_values(
+    rows: SegmentRows | SelectedRows, names: Sequence[str], reader: ValueReader
+) -> Mapping[str, Values]:
+    """The values of stored columns in at least one row, by name. Raises AlderError(CORRUPT).
+
+    The result lacks the column TEMPLATES unless the compiled loops have read it.
+    """
+    cancellation, cells = reader.cancellation, rows.rows_count * len(names)
+    if isinstance(rows, SelectedRows):
+        if isinstance(rows.part, Segment) or cells > BRIEF_VALUES or any(map(_is_derived, names)):
+            cancellation.may_take_long()
+        return {name: stored_column(rows, name) for name in names if name != TEMPLATES}
+    reading, plan = CONTEXT.get()
+    if reading and not plan:
+        with rows.reading(names):
+            return fetch_values(rows, names, reader)
+    picked, unread = [*filterfalse(_is_derived, names)], 0
+    if cells > BRIEF_VALUES and _may_take_long(rows, len(names), reader):
+        others = [name for name in picked if name != TEMPLATES]
+        unread = sum(one.rows for one in rows.segments if not all(map(one.has_cached, others)))
+        picked = [name for name in picked if name == TEMPLATES or not rows.prefers_decoded(name)]
+        reader.map(rows.values, [picked[::2], picked[1::2]], unread)
+    known = rows.values(picked)
+    if missing := [*dict.fromkeys(filterfalse({*known, TEMPLATES}.__contains__, names))]:
+        return {**known, **dict(_by_segment(rows, missing, reader, unread))}
+    return known
+
+
+def selections(rows: SegmentRows) -> Iterator[SelectedRows]:
+    """The rows of each segment, in the order of their positions."""
+    return (SelectedRows(segment, own) for segment, own in rows.by_segment())
+
+
+def _may_take_long(rows: SegmentRows, columns: int, reader: ValueReader) -> bool:
+    """Announces a read of many values or pages; false if it is brief after all."""
+    pages = sum([one.rows for one in rows.segments]) // PAGE_ROWS + len(rows.segments)
+    if pages * columns > BRIEF_VALUES // 2:
+        reader.cancellation.may_take_long()
+    reader.cancellation.will_process(len(rows) * columns)
+    return reader.cancellation.is_long
+
+
+def _by_segment(
+    rows: SegmentRows, names: Sequence[str], reader: ValueReader, unread: int
+) -> Iterator[tuple[str, pa.ChunkedArray]]:
+    """Reads each column in each segment by itself; on all cores if many rows are ``unread``."""
+    reader.cancellation.may_take_long()
+    parts, order = list(selections(rows)), rows.positions.argsort()
+    places = None if (order[1:] > order[:-1]).all() else pa.array(order.argsort())
+    reads = [partial(stored_column, part, name) for name in names for part in parts]
+    pieces = iter(reader.map(call, reads, unread))
+    for name in names:
+        chunks = [chunk for piece in islice(pieces, len(parts)) for chunk in piece.chunks]
+        column = pa.chunked_array(chunks, column_type(name))
+        yield name, column if places is None else column.take(places)
+
+
+@lru_cache(1 << 12)
+def _is_derived(column: str) -> bool:
+    return derived_column(column.partition(":")[2]) is not None
