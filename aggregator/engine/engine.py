@@ -103,12 +103,16 @@ class Input:
 class Session:
     """One query's access to DuckDB: a cursor, and the rows cached in the cursor's database.
 
-    ``sources`` are the streams that the running statement reads.
+    ``sources`` are the streams that the running statement reads. ``retries`` are the sessions that
+    have taken over its statement; ``stack`` ends them together with this one.
     """
 
     prepared: PreparedConnection
     copies: Copies
+    pool: Pool
+    stack: ExitStack
     sources: list[StreamSource] = field(default_factory=list)
+    retries: list["Session"] = field(default_factory=list)
 
     @property
     def cursor(self) -> duckdb.DuckDBPyConnection:
@@ -125,6 +129,18 @@ class Session:
         self.cursor.interrupt()
         for source in self.sources:
             source.interrupt()
+        for retry in self.retries:
+            retry.interrupt()
+
+    def for_wide_rows(self) -> "Session | None":
+        """A session in which to retry the last statement; see :meth:`Pool.for_wide_rows`."""
+        pool = self.pool.for_wide_rows(self.prepared.statement_size())
+        if pool is None:
+            return None
+        prepared = self.stack.enter_context(pool.borrow()).prepared
+        prepared.set_zone(self.prepared.zone)
+        self.retries.append(Session(prepared, Copies(0), pool, self.stack))
+        return self.retries[-1]
 
     def close_sources(self) -> None:
         """Ends the reading of all streams. Raises StreamError if one of them has failed."""
@@ -179,11 +195,11 @@ class Engine:
 
         Another thread may interrupt the session.
         """
-        with self._pool.borrow() as database:
+        with self._pool.borrow() as database, ExitStack() as stack:
             if database not in self._copies:
                 self._copies[database] = Copies(self._copies_bytes)
             database.prepared.set_zone(zone)
-            yield Session(database.prepared, self._copies[database])
+            yield Session(database.prepared, self._copies[database], self._pool, stack)
 
     def close(self) -> None:
         """Closes the databases that are not in use."""
@@ -205,17 +221,20 @@ def run(
     """
     to_copy = [(part, one.rows) for entry in inputs for one in entry.pending for part in one.fixed]
     while True:
+        retry = None
         try:
             session.copies.prepare(session.cursor, to_copy)
             return _result(engine, session, sql, inputs, only_columns)
         except duckdb.Error as error:
-            lacks_memory = isinstance(error, duckdb.OutOfMemoryException)
-            if not (lacks_memory and session.copies.clear(session.cursor)):
+            if isinstance(error, duckdb.OutOfMemoryException):
+                # The next attempt gets the memory of the copies, and makes none.
+                has_freed_memory, to_copy = session.copies.clear(session.cursor), []
+                retry = session if has_freed_memory else session.for_wide_rows()
+            if retry is None:
                 raise translated(error, user_names, engine.settings) from error
-            # The second attempt gets the memory of the copies. It makes none, so it is the last.
-            to_copy = []
         finally:
             session.close_sources()
+        session = retry
 
 
 def _result(

@@ -6,7 +6,7 @@ once, as a placeholder whose rows are swapped, and relations are cached.
 """
 
 from collections.abc import Hashable, Sequence
-from typing import Final, Protocol, cast
+from typing import Final, NamedTuple, Protocol, cast
 
 import duckdb
 import pyarrow as pa
@@ -42,6 +42,13 @@ class Relation(Protocol):
     def to_arrow_reader(self, batch_size: int) -> pa.RecordBatchReader: ...
 
 
+class StatementSize(NamedTuple):
+    """The columns of a statement's input tables or of its result, and the most rows it reads."""
+
+    columns: int
+    rows: int
+
+
 class _Placeholder(_Source):
     """A registered table. DuckDB asks for its current schema and rows in every statement."""
 
@@ -64,16 +71,17 @@ class PreparedConnection:
 
     def __init__(self, connection: duckdb.DuckDBPyConnection) -> None:
         self.duckdb: Final = connection
-        self._zone = ""
+        self.zone = ""
         self._tables: dict[str, _Placeholder] = {}
         self._schemas: dict[str, pa.Schema] = {}
         self._relations: LruCache[Hashable, tuple[object, Relation]] = LruCache(_RELATIONS_MAX)
+        self._last_relation: Relation | None = None
 
     def set_zone(self, zone: str) -> None:
         """Sets the time zone of the next statements; "" is UTC."""
-        if zone != self._zone:
+        if zone != self.zone:
             duckdb_engine.set_zone(self.duckdb, zone)
-            self._zone = zone
+            self.zone = zone
 
     def attach(self, name: str, rows: pa.Table | StreamSource) -> None:
         """Makes rows available as a table, until :meth:`detach_all`."""
@@ -92,7 +100,13 @@ class PreparedConnection:
         """Empties all tables, so that the next query can't read this one's rows."""
         for name in self._schemas:
             self._tables[name].current = _NO_ROWS
-        self._schemas = {}
+        self._schemas, self._last_relation = {}, None
+
+    def statement_size(self) -> StatementSize:
+        """The size of the statement that was prepared last, over the attached tables."""
+        result_columns = 0 if self._last_relation is None else len(self._last_relation.columns)
+        columns = max(sum(map(len, self._schemas.values())), result_columns)
+        return StatementSize(columns, sum(self._tables[name].rows() for name in self._schemas))
 
     def relation(self, sql: str, cached: bool = True) -> Relation:
         """Prepares a SELECT, which reads the tables that are attached at the time when it runs.
@@ -100,9 +114,10 @@ class PreparedConnection:
         Pass ``cached=False`` if it reads a view whose definition changes. Raises
         AlderError(INVALID_ARGUMENT) for a statement without a result.
         """
-        key = sql, self._zone
+        key = sql, self.zone
         known = self._relations.get(key) if cached else None
         if known is not None and known[0] == self._schemas:
+            self._last_relation = known[1]
             return known[1]
         relation = self.duckdb.sql(sql)
         if relation is None:
@@ -110,4 +125,5 @@ class PreparedConnection:
         # Any other kind of relation has already run, and would return the same rows again.
         if cached and len(sql) <= _CACHED_SQL_MAX and relation.type == "QUERY_RELATION":
             self._relations.put(key, (dict(self._schemas), cast(Relation, relation)))
-        return cast(Relation, relation)
+        self._last_relation = cast(Relation, relation)
+        return self._last_relation

@@ -21,7 +21,7 @@ from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.system.resources import engine_threads
 from alder_common.engine.duckdb_pool import Pool
-from alder_common.engine.prepared_connection import PreparedConnection
+from alder_common.engine.prepared_connection import PreparedConnection, StatementSize
 from alder_common.engine.row_streams import RowStream, StreamSource, bounded_table, engine_error
 from alder_common.sql.engine_errors import query_error
 from alder_common.sql.integer_ranges import with_ranges
@@ -164,18 +164,33 @@ class Engine:
         """
         streams = not isinstance(physical, pa.Table)
         tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
-        with (
-            self._borrowed(streams) as connection,
-            ExitStack() as sources,
-            cancellation.running(connection.duckdb),
-        ):
-            connection.set_zone(zone)
-            for name, rows in tables.items():
-                if not isinstance(rows, pa.Table):
-                    rows = sources.enter_context(StreamSource(rows))
-                connection.attach(name, rows)
-            bytes_max = result_bytes_max if streams else None
-            return _result(connection, projection_sql, sql, inputs, bytes_max)
+        bytes_max = result_bytes_max if streams else None
+        pool = self._for_streams if streams else self._for_tables
+        out_of_memory: list[StatementSize] = []
+
+        def attempt(chosen: Pool) -> pa.Table:
+            with (
+                _borrowed(chosen, pool.memory_bytes) as connection,
+                ExitStack() as sources,
+                cancellation.running(connection.duckdb),
+            ):
+                connection.set_zone(zone)
+                for name, rows in tables.items():
+                    if not isinstance(rows, pa.Table):
+                        rows = sources.enter_context(StreamSource(rows))
+                    connection.attach(name, rows)
+                try:
+                    return _result(connection, projection_sql, sql, inputs, bytes_max)
+                except duckdb.OutOfMemoryException:
+                    out_of_memory.append(connection.statement_size())
+                    raise
+
+        try:
+            return attempt(pool)
+        except AlderError:
+            if not out_of_memory or (wide := pool.for_wide_rows(out_of_memory[0])) is None:
+                raise
+        return attempt(wide)
 
     def map_rows(
         self,
@@ -203,21 +218,12 @@ class Engine:
 
     def text(self, sql: str, parameters: Sequence[str], cancellation: Cancellation) -> str:
         """Runs a SELECT of one string, which reads no table. Raises what :meth:`run` raises."""
-        with self._borrowed(False) as connection, cancellation.running(connection.duckdb):
+        pool = self._for_tables
+        with (
+            _borrowed(pool, pool.memory_bytes) as connection,
+            cancellation.running(connection.duckdb),
+        ):
             return str(connection.duckdb.execute(sql, list(parameters)).fetchall()[0][0])
-
-    @contextmanager
-    def _borrowed(self, streams: bool) -> Iterator[PreparedConnection]:
-        pool = self._for_streams if streams else self._for_tables
-        with pool.borrow() as database:
-            try:
-                yield database.prepared
-            except duckdb.Error as error:
-                raise query_error(error, pool.memory_bytes, "a leaf") from error
-            except pa.ArrowException as error:
-                raise over_limit(
-                    f"the query result is too large ({error}); read fewer rows or columns"
-                ) from error
 
     def remove_leftovers(self) -> None:
         """Removes what a killed process has spilled. No query may be running."""
@@ -227,6 +233,20 @@ class Engine:
         """Closes the idle databases."""
         self._for_tables.close()
         self._for_streams.close()
+
+
+@contextmanager
+def _borrowed(pool: Pool, memory_bytes: int) -> Iterator[PreparedConnection]:
+    """Reserves a database, and converts its errors. They report ``memory_bytes`` as the limit."""
+    with pool.borrow() as database:
+        try:
+            yield database.prepared
+        except duckdb.Error as error:
+            raise query_error(error, memory_bytes, "a leaf") from error
+        except pa.ArrowException as error:
+            raise over_limit(
+                f"the query result is too large ({error}); read fewer rows or columns"
+            ) from error
 
 
 def _result(
