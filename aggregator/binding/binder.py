@@ -11,7 +11,7 @@ from types import MappingProxyType
 from typing import Final
 
 from aggregator.binding import ctes as common_tables
-from aggregator.binding import gap_filling, set_operations
+from aggregator.binding import gap_filling, set_operations, utc_views
 from aggregator.binding.expressions import Expressions
 from aggregator.binding.from_clause import FromClause
 from aggregator.binding.query import BoundQuery, Outputs
@@ -90,7 +90,8 @@ class Binder:
         """
         context = self.outputs.context
         if isinstance(node, Barrier):
-            query = self.query(node.query, parent, ctes, closed)
+            is_zoned = context.evaluator.zone or context.overrides_zone
+            query = (self._in_utc if is_zoned else self.query)(node.query, parent, ctes, closed)
             query.is_barrier = True
             return query
         if node.is_postgres not in {None, context.is_postgres}:
@@ -130,6 +131,19 @@ class Binder:
             query.select = query.select.replace(ctes=used)
         return query
 
+    def _in_utc(
+        self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool
+    ) -> BoundQuery:
+        """Binds a view that hides data; see :mod:`aggregator.binding.utc_views`."""
+        utc_views.check_written(node)
+        with self.outputs.context.in_utc():
+            query = self.query(node, parent, ctes, closed)
+        # The select list stays empty until the reader asks for the columns.
+        parts = [query.select, *(column.value.node for column in query.columns)]
+        utc_views.check_bound(parts, bool(node.is_postgres))
+        query.is_in_utc = True
+        return query
+
     def _in_other_dialect(
         self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool
     ) -> BoundQuery:
@@ -148,7 +162,7 @@ class Binder:
         try:
             return self.query(node, cte.parent, cte.ctes)
         except AlderError as error:
-            if not isinstance(node, Barrier):
+            if not isinstance(node, Barrier) or error.message == utc_views.REFUSAL:
                 raise
             # The message would suggest columns that the view hides.
             raise AlderError(

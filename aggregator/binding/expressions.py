@@ -15,7 +15,7 @@ from aggregator.statement.guards import Overwrite
 from aggregator.statement.instants import Instant
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.scope import CLOCK_COLUMNS, ONLY_DOTTED_KEY
-from aggregator.statement.security import CLOCK, is_scan, is_volatile
+from aggregator.statement.security import CLOCK, is_scan, is_volatile, reads_clock, with_utc_clock
 from aggregator.statement.table_name import is_default_schema
 from aggregator.statement.templates import fill_template
 from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
@@ -99,6 +99,9 @@ class Expressions:
             earlier, found = len(outer), Column("", self._value(tree.named(node, ""), scope))
             if len(outer) > earlier and ambiguous_names.is_correlation(node, scope):
                 del outer[earlier:]
+        if self.context.overrides_zone and reads_clock([found.value.node]):
+            in_utc = with_utc_clock(found.value.node)
+            found = replace(found, value=Value(in_utc, self.context.engine_type(in_utc)))
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 

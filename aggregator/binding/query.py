@@ -9,6 +9,7 @@ Items that nothing reads are removed at the end.
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
+from aggregator.binding import utc_views
 from aggregator.binding.scope import Column, Found
 from aggregator.statement import instants, reader_values
 from aggregator.statement.access import MemberRead
@@ -101,6 +102,8 @@ class BoundQuery:
     log_order: Callable[[], list[Expression]] = list
     omitted: Callable[[Sequence[str]], Found | None] = lambda _: None
     is_barrier: bool = False
+    is_in_utc: bool = False
+    """The query was bound without the statement's time zone."""
     is_grouped: bool = False
     _exported: dict[Hashable, tuple[str, Expression]] = field(default_factory=dict)
 
@@ -147,7 +150,10 @@ class BoundQuery:
             exported = tree.column(alias, self.export(node, column.name))
             return instants.converted_like(node, exported)
 
-        return replace(column, value=value.moved(move))
+        value = value.moved(move)
+        if self.is_in_utc and self.outputs.context.zone:
+            value = utc_views.for_reader(self.outputs.context, value)
+        return replace(column, value=value)
 
     def read_log_order(self, alias: str) -> list[Expression]:
         """The sort keys of a row's log position, as an outer query sees them."""

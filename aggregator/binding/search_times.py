@@ -5,6 +5,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from aggregator.functions.date_math import DateMath
+from aggregator.statement.security import UTC_NOW
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, comparisons, time_zones, types
 from aggregator.values.context import Context
@@ -77,7 +78,7 @@ def _time_type(context: Context) -> types.Type:
 
 def _anchor(context: Context, text: str) -> Expression:
     if not (moment := text_times.key_of(text)):
-        return tree.function("now")
+        return UTC_NOW if context.overrides_zone else tree.function("now")
     is_local = not (context.zone and text_times.has_offset(text))
     return tree.cast(tree.string(moment[:-1] if is_local else moment), _time_type(context).sql)
 

@@ -142,7 +142,8 @@ class Execute:
         parsed = await server.queries.statement(version.sql)
         tables = list(map(TableName.decode, parsed.tables))
         snapshot = server.follower.snapshot
-        if not privileges.may_query(run.rights, tables, snapshot):
+        borrows = not privileges.may_query(run.rights, tables, snapshot)
+        if borrows:
             run.rights = privileges.lender(query, version, tables, snapshot)
             if parsed.calls_search:
                 await server.queries.in_planner(
@@ -160,6 +161,9 @@ class Execute:
         values = await _fill_defaults(server, query, version, [*self.parameters, *written])
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
+        if borrows:
+            # The caller's zone would move the times in the conditions that hide rows.
+            request.ClearField("time_zone")
         del request.parameters[:]
         request.parameters.extend(values)
         run.sql, run.request, run.version = version.sql, request, version

@@ -3,10 +3,11 @@
 This happens for every query, before any cached plan or result is used.
 """
 
-from collections.abc import Iterable, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
 
+from aggregator.binding import utc_views
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
@@ -73,8 +74,24 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     lending = {pinned[key].name for key in check.lending}
     if lending:
         run.borrow_from(min(lending))
+        if run.zone:
+            # Barriers are evaluated in UTC, and so must be the views that they read.
+            lending |= {pinned[key].name for key in _inner_views(check.lending, reads)}
         pinned = {key: replace(one, barrier=one.name in lending) for key, one in pinned.items()}
-    return Authorized(await _expanded(run, statements, parsed, pinned), check.collections)
+    parsed = await _expanded(run, statements, parsed, pinned)
+    if lending and parsed.open_pivot is not None and run.zone:
+        utc_views.check_pivots(parsed.statement.node)
+    return Authorized(parsed, check.collections)
+
+
+def _inner_views(keys: Iterable[str], reads: Mapping[str, Sequence[TableName]]) -> set[str]:
+    """The keys of the views that some views read, directly or through other views."""
+    found, waiting = set[str](), [*keys]
+    while waiting:
+        inner = {views.bare(table) for table in reads[waiting.pop()]} & reads.keys()
+        waiting += inner - found
+        found |= inner
+    return found
 
 
 async def _expanded(

@@ -123,9 +123,6 @@ class Run:
         self.progress.concealed = True
         if self.request.as_of:
             raise needs_own_privileges("as_of", self.lent_by)
-        if self.zone:
-            # Another zone would move the times in the conditions that hide rows.
-            raise needs_own_privileges("a time zone other than UTC", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:
             # A missing shard might hold the list of rows that the view must hide.
             raise needs_own_privileges("a result with missing shards", self.lent_by)

@@ -47,15 +47,16 @@ class Evaluator:
 
     @contextmanager
     def in_zone(self, zone: str) -> Iterator[None]:
-        """Sets the time zone while one statement is planned."""
-        if not zone:
+        """Sets the time zone while a statement, or a part of it, is planned."""
+        before = self.zone
+        if zone == before:
             yield
             return
         self._set_zone(zone)
         try:
             yield
         finally:
-            self._set_zone("")
+            self._set_zone(before)
 
     def _set_zone(self, zone: str) -> None:
         with self._setting_zone:

@@ -6,7 +6,7 @@ that a new DuckDB version adds is allowed unless its name matches a refused patt
 runs with external access disabled.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from functools import cache
 from typing import Final
@@ -48,6 +48,8 @@ CLOCK: Final[Mapping[str, str]] = {
     "current_localtime": "TIME",
     "localtime": "TIME",
 }
+UTC_NOW: Final = tree.function("timezone", tree.string("UTC"), tree.function("now"))
+"""The current time as a TIMESTAMP in UTC, in a statement that has a time zone."""
 _SCHEMAS: Final = frozenset(
     {"information_schema", "main", "memory", "pg_catalog", "system", "temp"}
 )
@@ -116,19 +118,30 @@ def with_fixed_clock(node: Query, now_us: int, zoned: bool = False) -> Query:
             return now
         return tree.cast(tree.cast(now, "TIMESTAMP"), CLOCK[name])
 
-    def fix_clock(part: Expression) -> Expression:
-        match clock_call(part), tree.arguments(part):
-            case "", _:
-                return part
-            case "age", [since]:
-                found = tree.function("age", tree.cast(clock("today"), "TIMESTAMP"), since)
-            case "ago", [length]:
-                found = tree.operator("-", clock("now"), tree.cast(length, "INTERVAL"))
-            case name, _:
-                found = clock(name)
-        return tree.named(found, part.alias)
+    return tree.replace_all(node, Expression, lambda part: _replace_clock(part, clock))
 
-    return tree.replace_all(node, Expression, fix_clock)
+
+def with_utc_clock(node: Expression) -> Expression:
+    """Makes a call such as today() ignore the statement's time zone. Other nodes are unchanged."""
+
+    def clock(name: str) -> Expression:
+        return UTC_NOW if CLOCK[name] == "TIMESTAMP" else tree.cast(UTC_NOW, CLOCK[name])
+
+    return _replace_clock(node, clock)
+
+
+def _replace_clock(node: Expression, clock: Callable[[str], Expression]) -> Expression:
+    """Rewrites a node that reads the current time. ``clock`` gives the value of each in CLOCK."""
+    match clock_call(node), tree.arguments(node):
+        case "", _:
+            return node
+        case "age", [since]:
+            found = tree.function("age", tree.cast(clock("today"), "TIMESTAMP"), since)
+        case "ago", [length]:
+            found = tree.operator("-", clock("now"), tree.cast(length, "INTERVAL"))
+        case name, _:
+            found = clock(name)
+    return tree.named(found, node.alias)
 
 
 def reads_clock(nodes: Iterable[Node]) -> bool:

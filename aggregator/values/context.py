@@ -29,6 +29,8 @@ class Context:
     def __init__(self, evaluator: Evaluator, bindings: Bindings) -> None:
         self.zone = evaluator.zone
         """If set, stored times are TIMESTAMPTZ. PostgreSQL's dialect sets it even in UTC."""
+        self.overrides_zone = False
+        """True while a view is bound in UTC, although the statement has another time zone."""
         self.is_postgres = False
         self.is_write = False
         """True in the query of an UPDATE, DELETE or ERASE, but not in the views that it reads."""
@@ -49,6 +51,16 @@ class Context:
             yield
         finally:
             self.is_postgres, self.zone = before
+
+    @contextmanager
+    def in_utc(self) -> Iterator[None]:
+        """Binds in Alder's dialect and without the statement's time zone."""
+        before, self.overrides_zone = self.overrides_zone, True
+        try:
+            with self.evaluator.in_zone(""), self.in_dialect(False):
+                yield
+        finally:
+            self.overrides_zone = before
 
     @contextmanager
     def writing(self, is_write: bool) -> Iterator[None]:
