@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import Final
 
 _REPLACEMENTS: Final = {
@@ -40,6 +41,7 @@ _CHECK_NESTED_INTERVALS: Final = (
 """SQL that refuses such an interval at any depth of a nested value, by looking at its text."""
 
 
+@lru_cache(256)
 def result_type(sql_type: str) -> str:
     """The SQL type that the result reports for a column: JSON if it contains a VARIANT."""
     return "JSON" if "VARIANT" in _TYPE_NAMES.findall(sql_type) else sql_type

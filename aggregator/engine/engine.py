@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
+from functools import partial
+from operator import attrgetter
 from pathlib import Path
 from typing import Final
 from weakref import WeakKeyDictionary
@@ -27,7 +29,11 @@ from alder.common_errors import unsupported
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.errors import AlderError, Reason
 from alder_common.engine.duckdb_pool import Database, Pool
-from alder_common.engine.prepared_connection import PreparedConnection
+from alder_common.engine.prepared_connection import (
+    PREPARED_ROWS_MAX,
+    PreparedConnection,
+    PreparedSql,
+)
 from alder_common.engine.row_streams import RowStream, StreamSource, engine_error
 from alder_common.fragments.fragment_answer import FixedRows
 from alder_common.sql import integer_ranges
@@ -213,6 +219,7 @@ def run(
     inputs: Sequence[Input],
     user_names: Mapping[str, str],
     only_columns: bool = False,
+    prepared: PreparedSql | None = None,
 ) -> pa.Table:
     """Runs a statement in DuckDB over the given input tables, and returns the result.
 
@@ -223,12 +230,19 @@ def run(
     while True:
         retry = None
         try:
+            if (
+                prepared
+                and (found := _prepared_result(engine, session, sql, inputs, prepared)) is not None
+            ):
+                return found
+            prepared = None
             session.copies.prepare(session.cursor, to_copy)
             return _result(engine, session, sql, inputs, only_columns)
         except duckdb.Error as error:
             if isinstance(error, duckdb.OutOfMemoryException):
                 # The next attempt gets the memory of the copies, and makes none.
                 has_freed_memory, to_copy = session.copies.clear(session.cursor), []
+                has_freed_memory |= session.prepared.free_statements()
                 retry = session if has_freed_memory else session.for_wide_rows()
             if retry is None:
                 raise translated(error, user_names, engine.settings) from error
@@ -237,11 +251,50 @@ def run(
         session = retry
 
 
+def _prepared_result(
+    engine: Engine, session: Session, sql: str, inputs: Sequence[Input], prepared: PreparedSql
+) -> pa.Table | None:
+    """Runs a statement over few rows with a plan that DuckDB has kept; None if that can't be."""
+    pending = [one for entry in inputs for one in entry.pending]
+    rows = sum([len(one.rows) for one in pending]) + sum([len(one.rows or ()) for one in inputs])
+    if rows > PREPARED_ROWS_MAX or any(map(attrgetter("stream"), pending)):
+        return None
+    texts, tables = dict(prepared.texts), {}
+    for entry in inputs:
+        own = [
+            Pending(one.rows, one.projection, texts.get(one.sql, one.sql)) for one in entry.pending
+        ]
+        tables[entry.name] = _query(
+            session, Input(entry.name, entry.columns, entry.rows, (*own,)), False
+        )
+    found = session.prepared.run_prepared(
+        with_tables(texts.get(sql, sql), tables),
+        dict(prepared.arguments),
+        partial(_collected, engine),
+        lambda types: not (converted("", types) or any("\0" in one for one in types)),
+    )
+    return found and _with_types(*found)
+
+
+def _collected(engine: Engine, reader: pa.RecordBatchReader) -> pa.Table:
+    settings = engine.settings
+    in_memory, in_all = settings.result_memory_bytes_max, settings.result_bytes_max
+    return collected(reader.schema, reader, in_memory, in_all, engine.directory)
+
+
+def _with_types(table: pa.Table, columns: Sequence[tuple[str, str]]) -> pa.Table:
+    """Gives the fields of a result their names, and their SQL types as metadata."""
+    fields = [
+        pa.field(name, kind, metadata={SQL_TYPE_KEY: result_type(sql_type).encode()})
+        for (name, sql_type), kind in zip(columns, table.schema.types, strict=True)
+    ]
+    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
+
+
 def _result(
     engine: Engine, session: Session, sql: str, inputs: Sequence[Input], only_columns: bool
 ) -> pa.Table:
     """Runs a statement. Raises duckdb.Error, and AlderError(LIMIT) if the result is too large."""
-    settings = engine.settings
     pending = [one for entry in inputs for one in entry.pending]
     sizes = [one.stream.rows_max if one.stream else len(one.rows) for one in pending]
     sizes += [len(one.rows) for one in inputs if one.rows is not None]
@@ -260,21 +313,11 @@ def _result(
         if conversion := converted(sql, types):
             relation = session.prepared.relation(conversion)
         reader = (relation.limit(0) if only_columns else relation).to_arrow_reader(BATCH_ROWS)
-        table = collected(
-            reader.schema,
-            reader,
-            settings.result_memory_bytes_max,
-            settings.result_bytes_max,
-            engine.directory,
-        )
+        table = _collected(engine, reader)
     except (pa.ArrowException, OSError) as error:
         # While rows are fetched, DuckDB's errors arrive as Arrow errors.
         raise engine_error(error) from error
-    fields = [
-        table.schema.field(index).with_name(name).with_metadata({SQL_TYPE_KEY: sql_type.encode()})
-        for index, (name, sql_type) in enumerate(zip(names, map(result_type, types), strict=True))
-    ]
-    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
+    return _with_types(table, [*zip(names, types, strict=True)])
 
 
 def _query(session: Session, entry: Input, ranges: bool) -> str:

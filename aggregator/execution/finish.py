@@ -16,6 +16,7 @@ from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
+from alder_common.engine.prepared_connection import PreparedSql
 from alder_common.tasks.lanes import Workers, watched
 
 _GROUPS_FINISHED: Final = frozenset(
@@ -68,7 +69,7 @@ async def finish(
             inputs.append(Input(name, (), None, (rows,)))
         else:
             inputs.append(Input(read.table, read.columns, answer.finished, answer.pending))
-    return await combine(engine, workers, sql, inputs, plan.user_names, zone)
+    return await combine(engine, workers, sql, inputs, plan.user_names, zone, False, plan.prepared)
 
 
 def _aggregates_in_one_step(plan: Plan, answers: Sequence[Gathered]) -> bool:
@@ -88,6 +89,7 @@ async def combine(
     user_names: Mapping[str, str],
     zone: str,
     only_columns: bool = False,
+    prepared: PreparedSql | None = None,
 ) -> pa.Table:
     """Runs a statement over input tables; see :func:`aggregator.engine.engine.run`.
 
@@ -99,7 +101,7 @@ async def combine(
 
     def finished_rows() -> pa.Table:
         with engine.session(zone) as session, runs.on(session):
-            return run(engine, session, sql, inputs, user_names, only_columns)
+            return run(engine, session, sql, inputs, user_names, only_columns, prepared)
 
     return await workers.run(lambda: watched(workers.threads, finished_rows, runs.interrupt))
 

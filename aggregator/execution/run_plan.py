@@ -78,7 +78,7 @@ class PlanRunner:
     async def run(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan. Raises AlderError."""
         try:
-            return await self._attempt(run, prepared, _may_hand_over(prepared.plan))
+            return await self._attempt(run, prepared, unfinished=True)
         except StreamError:
             # If the leaf runs its fragments itself, it can repair a shard or name another replica.
             return await self._attempt(run, prepared, unfinished=False)
@@ -102,7 +102,7 @@ class PlanRunner:
             gathered = await gathered_in_stages(
                 plan,
                 lambda read, colocated, to_finish: self._read(
-                    run, prepared.at, read, colocated, budget, unfinished and to_finish
+                    run, prepared, read, colocated, budget, unfinished and to_finish
                 ),
                 partial(
                     combine,
@@ -134,12 +134,12 @@ class PlanRunner:
         return Answered(prepared, gathered.answers, result, gathered.notes)
 
     async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
-        at, stored = prepared.at, prepared.at.rows_stored()
+        stored = prepared.at.rows_stored()
         if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
             return prepared.plan  # A group may be deleted between the two requests.
 
         async def call(read: Read) -> Gathered:
-            return await self._read(run, at, read, None, budget, False)
+            return await self._read(run, prepared, read, None, budget, False)
 
         reads = [await narrowed(one, stored[one.collection], call) for one in prepared.plan.reads]
         return replace(prepared.plan, reads=tuple(reads))
@@ -188,14 +188,16 @@ class PlanRunner:
     async def _read(
         self,
         run: Run,
-        at: Cut,
+        prepared: Prepared,
         read: Read,
         colocated: Read | None,
         budget: Budget,
         unfinished: bool,
     ) -> Gathered:
+        at = prepared.at
         collection = at.collections[read.collection]
         request = _request(run, at, read, colocated)
+        request.hands_over_only_few = not _may_hand_over(prepared.plan)
         route, died = at.route(read.collection), run.coverage.died.add
         joined = None if colocated is None else at.route(colocated.collection)
 

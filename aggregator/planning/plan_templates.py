@@ -17,6 +17,7 @@ from typing import Any, Final
 from google.protobuf.message import Message
 
 from aggregator.planning.clock_times import ClockTime
+from aggregator.planning.prepared_sql import with_parameters
 from aggregator.planning.shapes import Role
 from aggregator.reads.plan import Plan
 from aggregator.statement import placeholders, search_marks, words
@@ -39,6 +40,8 @@ _SUMMANDS: Final = {
 _ROW_COUNT_MARK: Final = re.compile("|".join(map(str, _SUMMANDS)))
 _VALUE_MARK: Final = re.compile(f"{placeholders.MARK}|{search_marks.MARK}")
 _ANY_MARK: Final = re.compile(f"{_VALUE_MARK.pattern}|{_ROW_COUNT_MARK.pattern}")
+_PARAMETER: Final = re.compile(placeholders.SQL_MARK)
+_PARAMETER_OR_ROW_COUNT: Final = re.compile(f"{_PARAMETER.pattern}|{_ROW_COUNT_MARK.pattern}")
 _VALUE_SIGN: Final = re.compile(masking.SECRET[1:])
 _ANY_SIGN: Final = re.compile(f"{_VALUE_SIGN.pattern}|{_ROW_COUNT_MARK.pattern}")
 """A sign is a part of a mark that survives any quoting."""
@@ -76,7 +79,10 @@ class PlanTemplate:
         self._sign = _ANY_SIGN if self._row_counts else _VALUE_SIGN
         self._positions: dict[str, int] = {}
         self._replacements: list[Callable[[Fillings], str | int]] = []
-        self._fill = self._compile(plan) if roles or clock_times else None
+        self._fill = None
+        if roles or clock_times:
+            marks = _PARAMETER_OR_ROW_COUNT if self._row_counts else _PARAMETER
+            self._fill = self._compile(with_parameters(plan, marks))
         self._last: tuple[Fillings | None, Plan] = None, plan
 
     def fill(self, values: Fillings, now_us: int) -> Plan:

@@ -19,6 +19,7 @@ from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
 from aggregator.planning.any_groups import any_groups
 from aggregator.planning.finishing_sql import Types
+from aggregator.planning.prepared_sql import needs_no_optimizer
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown, scan
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
@@ -27,6 +28,7 @@ from aggregator.statement import security
 from aggregator.statement.scope import Bindings, Reference
 from alder.common_errors import invalid
 from alder.rpc.plan_classes import CODES, PlanClass, label_of
+from alder_common.engine.prepared_connection import PreparedSql
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     BaseTable,
@@ -102,7 +104,8 @@ class Planner:
                 f"this statement can't run as {label_of(wanted_class)}, the requested plan "
                 "class; request no plan class, so that Alder chooses one"
             )
-        return plan
+        is_prepared = plan.reads and not wanted_class and needs_no_optimizer(bound.node)
+        return replace(plan, prepared=PreparedSql()) if is_prepared else plan
 
     def _plan_aggregate(
         self, bound: Bound, distributions: Mapping[str, Distribution], accelerated: bool

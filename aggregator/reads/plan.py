@@ -16,6 +16,7 @@ from alder.catalog.positions import PositionVector
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
+from alder_common.engine.prepared_connection import PreparedSql
 
 COUNT_COLUMN: Final = "n"
 """The only column of a fragment that counts rows. Its aggregate state is the count itself."""
@@ -139,6 +140,8 @@ class Plan:
     """What EXPLAIN shows, if that is not ``sql``."""
     now_us: int | None = None
     """The value of now(), if the statement reads the clock."""
+    prepared: PreparedSql | None = None
+    """Set if the last step may run as a prepared statement, when it has few rows."""
 
 
 @dataclass(frozen=True, slots=True)

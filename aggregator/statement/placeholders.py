@@ -30,7 +30,8 @@ COLUMN_TYPES: Final[Mapping[str, frozenset[str]]] = {
     "DATE_STRING": frozenset({"TIMESTAMP", "DATE"}),
 }
 """For each kind, the types of columns that all its values are compared with in the same way."""
-MARK: Final = rf"""TRY_CAST\('{masking.SECRET}\d+' AS \w+\)|"{masking.SECRET}[^"]+\""""
+SQL_MARK: Final = rf"TRY_CAST\('{masking.SECRET}\d+' AS \w+\)"
+MARK: Final = rf"""{SQL_MARK}|"{masking.SECRET}[^"]+\""""
 """The pattern of a mark in SQL or in an index term."""
 ROWS_MAX: Final = 1 << 30
 """The plan for a LIMIT or OFFSET of this size is not shared."""

@@ -20,7 +20,7 @@ _SHUT_OFF: Final = (
     "SET GLOBAL TimeZone = 'UTC'; "
     "SET lock_configuration = true"
 )
-_ALLOW_ZONES: Final = "SET allowed_configs = ['TimeZone']; "
+_ALLOW_ZONES: Final = "SET allowed_configs = ['TimeZone', 'enable_optimizer']; "
 _INTERRUPTED: Final = ("Query interrupted", "failed: KeyboardInterrupt: ")
 """How DuckDB's messages end if Ctrl-C arrives in a query, or while DuckDB calls Python."""
 
@@ -44,7 +44,8 @@ def connect(
 
     ``memory_bytes`` is the memory limit; None means DuckDB's default, which is most of the
     machine's memory. ``settings`` are additional DuckDB settings. DuckDB writes nothing to disk
-    unless they include ``temp_directory``. ``zones``: :func:`set_zone` may be used.
+    unless they include ``temp_directory``. ``zones``: the time zone may be set, and the
+    optimizer turned off.
     """
     config: dict[str, str | bool | int | float | list[str]] = {
         "threads": threads,

@@ -3,9 +3,15 @@
 Registering a table costs half a millisecond, and creating a relation parses and binds the statement
 an extra time. Together that is half the time of a small query. So each table name is registered
 once, as a placeholder whose rows are swapped, and relations are cached.
+
+A relation is still planned for every run, which takes most of the time if it has few rows. So is a
+prepared statement, unless it was prepared without the optimizer (:meth:`run_prepared`).
 """
 
-from collections.abc import Hashable, Sequence
+import time
+from collections import deque
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final, NamedTuple, Protocol, cast
 
 import duckdb
@@ -13,7 +19,7 @@ import pyarrow as pa
 
 from alder.common_errors import invalid
 from alder.sql import duckdb_engine
-from alder_common.engine.row_streams import StreamSource
+from alder_common.engine.row_streams import StreamSource, engine_error
 from alder_common.lru import LruCache
 
 try:
@@ -23,9 +29,14 @@ except ImportError:
     _Source = object  # type: ignore[assignment,misc]
 
 NAMES_MAX: Final = 64
+PREPARED_ROWS_MAX: Final = 1 << 12
+"""Up to this many rows, the optimizer costs more than it can save."""
+KEPT_RUN_S_MAX: Final = 0.025
+"""A kept plan holds the sorted rows and hash tables of its last run. A brief run has few."""
 _RELATIONS_MAX: Final = 64
 _CACHED_SQL_MAX: Final = 1 << 14
 """Longer statements hold lists of values, and rarely repeat."""
+_BATCH_ROWS: Final = 1 << 16
 _NO_ROWS: Final = pa.table({"nothing": pa.array([], pa.bool_())})
 
 
@@ -47,6 +58,36 @@ class StatementSize(NamedTuple):
 
     columns: int
     rows: int
+
+
+@dataclass(frozen=True, slots=True)
+class PreparedSql:
+    """The SQL of a plan with parameters in place of its values.
+
+    ``texts``: pairs of some SQL in the plan, and the same with parameters. ``arguments``: the name
+    of each parameter, and its value as SQL.
+    """
+
+    texts: tuple[tuple[str, str], ...] = ()
+    arguments: tuple[tuple[str, str], ...] = ()
+
+
+class PreparedResult(NamedTuple):
+    """The rows of a prepared statement, and the name and SQL type of each column."""
+
+    table: pa.Table
+    columns: Sequence[tuple[str, str]]
+
+
+@dataclass(slots=True)
+class _Statement:
+    """A prepared statement for tables with these ``schemas``. Its first run sets ``columns``."""
+
+    name: str
+    schemas: Mapping[str, pa.Schema]
+    parameters: Collection[str] = ()
+    columns: Sequence[tuple[str, str]] = ()
+    is_refused: bool = True
 
 
 class _Placeholder(_Source):
@@ -76,6 +117,8 @@ class PreparedConnection:
         self._schemas: dict[str, pa.Schema] = {}
         self._relations: LruCache[Hashable, tuple[object, Relation]] = LruCache(_RELATIONS_MAX)
         self._last_relation: Relation | None = None
+        self._seen: deque[int] = deque(maxlen=_RELATIONS_MAX)
+        self._statements: LruCache[Hashable, _Statement] = LruCache(_RELATIONS_MAX)
 
     def set_zone(self, zone: str) -> None:
         """Sets the time zone of the next statements; "" is UTC."""
@@ -87,6 +130,7 @@ class PreparedConnection:
         """Makes rows available as a table, until :meth:`detach_all`."""
         if name not in self._tables:
             if len(self._tables) >= NAMES_MAX:
+                self.free_statements()  # Their plans refer to the tables.
                 for unused in self._tables.keys() - self._schemas.keys():
                     self.duckdb.unregister(unused)
                     del self._tables[unused]
@@ -127,3 +171,89 @@ class PreparedConnection:
             self._relations.put(key, (dict(self._schemas), cast(Relation, relation)))
         self._last_relation = cast(Relation, relation)
         return self._last_relation
+
+    def run_prepared(
+        self,
+        sql: str,
+        arguments: Mapping[str, str],
+        collect: Callable[[pa.RecordBatchReader], pa.Table] = pa.RecordBatchReader.read_all,
+        accepts: Callable[[Sequence[str]], bool] = bool,
+    ) -> PreparedResult | None:
+        """Runs a SELECT over few rows, with a plan that is kept for its next run.
+
+        ``arguments`` has the SQL of the parameters' values, and may have more. Returns None if the
+        caller must run the statement as a relation: when it is new, if the caller never ``accepts``
+        the types of its columns, and after an error, which the optimizer might have avoided.
+        """
+        if len(sql) > _CACHED_SQL_MAX or not hasattr(self.duckdb, "_submit"):
+            return None
+        statement = self._statements.get((sql, self.zone))
+        if statement is None and hash(sql) not in self._seen:
+            self._seen.append(hash(sql))  # Preparing pays only for a statement that comes again.
+            return None
+        try:
+            if statement is None or statement.schemas != self._schemas:
+                statement = self._prepare(sql, statement)
+            if statement.is_refused:
+                return None
+            begun_s = time.monotonic()
+            found = self._execute(statement, arguments, collect, accepts)
+            if time.monotonic() - begun_s > KEPT_RUN_S_MAX:
+                self._free(statement)
+            return found
+        except (duckdb.Error, pa.ArrowException, OSError) as error:
+            cause = error if isinstance(error, duckdb.Error) else engine_error(error)
+            if isinstance(cause, duckdb.InterruptException):
+                raise cause from None
+            if statement is not None and not statement.is_refused:
+                self._free(statement)
+            return None
+
+    def free_statements(self) -> bool:
+        """Frees the memory that prepared statements hold. False if there are none."""
+        kept = [one for _, one in self._statements.items() if one.schemas and not one.is_refused]
+        for statement in kept:
+            self._free(statement)
+        return bool(kept)
+
+    def _free(self, statement: _Statement) -> None:
+        statement.schemas = {}  # Its next run prepares it again.
+        self.duckdb.execute(f"DEALLOCATE {statement.name}").fetchall()
+
+    def _execute(
+        self,
+        statement: _Statement,
+        arguments: Mapping[str, str],
+        collect: Callable[[pa.RecordBatchReader], pa.Table],
+        accepts: Callable[[Sequence[str]], bool],
+    ) -> PreparedResult | None:
+        values = ", ".join([f"{name} := {arguments[name]}" for name in statement.parameters])
+        execute = f"EXECUTE {statement.name}{values and f'({values})'}"
+        # The public methods pass the rows of an EXECUTE through a second statement.
+        result = self.duckdb._submit(execute, None, "stream", _BATCH_ROWS)
+        if not statement.columns:
+            statement.columns = [(one[0], str(one[1])) for one in result.description]
+            statement.is_refused = not accepts([kind for _, kind in statement.columns])
+        if statement.is_refused:
+            result.close()
+            self.duckdb.execute(f"DEALLOCATE {statement.name}").fetchall()
+            return None
+        with result.arrow_reader() as reader:
+            return PreparedResult(collect(reader), statement.columns)
+
+    def _prepare(self, sql: str, replaced: _Statement | None) -> _Statement:
+        """A statement takes the name of the one that it replaces or evicts, which frees that."""
+        if replaced is None and len(self._statements) >= _RELATIONS_MAX:
+            replaced = self._statements.items()[0][1]
+        name = replaced.name if replaced else f"statement{len(self._statements)}"
+        statement = _Statement(name, dict(self._schemas))
+        self._statements.put((sql, self.zone), statement)
+        parsed, *others = self.duckdb.extract_statements(sql)
+        if others or parsed.type != duckdb.StatementType.SELECT:
+            return statement
+        try:
+            self.duckdb.execute(f"SET SESSION enable_optimizer = false; PREPARE {name} AS {sql}")
+        finally:
+            self.duckdb.execute("SET SESSION enable_optimizer = true").fetchall()
+        statement.parameters, statement.is_refused = parsed.named_parameters, False
+        return statement

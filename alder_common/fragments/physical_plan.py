@@ -56,6 +56,7 @@ class FragmentMode:
     also be the rows that the fragment reads; the caller then runs the fragment over them.
     ``defers_builds``: someone waits for the result, so the kernels leave costly inputs to a build
     in the background. ``explains``: the leaf only reports which rollup it would use.
+    ``hands_over_few``: like ``hands_over``, for the candidates of the index search.
     """
 
     memoise: bool = True
@@ -65,19 +66,22 @@ class FragmentMode:
     hands_over: bool = False
     defers_builds: bool = False
     explains: bool = False
+    hands_over_few: bool = False
 
     @classmethod
     def of(
         cls, request: leaf_pb2.FragmentRequest | query_pb2.ExecuteRequest, hands_over: bool
     ) -> "FragmentMode":
         """The mode for a user's query."""
+        is_for_few = isinstance(request, leaf_pb2.FragmentRequest) and request.hands_over_only_few
         return cls(
             not request.no_memoised_partials,
             not request.no_code_kernels,
             not request.no_direct_lookup,
             frozenset(request.no_index_kinds),
-            hands_over,
+            hands_over and not is_for_few,
             defers_builds=True,
+            hands_over_few=hands_over,
         )
 
 

@@ -21,7 +21,12 @@ from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.system.resources import engine_threads
 from alder_common.engine.duckdb_pool import Pool
-from alder_common.engine.prepared_connection import PreparedConnection, StatementSize
+from alder_common.engine.prepared_connection import (
+    PREPARED_ROWS_MAX,
+    PreparedConnection,
+    PreparedResult,
+    StatementSize,
+)
 from alder_common.engine.row_streams import RowStream, StreamSource, bounded_table, engine_error
 from alder_common.sql.engine_errors import query_error
 from alder_common.sql.integer_ranges import with_ranges
@@ -207,6 +212,10 @@ class Engine:
         columns = projection_sql.removeprefix("SELECT ")
         if not (_MAY_JOIN.search(select_list) or _MAY_JOIN.search(columns)):
             sql = f"SELECT {select_list} FROM {ROWS}"
+            if len(physical) <= PREPARED_ROWS_MAX:
+                whole = f"SELECT {select_list} FROM ({projection_sql}) AS {ROWS}"
+                if result := self._run_prepared(physical, whole, cancellation, zone):
+                    return result.table
             return self.run(physical, projection_sql, sql, cancellation, zone=zone)
         numbered = physical.append_column(_NUMBER, pa.array(np.arange(len(physical))))
         number = quote(_NUMBER)
@@ -215,6 +224,18 @@ class Engine:
         numbers, found = np.asarray(found[_NUMBER]), found.drop_columns(_NUMBER)
         is_ordered = (numbers[1:] >= numbers[:-1]).all()
         return found if is_ordered else found.take(numbers.argsort(kind="stable"))
+
+    def _run_prepared(
+        self, physical: pa.Table, sql: str, cancellation: Cancellation, zone: str
+    ) -> PreparedResult | None:
+        pool = self._for_tables
+        with (
+            _borrowed(pool, pool.memory_bytes) as connection,
+            cancellation.running(connection.duckdb),
+        ):
+            connection.set_zone(zone)
+            connection.attach(TABLE, physical)
+            return connection.run_prepared(sql, {})
 
     def text(self, sql: str, parameters: Sequence[str], cancellation: Cancellation) -> str:
         """Runs a SELECT of one string, which reads no table. Raises what :meth:`run` raises."""

@@ -210,7 +210,7 @@ def _top_n(run: _Run, _: Step) -> None:
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
     lookup = run.lookup or PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards, run.mode.hands_over))
+    return FragmentResult(lookup.result(run.shards, run.mode.hands_over_few))
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:
@@ -224,7 +224,7 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
     if any(task.selected.rows_count for shard in run.shards for task in shard.tasks):
         fragment = _without_top_groups(run.prepared.fragment)
         prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
-        mode = replace(run.mode, point_lookup=False, hands_over=False)
+        mode = replace(run.mode, point_lookup=False, hands_over=False, hands_over_few=False)
         scanned = [shard.rows_scanned for shard in run.shards]
         for shard in run.shards:
             shard.stored, shard.rows_scanned = None, 0
@@ -301,12 +301,15 @@ def _changed_tails(run: _Run) -> list[ScanTask]:
 
 def _engine(run: _Run, step: Step) -> FragmentResult:
     prepared, fragment, columns = run.prepared, run.prepared.fragment, run.prepared.columns
-    hands_over = step.operator is Operator.HANDOVER
     if run.lookup:
         for shard in run.shards:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
         with suppress(Unsupported):
-            return engine_over_few_rows(run.shards, run.lookup, prepared, run.tools, hands_over)
+            hands_over = run.mode.hands_over_few
+            result = engine_over_few_rows(run.shards, run.lookup, prepared, run.tools, hands_over)
+            operator = Operator.HANDOVER if hands_over else Operator.ENGINE
+            run.notes[-1] = f"{operator}: the fragment runs over a copy of the candidates"
+            return result
         for shard in run.shards:
             shard.forget_scanned()
     run.reader.cancellation.may_take_long()
@@ -319,7 +322,7 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
         run.tools,
         run.reader.cancellation,
         prepared.name if is_cached and not (run.joined or columns.watched) else b"",
-        hands_over=hands_over,
+        hands_over=step.operator is Operator.HANDOVER,
         repeats=run.choice is Choice.KERNELS,
     )
     result = engine_result(run.shards, scan)

@@ -33,7 +33,7 @@ class _Shape:
     fragment: leaf_pb2.Fragment
     name: bytes
     columns: Sequence[str] | None
-    has_expressions: bool
+    needs_engine: bool
 
 
 def engine_over_few_rows(
@@ -48,10 +48,10 @@ def engine_over_few_rows(
     Raises Unsupported if they need a scan, and what :meth:`Engine.run` raises.
     """
     fragment, reader = prepared.fragment, shards[0].reader
-    if fragment.key_filters and not prepared.values_decide:
+    if fragment.key_filters:
         raise Unsupported
     columns = engine_columns(prepared.columns, (*prepared.columns.by_name,))
-    if count_rows(found := lookup.rows(shards)) > FEW_ROWS_MAX:
+    if count_rows(found := lookup.candidates(shards)) > FEW_ROWS_MAX:
         raise Unsupported
     table = columns.table(found, reader)
     if hands_over:
@@ -77,9 +77,11 @@ def kernels_over_few_rows(
     shape, tables = _shape_of(prepared, reader), list[pa.Table]()
     if (names := shape.columns) is None:
         raise Unsupported("indexes leave few rows")
-    # One statement over the rows costs less than one for each expression and one to finish.
-    if lookup.undecided or (shape.has_expressions and lookup.estimate <= FEW_ROWS_MAX):
-        raise Unsupported(NEEDS_ENGINE if lookup.undecided else "an expression needs DuckDB")
+    # One statement over the rows costs less than the kernels and a statement after them.
+    if shape.needs_engine and lookup.estimate <= FEW_ROWS_MAX:
+        raise Unsupported("DuckDB is needed anyway")
+    if lookup.undecided:
+        raise Unsupported(NEEDS_ENGINE)
     sealed = {id(one.found): one for one in shards if one.partly_visible.isdisjoint(one.places)}
     for rows, _ in lookup.rows(shards):
         # A statement that is repeated, as by a dashboard, reuses the rows of whole segments.
@@ -122,7 +124,9 @@ def _shape_of(prepared: PreparedFragment, reader: ValueReader) -> _Shape:
     read = {name for one in values for name in one.columns}
     needs = reader.projection([one for one in given.columns if one.name in read]).needs
     is_copied = not (needs.row_ids or needs.reads_lists)
-    has_expressions = any(one.sql for one in values)
-    shape = _Shape(fragment, name, needs.stored if is_copied else None, has_expressions)
+    needs_engine = any(one.sql for one in values) or any(
+        one.distinct or one.function == "avg" for one in wanted.aggregates
+    )
+    shape = _Shape(fragment, name, needs.stored if is_copied else None, needs_engine)
     prepared.columns.derived.put(key, shape)
     return shape

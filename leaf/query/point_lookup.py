@@ -130,9 +130,12 @@ class PointLookup:
         return column if column.startswith(_NUMBERS) else ""
 
     def result(self, shards: Sequence[ShardAtCut], hands_over: bool) -> pa.Table:
-        """The selected rows, or their count. ``hands_over``: the caller runs DuckDB anyway."""
+        """The selected rows, or their count. ``hands_over``: the caller can run DuckDB."""
         for shard in shards:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
+        is_simple = self._prepared.values_decide or self._prepared.term_checks is not None
+        if hands_over and self._searches and self.estimate <= _HANDED_ROWS_MAX and not is_simple:
+            raise Unsupported(NEEDS_ENGINE)
         fragment, undecided = self._fragment, self.undecided
         if undecided and not self._searches:
             raise Unsupported(NEEDS_ENGINE)
@@ -140,8 +143,6 @@ class PointLookup:
             return self._counted(shards)
         if (columns := self._result) is None:
             raise Unsupported("a column needs DuckDB")
-        if undecided and hands_over and self.estimate <= _HANDED_ROWS_MAX:
-            raise Unsupported(NEEDS_ENGINE)
         limit = fragment.selection.limit if accepts_any_rows(fragment) else None
         found = self.rows(shards, None if undecided else limit)
         if undecided and found:
@@ -166,6 +167,18 @@ class PointLookup:
                 left = None if left is None else left - selected.rows_count
             found += [Matched(one, shard.view.streams) for one in own if one.rows_count]
         return found if self._searches and self._prepared.values_decide else join_segments(found)
+
+    def candidates(self, shards: Sequence[ShardAtCut]) -> list[Matched]:
+        """The rows that the search has found, and those of the live tails that may match."""
+        for search in self._searches:
+            search.note_work()
+        found: list[Matched] = []
+        for shard in shards:
+            tail = [shard.filter.matching(task.selected)[0] for task in shard.tail_tasks]
+            shard.rows_scanned += sum([one.rows_count for one in tail])
+            every: tuple[SegmentRows | SelectedRows, ...] = (shard.found or NO_ROWS, *tail)
+            found += [Matched(one, shard.view.streams) for one in every if one.rows_count]
+        return found
 
     def _checked_candidates(
         self, rows: SegmentRows, shard: ShardAtCut
@@ -201,7 +214,8 @@ class PointLookup:
             return self._prepared.value_checks, ()
         if (checks := self._prepared.term_checks) is not None:
             return checks, ()
-        self._cancellation.may_take_long()
+        if not self._searches:
+            self._cancellation.may_take_long()
         row_filter = self._prepared.row_filter(self._reader)
         if not row_filter.complete:
             raise Unsupported(NEEDS_ENGINE)

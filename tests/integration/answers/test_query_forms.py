@@ -15,6 +15,7 @@ from listening_server import listening
 from waiting import eventually
 
 from alder.client import Error
+from alder_common.engine import prepared_connection
 from alder_common.fragments import physical_plan
 from alder_server.serve.standalone import StandaloneSettings
 from bench.generators import visits
@@ -147,6 +148,41 @@ def test_forms_return_the_rows_of_duckdb(tmp_path, request, round_number):
         assert len(reference.run(calls.draw(forms.base_form(), 0)).rows) > 5
     if wrong:
         pytest.fail("\n".join([f"--seed {seed}: {len(wrong)} differ", *wrong[:25]]), pytrace=False)
+
+
+def test_a_form_needs_at_most_one_statement_which_is_planned_once(tmp_path, monkeypatch):
+    rng, statements = random.Random(1), []
+    lines = [event_line(rng, number, is_awkward=False) for number in range(SIZE.events)]
+    all_forms = [forms.base_form(), *forms.single_changes(1), *forms.generate(1, 12)]
+    monkeypatch.setattr(prepared_connection, "KEPT_RUN_S_MAX", float("inf"))
+    for name in ("_execute", "_prepare", "relation"):
+        method = getattr(prepared_connection.PreparedConnection, name)
+
+        def counted(*given, name=name, method=method, **named):
+            statements.append(name)
+            return method(*given, **named)
+
+        monkeypatch.setattr(prepared_connection.PreparedConnection, name, counted)
+    leaf = LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0, seal_age_s=1e6)
+    settings = StandaloneSettings(leaf=leaf)
+    with (
+        listening(tmp_path, auth=True, http=False, settings=settings) as server,
+        server.connect() as admin,
+        closing(Clients(admin, server.connect, server.pg_port)) as clients,
+    ):
+        load(admin, lines, 1)
+        form_clients.define(admin, all_forms)
+        calls, needed = Calls(SIZE, 1), {}
+        for form in all_forms:
+            for tenant in (0, 0, 1, 2):
+                statements.clear()
+                clients.run(PROTOCOLS[0], calls.draw(form, tenant))
+            needed[form.describe()] = statements.copy()
+    assert all(len(own) <= 1 for own in needed.values()), needed
+    planned = [name for name, own in needed.items() if own not in ([], ["_execute"])]
+    assert all("list functions" in name for name in planned), planned
+    for name in ("two scalars", "objects", "list", "*", "_doc", "pages", "totals", "tenant view"):
+        assert needed[name] == [], name
 
 
 SPELLINGS = (

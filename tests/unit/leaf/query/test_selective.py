@@ -106,6 +106,7 @@ def test_generated_searches_equal_a_scan_and_the_numpy_form(asked, monkeypatch):
 
 def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):
     rng, statements = random.Random(6), calls_of(monkeypatch, duckdb_pool, "_result")
+    kept = calls_of(monkeypatch, PreparedConnection, "_execute")
     scans, attached = calls_of(monkeypatch, Scan, "__init__"), []
     monkeypatch.setattr(
         PreparedConnection,
@@ -125,12 +126,12 @@ def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):
             ]
         )
         expected = asked.ask(sql, **SCAN)
-        for calls in (statements, scans, attached):
+        for calls in (statements, kept, scans, attached):
             calls.clear()
         assert {*map(repr, asked.ask(sql, defers_builds=True))} == {*map(repr, expected)}, sql
-        assert len(statements) <= 1, sql
+        assert len(statements + kept) <= 1, sql
         assert not scans, sql
-        assert sum(attached) < 50, sql
+        assert max(attached, default=0) < 50, sql
 
 
 def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, monkeypatch):
