@@ -327,25 +327,25 @@ def open_lists(
     places: Pointer,
     runs: int,
     room: int,
+    head: int,
 ) -> int:
-    """Finds the elements of the lists that :func:`locate` has found, and counts them.
+    """Counts the elements of the lists that :func:`locate` has found, and notes ``room`` indexes.
 
-    A page of lists ends with a page of their elements. Notes where that begins in each run, and the
-    indexes of the elements there. If there are more than ``room``, the indexes are incomplete.
+    Each run's indexes count from its entry in ``starts``. That is replaced by where the page of its
+    elements begins, according to the ``head`` bytes before the lengths, if there are such bytes.
     """
     begin, used = 0, np.int64(0)
     for run in range(runs):
-        data, size = pages[run], sizes[run]
+        data, size, base = pages[run], sizes[run], starts[run]
         rows, count, at = page_header(data, size, np.int64(0))
-        starts[run] = at + 4 + big_endian(data, at, 4) if count > 0 and size >= at + 4 else size
-        at, last, first, total = at + 4, np.int64(0), np.int64(0), np.int64(0)
+        starts[run] = at + 4 + big_endian(data, at, 4) if head and size >= at + 4 else size
+        at, last, first, total = at + head, np.int64(0), np.int64(0), np.int64(0)
         is_whole = count > 0 and starts[run] <= size and are_integers(data, starts[run], at, count)
         for cell in range(begin, ends[run]):
-            index = np.int64(-1)
-            if size and count and places[cell] >= 0:
-                if not is_whole or places[cell] >= rows:
-                    return -1
-                index = _rank(data, np.int64(0), places[cell])
+            is_stored = size > 0 and count != 0 and places[cell] >= 0
+            if is_stored and (not is_whole or places[cell] >= rows):
+                return -1
+            index = _rank(data, np.int64(0), places[cell]) if is_stored else np.int64(-1)
             valid[cell] = index >= 0
             if index >= 0:
                 if data[at]:  # The lengths are stored as deltas.
@@ -360,7 +360,7 @@ def open_lists(
                 if first < 0 or not 0 <= length <= 1 << PAGE_BITS:
                     return -1
                 for element in range(min(length, room - used)):
-                    elements[used + element] = first + element
+                    elements[used + element] = base + first + element
                 used, last = used + length, index
             offsets[cell + 1] = min(used, room)
         begin, element_ends[run] = ends[run], used

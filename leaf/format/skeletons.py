@@ -7,8 +7,11 @@ written differently, such as 1.50, stays in the text, after a placeholder that s
 """
 
 import re
-from collections.abc import Mapping, Sequence
-from itertools import repeat
+from array import array
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from itertools import accumulate, chain, pairwise, repeat
+from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
 import numpy as np
@@ -38,6 +41,13 @@ _LITERAL_MARK: Final = 0x10101000 | _MARK
 _PLACEHOLDER: Final = re.compile(rb"(\x01...)", re.DOTALL)
 _SKIPPING: Final = re.compile(rb"\x01..[\x60-\x7f]", re.DOTALL)
 _FILLED: Final = re.compile(rb"\x01..[^\x60-\x7f]", re.DOTALL)
+_LITERAL_BYTES: Final = _LITERAL_MARK.to_bytes(_WIDTH, "little")
+_SPECIAL: Final = re.compile(rb'["\\\x00-\x1f]')
+_DIVIDER: Final = b"\xff"
+_NOTHING: Final = itemgetter(slice(0))
+_STRING: Final = pa.string()
+_FEW_VALUES_MAX: Final = 1 << 10
+"""Up to this many values are filled in faster by Python than by Arrow."""
 _MISMATCH: Final = "its placeholders do not match its member columns"
 
 
@@ -53,6 +63,7 @@ class Cuts(NamedTuple):
         return Cuts(self.begins, self.begins, np.zeros_like(self.exact))
 
 
+@lru_cache(1 << 12)
 def placeholder(name: str) -> int | None:
     """The placeholder of a member column, as a little-endian number; None if it has none."""
     if not name.startswith(("string:", "int:", "float:")):
@@ -136,24 +147,80 @@ def restored(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
 
 def restored_few(texts: Sequence[Any], columns: Mapping[str, Sequence[Any]]) -> list[object]:
     """Like :func:`restored` for the Python values of a point lookup."""
-    following = {_LITERAL_MARK.to_bytes(_WIDTH, "little"): repeat(bytes([_MARK])).__next__}
-    unused = []
-    for name, values in columns.items():
-        own, word = iter(_written_few(values)), placeholder(name) or 0
-        following[word.to_bytes(_WIDTH, "little")] = own.__next__
-        following[(word | _SKIP).to_bytes(_WIDTH, "little")] = (b"" for _ in own).__next__
-        unused.append(own)
-    found: list[object] = []
+    written = {name: _written_few(values) for name, values in columns.items()}
+    filled = _filled([text or b"" for text in texts], written)
+    return [text and own for text, own in zip(texts, filled, strict=True)]
+
+
+def restored_rows(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
+    """Like :func:`restored`, but faster for few rows, and for plain columns that may have nulls.
+
+    ``texts`` must not be a slice of an array.
+    """
+    present = {name: one.drop_null() if one.null_count else one for name, one in columns.items()}
+    if len({*map(placeholder, columns)}) < len(columns):
+        raise ValueError("member columns of different segments have the same placeholder")
+    if sum(map(len, present.values())) > _FEW_VALUES_MAX:
+        return restored(texts, present)
+    written = {name: _written_bytes(one) for name, one in present.items()}
+    return _replaced(texts, _filled(_strings(texts), written))
+
+
+def restored_without_columns(texts: pa.Array) -> pa.Array | None:
+    """Like :func:`restored_alone` for an array that is not a slice."""
+    offsets, data = _bounds(texts)
+    if _FILLED.search(data, offsets[0], offsets[-1]):
+        return None
+    return _replaced(texts, [_SKIPPING.sub(b"", one) for one in _strings(texts)])
+
+
+def _replaced(texts: pa.Array, filled: Sequence[bytes]) -> pa.Array:
+    """An array of other strings with the same nulls as ``texts``."""
+    offsets = array("i", accumulate(map(len, filled), initial=0))
+    buffers = [texts.buffers()[0], pa.py_buffer(offsets), pa.py_buffer(b"".join(filled))]
+    return pa.Array.from_buffers(_STRING, len(filled), buffers)
+
+
+def _filled(texts: Sequence[bytes], written: Mapping[str, Sequence[bytes]]) -> list[bytes]:
+    """Replaces placeholders by the JSON of each column's values. No Python code runs per value."""
+    following: dict[bytes, Iterator[bytes]] = {_LITERAL_BYTES: repeat(bytes([_MARK]))}
+    unused = [*map(iter, written.values())]
+    for name, own in zip(written, unused, strict=True):
+        word = placeholder(name) or 0
+        following[word.to_bytes(_WIDTH, "little")] = own
+        following[(word | _SKIP).to_bytes(_WIDTH, "little")] = map(_NOTHING, own)
+    # UTF-8 never contains the divider.
+    parts = _PLACEHOLDER.split(_DIVIDER.join(texts))
     try:
-        for text in texts:
-            parts = _PLACEHOLDER.split(text or b"")
-            parts[1::2] = [following[one]() for one in parts[1::2]]
-            found.append(text and b"".join(parts))
-    except (KeyError, StopIteration):
+        parts[1::2] = map(next, map(following.__getitem__, parts[1::2]))
+    except (KeyError, ValueError):
         raise ValueError(_MISMATCH) from None
-    if any(next(own, None) is not None for own in unused):
+    filled = b"".join(parts).split(_DIVIDER) if texts else []
+    if len(filled) != len(texts) or next(chain(*unused), None) is not None:
         raise ValueError(_MISMATCH)
-    return found
+    return filled
+
+
+def _bounds(texts: pa.Array) -> tuple[list[int], memoryview]:
+    _, offsets, data = texts.buffers()
+    own = memoryview(offsets).cast("i")[texts.offset : texts.offset + len(texts) + 1]
+    return own.tolist(), memoryview(data or b"")
+
+
+def _strings(texts: pa.Array) -> list[bytes]:
+    """The bytes of each string, several times as fast as ``to_pylist``."""
+    offsets, data = _bounds(texts)
+    first, own = offsets[0], bytes(data[offsets[0] : offsets[-1]])
+    return [own[begin - first : end - first] for begin, end in pairwise(offsets)]
+
+
+def _written_bytes(values: pa.Array) -> Sequence[bytes]:
+    if not len(values):
+        return ()
+    if values.type != _STRING:
+        return _written_few(numbers_of(values).tolist())
+    texts = _strings(values)
+    return _strings(escaped(values)) if _SPECIAL.search(b"".join(texts)) else texts
 
 
 def restored_alone(text: object) -> bytes | None:

@@ -21,6 +21,7 @@ from leaf.rows.row_ids import Streams
 from leaf.scan.checks import TAGS
 from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.lookup_values import BoundColumn
+from leaf.scan.member_fetch import StructLists
 from leaf.scan.row_fetch import BRIEF_VALUES, fetch_values
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -54,24 +55,25 @@ class RowColumns:
             try:
                 readers[one.name] = one.path if is_document_part(one) else columns.reader(one.name)
             except Unsupported:
-                if not for_engine or reads_lists(one) or not is_stored(one):
+                if not (for_engine and is_stored(one)) or (columns.unnests and reads_lists(one)):
                     raise
                 computed.append(one)
         plan = projection(computed, columns.fields, columns.keyed)
         self._inputs, self._readers = plan.needs.stored, [*readers.values()]
+        self._lists = [*map(StructLists, plan.needs.members)]
         paths = [one for one in self._readers if isinstance(one, str)]
         self._parts = DocumentParts(paths) if paths else None
         stored = (name for one in self._readers if not isinstance(one, str) for name in one.needed)
         self.stored: Final = [*dict.fromkeys([*self._inputs, *stored]), *[TEMPLATES] * bool(paths)]
         self.needed: Final = [*self.stored, *[DOCUMENTS] * bool(paths)]
         """The columns to request from object storage."""
-        kinds = [*map(column_type, self._inputs)]
+        kinds = [*map(column_type, self._inputs), *[one.kind for one in self._lists]]
         kinds += [pa.string() if isinstance(one, str) else one.kind for one in self._readers]
         known_as = engine_names(len(kinds))
         self.schema: Final = pa.schema(zip(known_as if for_engine else names, kinds, strict=True))
         items = [
             f"{known}::{columns.by_name[name].sql_type} AS {quote(name)}"
-            for known, name in zip(known_as[len(self._inputs) :], readers, strict=True)
+            for known, name in zip(known_as[len(kinds) - len(readers) :], readers, strict=True)
         ]
         self.select_list: Final = ", ".join([plan.select_list, *items] if computed else items)
         """Makes the input columns from a table ``for_engine``."""
@@ -79,7 +81,7 @@ class RowColumns:
 
     def table(self, found: Sequence[Matched], reader: ValueReader) -> pa.Table:
         """The values of the rows, in their order. Raises AlderError: CORRUPT, DEADLINE, LIMIT."""
-        if not (self._readers or self._inputs):
+        if not len(self.schema):
             return pa.table({ROW_COLUMN: pa.repeat(True, count_rows(found))})
         if len(found) == 1:
             return self._table(found[0], reader)
@@ -98,6 +100,8 @@ class RowColumns:
         stored = fetch_values(rows, self.stored, reader)
         texts = self._parts.read(rows, reader) if self._parts else {}
         arrays = [*map(stored.__getitem__, self._inputs)]
+        for lists in self._lists:
+            arrays.append(lists.read(rows, streams, reader))
         arrays += [
             texts[one]
             if isinstance(one, str)

@@ -15,6 +15,7 @@ from alder_common.catalog import members
 from alder_common.fragments.flat_rows import ORDINALITY
 from leaf.rows.row_ids import Streams
 from leaf.scan.batches import BATCH_BYTES_MAX, CODED, Batch, Part
+from leaf.scan.unsupported import Unsupported
 from leaf.snapshot.selection import ColumnNeeds, MemberColumn, Rows, SelectedRows, list_paths
 
 _VALUE_BYTES: Final = 8
@@ -78,6 +79,15 @@ def bounded(batch: Batch, sizes: Mapping[str, int]) -> Iterator[Batch]:
     middle = len(batch) // 2
     for rows in (batch.rows[:middle], batch.rows[middle:]):
         yield from bounded(Batch(batch.part, rows), sizes)
+
+
+def lists_of_rows(selected: SelectedRows, streams: Streams, wanted: MemberColumn) -> pa.Array:
+    """Reads lists of structs in one batch. Raises Unsupported if they are too large for that."""
+    batch = whole_batch(selected, streams)
+    sizes = element_bytes(ColumnNeeds((), members=(wanted,)), batch.part.member_bytes)
+    if _size(batch, sizes) > BATCH_BYTES_MAX:
+        raise Unsupported("the lists are too long")
+    return _column(batch, wanted, wanted.arrow_type())
 
 
 def _size(batch: Batch, sizes: Mapping[str, int]) -> int:

@@ -146,7 +146,7 @@ def _kind(binding: leaf_pb2.ColumnBinding, present: Sequence[str]) -> pa.DataTyp
         return pa.null()
     if binding.sql_type == "DOUBLE" and _NUMBERS.issuperset(present):
         return pa.float64()
-    if binding.sql_type.endswith("[]"):
+    if binding.sql_type.endswith("[]") or (binding.sql_type == "JSON" and "json" in present):
         present = [tag for tag in present if tag != EMPTY_LIST]
     for tag in present or binding.types:
         if tag != EMPTY_LIST and single_sql_type(tag) == binding.sql_type and len(present) < 2:

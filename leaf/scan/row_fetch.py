@@ -44,11 +44,18 @@ def fetch_values(
         others = [name for name in picked if name != TEMPLATES]
         unread = sum(one.rows for one in rows.segments if not all(map(one.has_cached, others)))
         picked = [name for name in picked if name == TEMPLATES or not rows.prefers_decoded(name)]
-        reader.map(rows.values, [picked[::2], picked[1::2]], unread)
-    known = rows.values(picked)
+        read = partial(rows.values, announce=partial(announce_values, reader))
+        reader.map(read, [picked[::2], picked[1::2]], unread)
+    known = rows.values(picked, partial(announce_values, reader))
     if missing := [*dict.fromkeys(filterfalse({*known, TEMPLATES}.__contains__, names))]:
         return {**known, **dict(_by_segment(rows, missing, reader, unread))}
     return known
+
+
+def announce_values(reader: ValueReader, count: int) -> None:
+    """Call this before reading some values of members. Raises NeedsThread."""
+    if count > BRIEF_VALUES:
+        reader.cancellation.may_take_long()
 
 
 def selections(rows: SegmentRows) -> Iterator[SelectedRows]:

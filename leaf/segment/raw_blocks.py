@@ -8,14 +8,25 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder_common.catalog.members import LIST, field_path
 from leaf.compiled import page_source
 from leaf.compiled.page_loops import integers
 from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS
 from leaf.format.dictionary import TERMS_PER_PAGE
 from leaf.format.frame import all_unframed, unframed
 from leaf.format.pages import PAGE_ROWS
-from leaf.format.segment_meta import HASH_PAGE, PAGE, TEMPLATES, ZONES, ColumnMeta, Index, suffix
-from leaf.rows.pushed_rows import column_type
+from leaf.format.segment_meta import (
+    HASH_PAGE,
+    PAGE,
+    TEMPLATES,
+    ZONES,
+    ColumnMeta,
+    Index,
+    SegmentMeta,
+    suffix,
+)
+from leaf.format.shredding import value_type
+from leaf.format.skeletons import placeholder
 from leaf.segment.blocks import SegmentBlocks, read_together
 from leaf.segment.read_counts import may_evict, note_cached
 
@@ -42,14 +53,25 @@ class RawColumn:
     ``facts`` is empty if they can't read it. ``index`` is the kind of its main index.
     """
 
-    __slots__ = ("blocks", "facts", "hash_bits", "index", "key", "kind", "meta", "name", "what")
+    __slots__ = (
+        *("blocks", "facts", "fillers", "hash_bits", "index", "key"),
+        *("kind", "meta", "name", "starts", "what"),
+    )
 
-    def __init__(self, blocks: SegmentBlocks, name: str, meta: ColumnMeta | None) -> None:
+    def __init__(self, blocks: SegmentBlocks, name: str, segment: SegmentMeta) -> None:
         """Raises AlderError(CORRUPT)."""
+        meta, (tag, _, path) = segment.columns.get(name), name.partition(":")
         self.blocks, self.name, self.meta = blocks, name, meta
+        members = segment.member_columns(path) if tag == "json" else ()
+        self.fillers = (*filter(placeholder, members),)
+        """For a column of skeletons, the member columns that have its values."""
+        self.starts: Sequence[int] = ()
+        """For a column of list lengths, the number of elements before each page."""
+        if meta and tag == LIST:
+            self.starts = segment.lists[field_path(path)].starts[path]
         self.key = (blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)) << BLOCK_BITS
         self.what = blocks.what(f"a block of column {name!r}")
-        self.kind = pa.int64() if name == TEMPLATES else column_type(name)
+        self.kind = pa.int64() if name == TEMPLATES else value_type(name)
         """The type in which the loops read it. Templates are read as their codes."""
         self.index: Index | None = None
         self.hash_bits = 0
@@ -58,7 +80,8 @@ class RawColumn:
     def _facts(self, meta: ColumnMeta) -> bytes:
         kind = self.kind
         form = FORMS.get(kind.value_type if isinstance(kind, pa.ListType) else kind)
-        if form is None or self.name.startswith("json:") or meta.zone_rows != PAGE_ROWS:
+        has_starts = not self.starts or meta.page_rows == PAGE_ROWS
+        if form is None or meta.zone_rows != PAGE_ROWS or not has_starts:
             return b""
         if meta.indexes and meta.indexes[0].kind in (Index.TERMS, Index.HASHES, Index.SORTED):
             self.index, self.hash_bits = (

@@ -52,6 +52,11 @@ class SegmentMembers(Members):
             self.structure = frozenset(meta.lists[field].structure)
         elif not names:
             self.structure = frozenset()
+        self._is_structure_stored = field in meta.lists or not names
+
+    def needs_parsing(self, name: str) -> bool:
+        """False if a column is stored, or the metadata shows that it has only nulls."""
+        return name not in self.stored and (not self._is_structure_stored or self.may_have(name))
 
     def spellings(self, path: str) -> Spellings:
         """The spellings of the strings at a member path."""

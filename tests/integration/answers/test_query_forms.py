@@ -11,6 +11,7 @@ from contextlib import closing
 import psycopg
 import pytest
 import volume
+from asked_shard import calls_of
 from listening_server import listening
 from waiting import eventually
 
@@ -25,6 +26,10 @@ from bench.queries import forms
 from leaf.compiled import page_loops
 from leaf.compiled.library import Library
 from leaf.format.mixed_templates import MixedTemplates
+from leaf.query.scan import Scan
+from leaf.segment import member_choice
+from leaf.segment.list_pages import ListPages
+from leaf.segment.members import Members
 from leaf.settings import LeafSettings
 
 SEGMENT_ROWS, SEGMENTS, TAIL_ROWS = 1_500, 4, 600
@@ -260,3 +265,72 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
             assert found.schema.equals(expected.schema, check_metadata=True), sql
             assert found.to_pylist() == expected.to_pylist(), sql
     assert len(fills) > count // 2
+
+
+MEMBER_TEXTS = ('"s"', '""', r'"a\"b\\"', r'"\u00e9\/"', '"é%s"', r'"\n\u0001"', "null")
+MEMBER_NUMBERS = ("1.50", "2.5", "-0.0", "1e3", "1e-7", "0.00001", "12345678901.5", "17.0", "null")
+STORED_AS_JSON = ("items", "_doc", "*")
+READ_AS_STRUCTS = (
+    "items[1].sku::VARCHAR, len(items)",
+    "len(items), len(tags)",
+    "items[2], items[1].size",
+    "list_transform(items, lambda x: x.price), items[-1].gift, items[1].late",
+    "list_transform(items, lambda x: list_transform(x.parts, lambda y: y.n))",
+    "items[1].parts[1].name::VARCHAR, len(items[1].parts), items",
+)
+
+
+def item_text(rng, number, segment):
+    """Segment 0 lacks the nested lists, and only the later segments have the member ``late``."""
+    parts = [{"n": number + at, "name": f"n{rng.randrange(9)}"} for at in range(rng.randrange(3))]
+    members = {
+        "sku": rng.choice([f'"s{number}"'] * 20 + [*MEMBER_TEXTS]),
+        "price": rng.choice([f"{number % 97}.25"] * 20 + [*MEMBER_NUMBERS]),
+        "gift": rng.choice(["true", "false"]),
+        "size": f'{{"w": {rng.randrange(-5, 5)}}}',
+        **({"parts": json.dumps(parts)} if segment else {}),
+        **({"late": str(-number << 40)} if segment > 1 else {}),
+    }
+    own = [f'"{key}":{text}' for key, text in members.items() if rng.random() < 0.9]
+    return "null" if rng.random() < 0.02 else f"{{{','.join(own)}}}"
+
+
+def listed_line(rng, number):
+    """Segment 2 has too few lists to store members, and segment 3 keeps its values in the text."""
+    segment = number // SEGMENT_ROWS
+    items = [item_text(rng, number, segment) for _ in range(rng.choice([0, 1, 2, 2, 3]))]
+    has_list = rng.random() < {2: 0.03, 3: 0.11}.get(segment, 0.9)
+    own = f',"items":[{",".join(items)}]' if has_list else rng.choice(["", ',"items":null'])
+    return f'{{"id":{number},"k":"k{rng.randrange(200)}","tags":["t"]{own}}}'.encode()
+
+
+@pytest.mark.parametrize("seed", range(int(volume.size(1, 6))))
+def test_lists_of_objects_are_read_for_the_candidates_alone(tmp_path, monkeypatch, seed):
+    rng = random.Random(seed)
+    monkeypatch.setattr(member_choice, "TEXT_BYTES_MIN", 16 << 10)
+    leaf = LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0, seal_age_s=1e6)
+    settings = StandaloneSettings(leaf=leaf)
+    with (
+        listening(tmp_path, http=False, postgres=False, settings=settings) as server,
+        server.connect() as picking,
+        server.connect() as scanning,
+    ):
+        load(picking, [listed_line(rng, number) for number in range(SIZE.events)], 1)
+        scanning.execute("SET direct_lookup = false")
+        scans = calls_of(monkeypatch, Scan, "__init__")
+        by_segment = calls_of(monkeypatch, ListPages, "_member_rows")
+        offsets = calls_of(monkeypatch, Members, "offsets")
+        for key in range(int(volume.size(90, 200))):
+            selected = (*STORED_AS_JSON, *READ_AS_STRUCTS)[key % 9]
+            more = rng.choice(["", "", "AND id < 3000", "AND id % 1500 < 99", "AND len(items) > 1"])
+            sql = f"SELECT id, {selected} FROM {forms.EVENTS} WHERE k = 'k{key}' {more}"
+            sql += " ORDER BY 1 DESC"
+            expected = scanning.execute(sql).fetch_arrow_table()
+            for calls in (scans, by_segment, offsets):
+                calls.clear()
+            found = picking.execute(sql).fetch_arrow_table()
+            assert found.schema.equals(expected.schema, check_metadata=True), sql
+            assert found.to_pylist() == expected.to_pylist(), sql
+            assert not scans, sql
+            assert not by_segment, sql
+            assert not any(getattr(members, "stored", ()) for members, _ in offsets), sql

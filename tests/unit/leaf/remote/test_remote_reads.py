@@ -55,7 +55,7 @@ def word(n):
 
 
 @contextmanager
-def filled(path, storage, **settings):
+def filled(path, storage, has_lists=False, **settings):
     """A shard whose page cache keeps no page, so that each query reads all that it needs."""
     tools = fragment_tools()
     with closing(shard_at(path, storage=storage, **settings)) as shard, closing(tools.engine):
@@ -72,6 +72,8 @@ def filled(path, storage, **settings):
                 }
                 for n in range(first, first + ROWS)
             ]
+            for row in rows if has_lists else ():
+                row["items"] = [{"sku": word(row["n"] % 900), "qty": row["n"]}]
             asked.push(rows, seal=True)
         yield asked
 
@@ -121,24 +123,44 @@ def test_a_query_sends_its_requests_in_few_waves(
     with faulty_storage(tmp_path) as (storage, _), filled(tmp_path, storage) as asked:
         offload_now(asked.shard)
         asked.shard.offloading.replica.segments._cache.size_max = 1 << 20
-        # A request belongs to the wave after the last one that its thread has waited for.
-        waves, known = {}, ContextVar("wave", default=0)
-        start, wait = storage.requests.start, storage.requests.wait
-
-        def started(*arguments):
-            waves[request := start(*arguments)] = known.get() + 1
-            return request
-
-        def waited(some, check):
-            known.set(max(known.get(), *map(waves.get, some)))
-            wait(some, check)
-
-        monkeypatch.setattr(storage.requests, "start", started)
-        monkeypatch.setattr(storage.requests, "wait", waited)
+        waves = record_waves(monkeypatch, storage)
         results(asked, sql)
         assert 0 < max(waves.values()) <= waits_max
         assert asked.scan.storage_requests == len(waves) <= requests_max
         assert asked.scan.storage_bytes == sum(one.end - one.begin for one in waves)
+
+
+@pytest.mark.usefixtures("with_page_loops")
+def test_lists_of_all_segments_are_requested_together(tmp_path, monkeypatch):
+    monkeypatch.setattr("alder_common.fragments.physical_plan.SEARCHED_ROWS_MIN", 0)
+    monkeypatch.setattr("leaf.segment.member_choice.TEXT_BYTES_MIN", 1)
+    monkeypatch.setattr("leaf.remote.reading.GAP_BYTES_MAX", 0)  # Members would arrive by chance.
+    with faulty_storage(tmp_path) as (storage, _), filled(tmp_path, storage, True) as asked:
+        sql = "SELECT _doc FROM c WHERE few = 7 AND kind = 'k1'"
+        expected = results(asked, sql, point_lookup=False)
+        offload_now(asked.shard)
+        asked.shard.offloading.replica.segments._cache.size_max = 1 << 24
+        waves = record_waves(monkeypatch, storage)
+        assert results(asked, sql) == expected
+        assert 0 < max(waves.values()) <= 5
+
+
+def record_waves(monkeypatch, storage):
+    """A request belongs to the wave after the last one that its thread has waited for."""
+    waves, known = {}, ContextVar("wave", default=0)
+    start, wait = storage.requests.start, storage.requests.wait
+
+    def started(*arguments):
+        waves[request := start(*arguments)] = known.get() + 1
+        return request
+
+    def waited(some, check):
+        known.set(max(known.get(), *map(waves.get, some)))
+        wait(some, check)
+
+    monkeypatch.setattr(storage.requests, "start", started)
+    monkeypatch.setattr(storage.requests, "wait", waited)
+    return waves
 
 
 def fail(_):
