@@ -140,7 +140,7 @@ class Plan:
     """What EXPLAIN shows, if that is not ``sql``."""
     now_us: int | None = None
     """The value of now(), if the statement reads the clock."""
-    prepared: PreparedSql | None = None
+    prepared: PreparedSql | None = field(default=None, compare=False)
     """Set if the last step may run as a prepared statement, when it has few rows."""
 
 
