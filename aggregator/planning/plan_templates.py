@@ -10,8 +10,8 @@ numbers instead, because the planner adds them up and puts them into integer fie
 import re
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import fields, is_dataclass, replace
-from operator import itemgetter
+from dataclasses import fields, is_dataclass
+from operator import attrgetter, itemgetter
 from typing import Any, Final
 
 from google.protobuf.message import Message
@@ -21,7 +21,7 @@ from aggregator.planning.prepared_sql import with_parameters
 from aggregator.planning.shapes import Role
 from aggregator.reads.plan import Plan
 from aggregator.statement import placeholders, search_marks, words
-from aggregator.statement.placeholders import ROWS_MAX, Filling, Fillings, Placeholder, ValuesNeeded
+from aggregator.statement.placeholders import ROWS_MAX, Fillings, Placeholder, ValuesNeeded
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
@@ -48,8 +48,9 @@ _ANY_SIGN: Final = re.compile(f"{_VALUE_SIGN.pattern}|{_ROW_COUNT_MARK.pattern}"
 
 _Fill = Callable[[Sequence[str | int]], Any]
 """Makes a part of a plan from the replacements of all marks."""
-_Edit = tuple[tuple[str | int, ...], str, _Fill]
-"""The path to a part of a message, the name of a field there, and the field's new value."""
+_Path = tuple[Callable[[Any], Any], ...]
+_Edit = tuple[_Path, str | int, _Fill]
+"""The path to a part of a message, a field or a position in that part, and its new value."""
 
 
 def build_mark(number: int, role: Role, kind: str) -> Expression:
@@ -82,25 +83,23 @@ class PlanTemplate:
         self._fill = None
         if roles or clock_times:
             marks = _PARAMETER_OR_ROW_COUNT if self._row_counts else _PARAMETER
-            self._fill = self._compile(with_parameters(plan, marks))
+            # The value of now() comes after the replacements of all marks.
+            others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if clock_times else {}
+            self._fill = self._compile_dataclass(with_parameters(plan, marks), others)
         self._last: tuple[Fillings | None, Plan] = None, plan
 
     def fill(self, values: Fillings, now_us: int) -> Plan:
         """The plan for these values of the placeholders, and for this value of now()."""
-        if not self._clock_times:
-            return self._fill_values(values)
-        times: dict[int, Filling] = {
-            at: placeholders.describe_moment(time.compute(now_us))
-            for at, time in self._clock_times.items()
-        }
-        return replace(self._fill_values({**values, **times}), now_us=now_us)
-
-    def _fill_values(self, values: Fillings) -> Plan:
-        """A dashboard sends the same values again, so the last plan is kept if they are short."""
         if self._fill is None or values == self._last[0]:
             return self._last[1]
-        plan: Plan = self._fill([replacement(values) for replacement in self._replacements])
-        if sum([len(one.sql) for one in values.values()]) <= _KEPT_CHARACTERS_MAX:
+        if self._clock_times:
+            values = dict(values)
+            for at, time in self._clock_times.items():
+                values[at] = placeholders.describe_moment(time.compute(now_us))
+        plan: Plan = self._fill([*[replace(values) for replace in self._replacements], now_us])
+        # A dashboard sends the same values again, so the last plan is kept if they are short.
+        is_short = sum([len(one.sql) for one in values.values()]) <= _KEPT_CHARACTERS_MAX
+        if is_short and not self._clock_times:
             self._last = values, plan
         return plan
 
@@ -130,7 +129,7 @@ class PlanTemplate:
         if type(value) is tuple:
             return self._compile_tuple(value)
         if is_dataclass(value):
-            return self._compile_dataclass(value)
+            return self._compile_dataclass(value, {})
         if isinstance(value, Node) or self._sign.search(repr(value)):
             raise ValuesNeeded
         return None
@@ -150,13 +149,22 @@ class PlanTemplate:
             return None
         return lambda values: tuple([fill(values) if fill else part for part, fill in parts])
 
-    def _compile_dataclass(self, value: Any) -> _Fill | None:
-        own = {field.name: getattr(value, field.name) for field in fields(value)}
-        fills = {name: fill for name, part in own.items() if part and (fill := self._compile(part))}
-        if not fills:
-            return None
-        build = type(value)
-        return lambda values: build(**own | {name: fill(values) for name, fill in fills.items()})
+    def _compile_dataclass(self, value: Any, others: Mapping[str, _Fill]) -> _Fill | None:
+        build, names = type(value), [field.name for field in fields(value)]
+        own = [getattr(value, name) for name in names]
+        fills = [
+            (position, fill)
+            for position, part in enumerate(own)
+            if (fill := self._compile(part) if part else others.get(names[position]))
+        ]
+
+        def fill_fields(values: Sequence[str | int]) -> object:
+            parts = own.copy()
+            for position, fill in fills:
+                parts[position] = fill(values)
+            return build(*parts)
+
+        return fill_fields if fills else None
 
     def _compile_message(self, message: Message) -> _Fill | None:
         edits = list(self._find_edits(message, ()))
@@ -164,29 +172,32 @@ class PlanTemplate:
         def fill(values: Sequence[str | int]) -> Message:
             copy = type(message)()
             copy.CopyFrom(message)
-            for path, name, fill_field in edits:
+            for path, target, fill_field in edits:
                 part: Any = copy
                 for step in path:
-                    part = getattr(part, step) if isinstance(step, str) else part[step]
-                if isinstance(value := fill_field(values), tuple):
-                    getattr(part, name)[:] = value
+                    part = step(part)
+                if isinstance(target, str):
+                    setattr(part, target, fill_field(values))
                 else:
-                    setattr(part, name, value)
+                    part[target] = fill_field(values)
             return copy
 
         return fill if edits else None
 
-    def _find_edits(self, message: Message, path: tuple[str | int, ...]) -> Iterator[_Edit]:
+    def _find_edits(self, message: Message, path: _Path) -> Iterator[_Edit]:
         if not self._sign.search(str(message)):
             return
         for field, value in message.ListFields():
-            if not field.message_type:
-                if fill := self._compile(tuple(value) if field.is_repeated else value):
-                    yield path, field.name, fill
-            elif not field.is_repeated:
-                yield from self._find_edits(value, (*path, field.name))
-            elif field.message_type.GetOptions().map_entry:
+            inner: _Path = (*path, attrgetter(field.name))
+            if field.message_type and field.message_type.GetOptions().map_entry:
                 self._compile(dict(value))  # Only checks that it has no mark.
-            else:
+            elif field.is_repeated:
                 for position, part in enumerate(value):
-                    yield from self._find_edits(part, (*path, field.name, position))
+                    if field.message_type:
+                        yield from self._find_edits(part, (*inner, itemgetter(position)))
+                    elif fill := self._compile(part):
+                        yield inner, position, fill
+            elif field.message_type:
+                yield from self._find_edits(value, inner)
+            elif fill := self._compile(value):
+                yield path, field.name, fill

@@ -130,7 +130,8 @@ def describe_row_count(value: Expression, least: int) -> Filling | None:
 
 def describe_moment(moment: datetime) -> Filling:
     """Like :func:`describe_value`, for a time in UTC."""
-    return Filling("TIMESTAMP", f"CAST('{moment}' AS TIMESTAMP)", f'"{moment}"')
+    text = moment.isoformat(" ")
+    return Filling("TIMESTAMP", f"CAST('{text}' AS TIMESTAMP)", f'"{text}"')
 
 
 def describe_value(value: Expression) -> Filling | None:
