@@ -7,6 +7,9 @@ from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
+from alder_common.telemetry.latency import LATENCIES
+from alder_common.telemetry.metrics import CACHE_EVICTIONS, CACHE_HITS, CACHE_MISSES, Cache
+
 K = TypeVar("K", bound=Hashable)
 V = TypeVar("V")
 
@@ -30,9 +33,14 @@ class LruCache(Generic[K, V]):
 
     An entry can have an *owner*, without which nobody can ask for it again. Once the owner has been
     garbage-collected, the next :meth:`put` or :meth:`usage` removes the entry.
+
+    With a ``name``, the cache adds its hits, misses and evictions to the metrics.
     """
 
-    def __init__(self, size_max: int) -> None:
+    def __init__(self, size_max: int, name: Cache | None = None) -> None:
+        self._name = name
+        self._series = None if name is None else CACHE_HITS.firsts[name,]
+        """Lookups are too frequent for a call of ``Shared.add``, so they write to its cells."""
         self.size_max = size_max
         self.size = self._hits = self._misses = self._evictions = 0
         self._lock = threading.Lock()
@@ -54,8 +62,12 @@ class LruCache(Generic[K, V]):
             entry = self._entries.get(key)
             if entry is None:
                 self._misses += 1
+                if self._series is not None:
+                    CACHE_MISSES.cells[self._series + LATENCIES.process] += 1
                 return None
             self._hits += 1
+            if self._series is not None:
+                CACHE_HITS.cells[self._series + LATENCIES.process] += 1
             self._entries.move_to_end(key)
             return entry[0]
 
@@ -72,7 +84,10 @@ class LruCache(Generic[K, V]):
                     entries.move_to_end(key)
                     found.append(entry[0])
             self._misses += misses
-            self._hits += len(found) - misses
+            self._hits += (hits := len(found) - misses)
+            if self._series is not None:
+                CACHE_MISSES.cells[self._series + LATENCIES.process] += misses
+                CACHE_HITS.cells[self._series + LATENCIES.process] += hits
         return found
 
     def peek(self, key: K) -> V | None:
@@ -166,3 +181,5 @@ class LruCache(Generic[K, V]):
         while self.size > self.size_max:
             self._remove(next(iter(self._entries)))
             self._evictions += 1
+            if self._name:
+                CACHE_EVICTIONS.add(1, self._name)

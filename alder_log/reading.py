@@ -9,6 +9,7 @@ from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.messages.log_read import Read
+from alder_common.telemetry.metrics import Cache, count_lookup
 from alder_log.archive.reader import ArchiveReader, object_at
 from alder_log.block import Block, block_key, decode
 from alder_log.disk import LogDisk
@@ -132,7 +133,9 @@ class Reads:
         asked = ReadRange(
             spec, partition.number, request.offset, end, size_bytes_max, request.types
         )
-        if newest := self._newest.read(asked):
+        newest = self._newest.read(asked)
+        count_lookup(Cache.LOG_BLOCKS, bool(newest))
+        if newest:
             return newest
         is_local = request.offset >= partition.local_begin
         one = None if is_local else object_at(partition.objects, request.offset)

@@ -21,6 +21,7 @@ import pyarrow as pa
 from alder.catalog.field_types import quote
 from alder_common.fragments.fragment_answer import FixedRows
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 _ASKED_MAX: Final = 4096
 _COLUMN_BYTES_MIN: Final = 1 << 16
@@ -46,7 +47,7 @@ class Copies:
     def __init__(self, bytes_max: int) -> None:
         self._numbers = itertools.count()
         self._asked: LruCache[tuple[Hashable, str], None] = LruCache(_ASKED_MAX)
-        self._copies: LruCache[Hashable, _Copy] = LruCache(bytes_max)
+        self._copies: LruCache[Hashable, _Copy] = LruCache(bytes_max, Cache.TABLE_COPIES)
 
     def prepare(
         self,

@@ -36,6 +36,7 @@ from alder.v1 import log_pb2, query_pb2
 from alder_common.interfaces.tiers import LogClient
 from alder_common.lru import LruCache
 from alder_common.records.erasures import log_positions
+from alder_common.telemetry.metrics import Cache, count_lookup
 
 CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica to catch up with the cut of an earlier result."""
@@ -78,6 +79,7 @@ class CutSelector:
         found = known[1] if known and known[0] == stamps else None
         if found and (found.unindexed or _unindexed(found.positions, inserted)):
             found = None
+        count_lookup(Cache.CUTS, found is not None)
         while found is None:
             found = await self._try_select(run, collections, inserted)
             if found and stamps and len(found.followed_tables()) == len(names):

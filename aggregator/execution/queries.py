@@ -64,6 +64,7 @@ from alder_common.interfaces.tiers import LogClient, NodeDirectory
 from alder_common.lru import LruCache
 from alder_common.syntax.nodes import Query
 from alder_common.tasks.lanes import Workers
+from alder_common.telemetry.metrics import Cache, count_lookup
 
 T = TypeVar("T")
 _WRITTEN_MAX: Final = 256
@@ -314,7 +315,9 @@ class Queries:
         is_current = stamp and known and known[0] == stamp and known[1] is collection
         inserted = self.inserts.position(collection, Needs.FIELDS)
         if known and is_current and has_reached(known[2], inserted):
+            count_lookup(Cache.INSERT_SCHEMAS, True)
             return known[2].schema
+        count_lookup(Cache.INSERT_SCHEMAS, False)
 
         async def state_of(_: Route, state: State) -> State:
             return state

@@ -49,6 +49,7 @@ from alder_common.logs.queries import TRACEPARENT
 from alder_common.lru import LruCache
 from alder_common.rpc.caller import IDENTITY
 from alder_common.tasks.lanes import Workers
+from alder_common.telemetry.metrics import Cache
 
 
 class PlanRunner:
@@ -65,10 +66,12 @@ class PlanRunner:
         self._settings = settings
         self._engine = engine
         self._finishing = finishing
-        self._sealed_values = SealedValuesCache(settings.known_values_bytes)
+        self._sealed_values = SealedValuesCache(settings.known_values_bytes, Cache.DISTINCT_VALUES)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._estimates = Estimates()
-        self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(PLANS_MAX)
+        self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(
+            PLANS_MAX, Cache.CONSTANT_RESULTS
+        )
         self._instant: LruCache[str, None] = LruCache(PLANS_MAX)
 
     def is_cached(self, sql: str) -> bool:

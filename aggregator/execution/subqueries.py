@@ -21,6 +21,7 @@ from aggregator.statement.assumptions import StringPath
 from aggregator.statement.open_pivots import OpenPivot
 from alder.v1 import query_pb2
 from alder_common.fragments.switches import copy_switches
+from alder_common.telemetry.metrics import Cache, count_lookup
 
 RunPlan = Callable[[Run, Prepared], Awaitable[Answered]]
 """A function that runs a prepared plan."""
@@ -84,6 +85,8 @@ class Subqueries:
             if isinstance(plan, Plan):
                 # Leaves check remembered spellings only when they run a fragment.
                 if (runs and plan.reads) or plan.assumed <= fetched:
+                    if plan.assumed:
+                        count_lookup(Cache.KNOWN_SPELLINGS, not fetched)
                     return plan
                 plan = Missing(spellings=plan.assumed)
             if not plan.spellings <= fetched:

@@ -15,6 +15,7 @@ from aggregator.gather.answers import Gathered
 from aggregator.planning.join_order import GUESSED_SHARE, Estimate
 from aggregator.reads.plan import COUNT_COLUMN, Read
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 _DECIDED: Final = "decided"
 """See Estimate in ``leaf.proto``."""
@@ -39,7 +40,9 @@ class Estimates:
     """Asks leaves for estimates, and caches them. Use from one event loop only."""
 
     def __init__(self) -> None:
-        self._cached: LruCache[tuple[str, bytes], tuple[int, pa.Table]] = LruCache(_CACHED_MAX)
+        self._cached: LruCache[tuple[str, bytes], tuple[int, pa.Table]] = LruCache(
+            _CACHED_MAX, Cache.ESTIMATES
+        )
 
     async def of(
         self, read: Read, stored: int, call: Callable[[Read], Awaitable[Gathered]]

@@ -18,6 +18,7 @@ from alder.catalog.table_copy import TableCopy
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 ROUTES_MAX: Final = 8
 """The maximum number of entries in each schema cache.
@@ -52,7 +53,7 @@ def schema_in(answer: leaf_pb2.PositionsResponse, known: LeafSchema | None) -> L
 @dataclass(slots=True)
 class _CollectionState:
     by_leaf: defaultdict[str, LruCache[tuple[int, ...], LeafSchema]] = field(
-        default_factory=lambda: defaultdict(lambda: LruCache(ROUTES_MAX))
+        default_factory=lambda: defaultdict(lambda: LruCache(ROUTES_MAX, Cache.LEAF_SCHEMAS))
     )
     unions: LruCache[tuple[LeafSchema, ...], Schema] = field(
         default_factory=lambda: LruCache(ROUTES_MAX)

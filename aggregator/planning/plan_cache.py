@@ -46,6 +46,7 @@ from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Function, Node, Parameter, Query
 from alder_common.syntax.parsing import SQL_BYTES_MAX
+from alder_common.telemetry.metrics import Cache
 
 PLANS_MAX: Final = 256
 """The number of entries in each cache of plans."""
@@ -130,7 +131,7 @@ class PlanCache:
     def __init__(self, threads: PlanningThreads, wall_clock_us: Callable[[], int]) -> None:
         self._threads = threads
         self._wall_clock_us = wall_clock_us
-        self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX)
+        self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX, Cache.PLANS)
         self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(_NAMES_MAX)
         self._cuts: LruCache[Hashable, _Tables] = LruCache(_CUTS_MAX)
 

@@ -13,6 +13,7 @@ from alder_common.lru import LruCache
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression
 from alder_common.syntax.parsing import Statement
+from alder_common.telemetry.metrics import Cache, count_lookup
 
 T = TypeVar("T")
 SQL_CHARACTERS_MAX: Final = 8 << 10
@@ -50,7 +51,9 @@ class SimilarStatements(Generic[T]):
             return None
         pieces, literals = _split_text(sql)
         varying = self._varying.get(pieces)
-        if not varying or not (entry := self._parsed.get(_build_key(pieces, literals, varying))):
+        entry = self._parsed.get(_build_key(pieces, literals, varying)) if varying else None
+        count_lookup(Cache.SIMILAR_STATEMENTS, entry is not None)
+        if entry is None:
             return None
         parsed, known, varying = entry
         values = [*known]

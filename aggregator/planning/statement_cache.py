@@ -5,10 +5,12 @@ claims are replaced once for each shape too, so all values and all users share t
 """
 
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from itertools import chain, count, islice
 from typing import Final
+
+from msgspec import Struct, structs
 
 from aggregator.functions.allowed import SEARCH
 from aggregator.planning.planning_threads import PlanningThreads
@@ -32,14 +34,14 @@ from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Function, Node, Parameter, Pivot, Query
 from alder_common.syntax.parsing import Statement
 from alder_common.syntax.printing import to_sql
+from alder_common.telemetry.metrics import Cache
 
 _STATEMENTS_MAX: Final = 256
 _ENTRY_BYTES: Final = 32 << 10
 """A statement counts as one more cache entry for each such part of its shape."""
 
 
-@dataclass(frozen=True, slots=True)
-class ParsedStatement:
+class ParsedStatement(Struct, frozen=True):
     """A parsed and checked statement, as a ``shape`` and its ``values``, and the tables it reads.
 
     ``accelerated``: the statement reads a view whose partials leaves cache. ``open_pivot``: a PIVOT
@@ -82,9 +84,13 @@ class StatementCache:
 
     def __init__(self, threads: PlanningThreads) -> None:
         self._threads = threads
-        self._statements: LruCache[str, ParsedStatement] = LruCache(_STATEMENTS_MAX)
+        self._statements: LruCache[str, ParsedStatement] = LruCache(
+            _STATEMENTS_MAX, Cache.STATEMENTS
+        )
         self._similar: SimilarStatements[ParsedStatement] = SimilarStatements(_STATEMENTS_MAX)
-        self._rewritten: LruCache[Hashable, ParsedStatement] = LruCache(2 * _STATEMENTS_MAX)
+        self._rewritten: LruCache[Hashable, ParsedStatement] = LruCache(
+            2 * _STATEMENTS_MAX, Cache.EXPANDED_STATEMENTS
+        )
 
     def knows(self, sql: str) -> bool:
         """True if a statement with this text is cached, or can be made from a similar one."""
@@ -193,7 +199,7 @@ class StatementCache:
         values = [
             arguments[one.number] if isinstance(one, Argument) else one for one in rewritten.values
         ]
-        made = replace(
+        made = structs.replace(
             rewritten,
             sql=source.sql + rewritten.sql,
             parameters=source.parameters,
@@ -223,7 +229,7 @@ class StatementCache:
         if similar is None:
             return None
         known, values = similar
-        parsed = replace(known, sql=sql, values=values)
+        parsed = structs.replace(known, sql=sql, values=values)
         self._statements.put(sql, parsed, parsed.weight)
         return parsed
 
@@ -256,9 +262,9 @@ def _rewrite_shape(
     The ``sql`` of the result is only what the rewrite has appended to the text.
     """
     arguments = [*map(Argument, range(len(source.values)))]
-    statement = rewrite(replace(source, values=tuple(arguments)).statement)
+    statement = rewrite(structs.replace(source, values=tuple(arguments)).statement)
     made = _parsed_statement(statement, is_rewritten=True)
-    return replace(made, sql=statement.sql.removeprefix(source.sql))
+    return structs.replace(made, sql=statement.sql.removeprefix(source.sql))
 
 
 def _of_tree(node: Query, source: ParsedStatement | None = None) -> ParsedStatement:
@@ -269,6 +275,6 @@ def _of_tree(node: Query, source: ParsedStatement | None = None) -> ParsedStatem
 
 def _derive(made: ParsedStatement, source: ParsedStatement) -> ParsedStatement:
     """Gives a rewritten statement the properties of its source that its tree does not show."""
-    return replace(
+    return structs.replace(
         made, accelerated=source.accelerated, barriers=source.barriers, reader=source.reader
     )

@@ -19,6 +19,7 @@ from alder.errors import AlderError
 from alder_common.auth.claims import claim_of
 from alder_common.auth.issuer_keys import IssuerKeys, Key
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 logger = logging.getLogger(__name__)
 CLOCK_SKEW_S: Final = 60
@@ -46,7 +47,9 @@ class Jwts:
     def __init__(self, settings: JwtSettings, keys: IssuerKeys) -> None:
         self._settings = settings
         self._keys = keys
-        self._verified: LruCache[str, tuple[Sequence[Key], Principal]] = LruCache(_VERIFIED_MAX)
+        self._verified: LruCache[str, tuple[Sequence[Key], Principal]] = LruCache(
+            _VERIFIED_MAX, Cache.JWTS
+        )
         self._claims = jwt.JWTClaimsRegistry(
             leeway=CLOCK_SKEW_S,
             iss={"essential": True, "value": settings.issuer},

@@ -21,6 +21,7 @@ from alder.common_errors import invalid
 from alder.sql import duckdb_engine
 from alder_common.engine.row_streams import StreamSource, engine_error
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 try:
     # Only through this private class can a source tell DuckDB its size, which decides join orders.
@@ -115,7 +116,9 @@ class PreparedConnection:
         self.zone = ""
         self._tables: dict[str, _Placeholder] = {}
         self._schemas: dict[str, pa.Schema] = {}
-        self._relations: LruCache[Hashable, tuple[object, Relation]] = LruCache(_RELATIONS_MAX)
+        self._relations: LruCache[Hashable, tuple[object, Relation]] = LruCache(
+            _RELATIONS_MAX, Cache.RELATIONS
+        )
         self._last_relation: Relation | None = None
         self._seen: deque[int] = deque(maxlen=_RELATIONS_MAX)
         self._statements: LruCache[Hashable, _Statement] = LruCache(_RELATIONS_MAX)

@@ -6,6 +6,7 @@ number is bounded.
 """
 
 from collections.abc import Iterable
+from enum import StrEnum
 from itertools import product
 from typing import Final, NamedTuple
 
@@ -44,22 +45,23 @@ class Shared(Metric):
     def __init__(self, name: str, meaning: str, labels: dict[str, Iterable[str]]) -> None:
         super().__init__(name, meaning, *labels)
         series = product(*labels.values())
-        self._firsts = {values: number * PROCESSES_MAX for number, values in enumerate(series)}
-        self._cells = shared_cells(len(self._firsts) * PROCESSES_MAX)
+        self.firsts = {values: number * PROCESSES_MAX for number, values in enumerate(series)}
+        self.cells = shared_cells(len(self.firsts) * PROCESSES_MAX)
+        """Each series has a cell for each process, from its position in ``firsts``."""
 
     def add(self, amount: float, *labels: str) -> None:
         """Increases the value of a series for this process.
 
         Prometheus gets the sum over all processes.
         """
-        self._cells[self._firsts[labels] + LATENCIES.process] += amount
+        self.cells[self.firsts[labels] + LATENCIES.process] += amount
 
     def set(self, value: float, *labels: str) -> None:
         """Sets the value of a series for this process.
 
         Prometheus gets the sum over all processes.
         """
-        self._cells[self._firsts[labels] + LATENCIES.process] = value
+        self.cells[self.firsts[labels] + LATENCIES.process] = value
 
     def totals(self) -> list[Sample]:
         """The value of each series, summed over all processes.
@@ -68,8 +70,8 @@ class Shared(Metric):
         series as an increase, so it would otherwise miss the first events.
         """
         return [
-            self.of(sum(self._cells[first : first + PROCESSES_MAX]), *labels)
-            for labels, first in self._firsts.items()
+            self.of(sum(self.cells[first : first + PROCESSES_MAX]), *labels)
+            for labels, first in self.firsts.items()
         ]
 
 
@@ -139,11 +141,49 @@ QUARANTINED: Final = Metric(
     "alder_leaf_quarantined_records", "Records in quarantine.", "collection"
 )
 
-_CACHES: Final[dict[str, Iterable[str]]] = {
-    "cache": ("pages", "codes", "dictionaries", "partials", "stored partials")
+
+class Cache(StrEnum):
+    """The values of the label ``cache``. docs/internals/caches.md describes each cache."""
+
+    STATEMENTS = "statements"
+    EXPANDED_STATEMENTS = "expanded statements"
+    SIMILAR_STATEMENTS = "similar statements"
+    PLANS = "plans"
+    CUTS = "cuts"
+    INSERTS = "inserts"
+    INSERT_SCHEMAS = "insert schemas"
+    LEAF_SCHEMAS = "leaf schemas"
+    KNOWN_SPELLINGS = "known spellings"
+    ESTIMATES = "estimates"
+    DISTINCT_VALUES = "distinct values"
+    TABLE_COPIES = "table copies"
+    CONSTANT_RESULTS = "constant results"
+    PAGES = "pages"
+    DEAD_ROWS = "dead rows"
+    SUMMARIES = "summaries"
+    FRAGMENTS = "fragments"
+    KERNEL_PLANS = "kernel plans"
+    CODES = "codes"
+    DICTIONARIES = "dictionaries"
+    PARTIALS = "partials"
+    STORED_PARTIALS = "stored partials"
+    RESULTS = "results"
+    SMALL_TABLES = "small tables"
+    SPELLINGS = "spellings"
+    TAIL_LISTS = "tail lists"
+    RELATIONS = "relations"
+    LOG_BLOCKS = "log blocks"
+    BATCHES = "batches"
+    CATALOG_QUERIES = "catalog queries"
+    JWTS = "jwts"
+
+
+_CACHES: Final[dict[str, Iterable[str]]] = {"cache": Cache}
+_SIZED_CACHES: Final[dict[str, Iterable[str]]] = {
+    "cache": (Cache.PAGES, Cache.CODES, Cache.DICTIONARIES, Cache.PARTIALS, Cache.STORED_PARTIALS)
 }
-CACHE_BYTES: Final = Shared("alder_cache_bytes", "Size of a cache.", _CACHES)
-CACHE_LIMIT: Final = Shared("alder_cache_limit_bytes", "Size limit of a cache.", _CACHES)
+CACHE_BYTES: Final = Shared("alder_cache_bytes", "Size of a cache.", _SIZED_CACHES)
+CACHE_LIMIT: Final = Shared("alder_cache_limit_bytes", "Size limit of a cache.", _SIZED_CACHES)
 CACHE_HITS: Final = Shared("alder_cache_hits_total", "Cache lookups that found an entry.", _CACHES)
 CACHE_MISSES: Final = Shared(
     "alder_cache_misses_total", "Cache lookups that found no entry.", _CACHES
@@ -151,6 +191,12 @@ CACHE_MISSES: Final = Shared(
 CACHE_EVICTIONS: Final = Shared(
     "alder_cache_evictions_total", "Cache entries evicted to free space.", _CACHES
 )
+
+
+def count_lookup(cache: Cache, is_hit: bool) -> None:
+    """Counts a lookup in a cache whose entries must be checked before they are used."""
+    (CACHE_HITS if is_hit else CACHE_MISSES).add(1, cache)
+
 
 REVISION: Final = Metric("alder_catalog_revision", "Grows with each change of the catalog.")
 SHARDS: Final = Metric("alder_catalog_shards", "Shards of a collection.", "collection")

@@ -10,6 +10,7 @@ import pyarrow as pa
 from alder.errors import AlderError, Reason
 from alder.v1.query_pb2 import SubscribeResponse
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 from alder_server.gateways.pieces import Pieces
 
 CACHE_BYTES_MAX: Final = 4 << 20
@@ -29,7 +30,9 @@ class SharedBatches:
     """Caches encoded batches by their content, so a hit reveals nothing that its reader lacks."""
 
     def __init__(self) -> None:
-        self._cache: LruCache[tuple[object, bytes], asyncio.Future[Any]] = LruCache(CACHE_BYTES_MAX)
+        self._cache: LruCache[tuple[object, bytes], asyncio.Future[Any]] = LruCache(
+            CACHE_BYTES_MAX, Cache.BATCHES
+        )
 
     async def encoded(
         self, responses: AsyncIterator[SubscribeResponse], encode: Callable[[pa.Table], T]

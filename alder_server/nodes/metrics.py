@@ -109,22 +109,16 @@ def share_process_id(name: str) -> None:
 
 
 def share_metrics(stack: AsyncExitStack, port: int, samples: Callable[[], list[Sample]]) -> None:
-    """Periodically copies a query process's metrics to shared memory.
+    """Periodically copies a query process's gauges to shared memory.
 
     The writer process, which serves the metrics port, reads them from there.
     """
-
-    counted: dict[tuple[str, ...], float] = {}
 
     async def share_forever() -> None:
         while True:
             for metric, labels, value in samples():
                 assert isinstance(metric, Shared)
-                if metric.is_counter:  # Continue from the value that a previous process left.
-                    metric.add(value - counted.get((metric.name, *labels), 0), *labels)
-                    counted[metric.name, *labels] = value
-                else:
-                    metric.set(value, *labels)
+                metric.set(value, *labels)
             await asyncio.sleep(SHARE_EVERY_S)
 
     if port:

@@ -20,6 +20,7 @@ import pyarrow as pa
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.v1 import leaf_pb2
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.query.model import FragmentResult
 from leaf.segment.page_cache import ENTRY_BYTES
 from leaf.snapshot.partial_cache import PartialCache
@@ -45,9 +46,13 @@ class CachedResult:
 
     def get(self) -> FragmentResult | None:
         """The result of the same request over the same snapshots, if it is cached."""
-        entry = self._key and self._cache.peek(self._key)
-        if not isinstance(entry, _Entry) or entry.rows_read != self._rows_read:
+        if not self._key:
             return None
+        entry = self._cache.peek(self._key)
+        if not isinstance(entry, _Entry) or entry.rows_read != self._rows_read:
+            count_lookup(Cache.RESULTS, False)
+            return None
+        count_lookup(Cache.RESULTS, True)
         self._cache.get(self._key)  # Counts the hit, and postpones the eviction.
         return entry.result
 
@@ -66,7 +71,7 @@ class CachedTables:
     """The tables that were handed over whole. All requests for a column share one entry for it."""
 
     def __init__(self, bytes_max: int) -> None:
-        self._cache: LruCache[Hashable, Any] = LruCache(bytes_max)
+        self._cache: LruCache[Hashable, Any] = LruCache(bytes_max, Cache.SMALL_TABLES)
 
     def get(
         self, request: leaf_pb2.FragmentRequest, views: Iterable[ShardView]

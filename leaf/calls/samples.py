@@ -27,13 +27,10 @@ def shard_samples(shards: Mapping[ShardKey, Shard], catalog: Snapshot) -> list[m
 
 
 def cache_samples(caches: Iterable[leaf_pb2.CacheDescription]) -> Iterator[metrics.Sample]:
-    """The metric samples of caches. The counters restart at 0 when the process restarts."""
+    """The sizes of caches, as metric samples. The caches count their lookups themselves."""
     for cache in caches:
         yield metrics.CACHE_BYTES.of(cache.size_bytes, cache.name)
         yield metrics.CACHE_LIMIT.of(cache.size_bytes_max, cache.name)
-        yield metrics.CACHE_HITS.of(cache.hits, cache.name)
-        yield metrics.CACHE_MISSES.of(cache.misses, cache.name)
-        yield metrics.CACHE_EVICTIONS.of(cache.evictions, cache.name)
 
 
 def storage_samples(storage: leaf_pb2.StorageDescription) -> Iterator[metrics.Sample]:

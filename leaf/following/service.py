@@ -19,7 +19,7 @@ from alder_common.interfaces.tiers import LeafClient
 from alder_common.store.options import StoreMemory
 from alder_common.tasks.lanes import Workers
 from alder_common.tasks.supervisor import Supervisor
-from alder_common.telemetry.metrics import Sample
+from alder_common.telemetry.metrics import Cache, Sample
 from leaf.calls.activity import Activity
 from leaf.calls.brief_runs import BRIEF_S
 from leaf.calls.fragment import FragmentCalls, fragment_tools
@@ -54,7 +54,7 @@ class FollowingLeaves:
         ``spill`` is the directory for data that does not fit into a fragment's memory. ``storage``
         is the leaves' object storage.
         """
-        self._pages = PageCache(settings.cache_bytes)
+        self._pages = PageCache(settings.cache_bytes, Cache.PAGES)
         memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
         opened = lru_cache(None)(
             partial(ObjectStorage.at, storage, timeout_s=settings.fetch_timeout_s)

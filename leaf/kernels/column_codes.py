@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import true_mask, validity
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 from leaf.compiled import loops
 from leaf.kernels.global_dictionaries import Dictionaries, GlobalDictionary
 from leaf.kernels.grouping import Codes, Mask
@@ -59,7 +60,7 @@ class InputCaches:
     """The kernels' inputs that all queries share. Thread-safe."""
 
     def __init__(self, cache_bytes: int, dictionary_bytes: int) -> None:
-        self.segments: Final = PageCache(cache_bytes)
+        self.segments: Final = PageCache(cache_bytes, Cache.CODES)
         self.dictionaries: Final = Dictionaries(dictionary_bytes)
         self.partly_read: LruCache[Hashable, bool] = LruCache(_PARTLY_READ_MAX)
         self._lock = threading.Lock()

@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from alder.arrow_take import take_rows
 from alder_common.lru import CacheUsage, LruCache
+from alder_common.telemetry.metrics import Cache
 from leaf.format.growing_array import GrowingArray
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import integers_of, is_integral
@@ -167,7 +168,7 @@ class Dictionaries:
     def __init__(self, bytes_max: int) -> None:
         self._lock = threading.Lock()
         self._scopes = itertools.count()
-        self._cache: LruCache[Hashable, GlobalDictionary] = LruCache(bytes_max)
+        self._cache: LruCache[Hashable, GlobalDictionary] = LruCache(bytes_max, Cache.DICTIONARIES)
 
     def usage(self) -> CacheUsage:
         """The cache's counters, with the current size of the dictionaries."""

@@ -11,6 +11,7 @@ from typing import Final
 
 from alder.v1 import leaf_pb2
 from alder_common.lru import CacheUsage, LruCache
+from alder_common.telemetry.metrics import Cache
 from leaf.engine.duckdb_pool import Engine
 from leaf.engine.projection import Projection, engine_names
 from leaf.kernels.aggregation import Aggregated, Aggregation
@@ -45,7 +46,7 @@ class Kernels:
         self.partials: Final = partials
         self.codes_bytes: Final = codes_bytes
         self.inputs: Final = InputCaches(codes_bytes, dictionary_bytes)
-        self.plans: LruCache[Hashable, KernelPlan | str] = LruCache(_PLANS_MAX)
+        self.plans: LruCache[Hashable, KernelPlan | str] = LruCache(_PLANS_MAX, Cache.KERNEL_PLANS)
         self.misses: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
         """For each input, how many queries have missed it."""
         self.builds: LruCache[Hashable, int] = LruCache(_VALUES_MAX)

@@ -21,6 +21,7 @@ from alder_common.backup.objects import make_directory, sync
 from alder_common.interfaces.health import state_of
 from alder_common.interfaces.tiers import MakeDocumentColumns
 from alder_common.store.options import StoreMemory
+from alder_common.telemetry.metrics import Cache
 from leaf.node import replica_directory
 from leaf.node.placement import Placement, ShardKey
 from leaf.node.replica_directory import UNPLACED_FILE
@@ -48,7 +49,7 @@ class ReplicaStores:
         self._settings = settings
         self._documents = documents
         self._memory = StoreMemory(settings.block_cache_bytes, settings.write_buffers_bytes)
-        self.cache = PageCache(settings.cache_bytes)
+        self.cache = PageCache(settings.cache_bytes, Cache.PAGES)
         self.origins = Origins()
         self.generation = 0
         self.kept: set[Path] = set()

@@ -14,6 +14,7 @@ from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import single_array
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
+from alder_common.telemetry.metrics import Cache
 from leaf.engine.input_tables import engine_inputs
 from leaf.engine.projection import (
     Projection,
@@ -165,7 +166,7 @@ class PreparedFragments:
     """The cache of prepared fragments. Thread-safe."""
 
     def __init__(self) -> None:
-        self._cache = PageCache(_CACHE_BYTES)
+        self._cache = PageCache(_CACHE_BYTES, Cache.FRAGMENTS)
 
     def get(
         self, fragment: leaf_pb2.Fragment, schemas: Sequence[Schema], keyed: bool, bytes_max: int

@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable
 from typing import Final, TypeVar, cast
 
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 T = TypeVar("T")
 ENTRY_BYTES: Final = 2048
@@ -21,8 +22,8 @@ class PageCache(LruCache[Hashable, object]):
     Callers must always use a given key for values of the same type.
     """
 
-    def __init__(self, bytes_max: int) -> None:
-        super().__init__(bytes_max)
+    def __init__(self, bytes_max: int, name: Cache | None = None) -> None:
+        super().__init__(bytes_max, name)
         self._scopes = itertools.count()
 
     def scope(self) -> int:

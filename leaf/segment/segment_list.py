@@ -14,6 +14,7 @@ import numpy as np
 from numpy.typing import DTypeLike, NDArray
 
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 from leaf.format.zonemap import Zone, Zones
 from leaf.rows.row_ids import RowIds, streams_of
 from leaf.rows.tombstones import Mask
@@ -43,7 +44,7 @@ class Segments(tuple[Segment, ...]):
         """``earlier`` is a list whose arrays are reused for the segments that both have."""
         made = super().__new__(cls, segments)
         limit = max(_ARRAYS_MIN, min(_ENTRIES_MAX // (len(made) or 1), _ARRAYS_MAX))
-        made._arrays = LruCache(limit) if earlier is None else earlier._arrays
+        made._arrays = LruCache(limit, Cache.SUMMARIES) if earlier is None else earlier._arrays
         made._arrays.size_max, made._derived = limit, LruCache(limit)
         return made
 

@@ -17,6 +17,7 @@ import pyarrow as pa
 from alder.v1 import leaf_pb2
 from alder_common.lru import LruCache
 from alder_common.sql import alternatives
+from alder_common.telemetry.metrics import Cache
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
@@ -35,7 +36,7 @@ class PartialCache(PageCache):
     """
 
     def __init__(self, bytes_max: int) -> None:
-        super().__init__(bytes_max)
+        super().__init__(bytes_max, Cache.PARTIALS)
         self._refused: LruCache[bytes, bool] = LruCache(_REFUSED_MAX)
 
     def put(

@@ -30,6 +30,7 @@ from alder_common.sql.inner_strings import (
     structure_path,
 )
 from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
+from alder_common.telemetry.metrics import Cache
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
@@ -56,8 +57,12 @@ class StoredSpellings:
     """The spellings in the shards of a leaf. Thread-safe; calls may block on I/O."""
 
     def __init__(self) -> None:
-        self._tails: LruCache[tuple[int, str, str], list[_Examined]] = LruCache(_TAILS_MAX)
-        self._members: LruCache[tuple[int, str, str], Spellings] = LruCache(_MEMBERS_MAX)
+        self._tails: LruCache[tuple[int, str, str], list[_Examined]] = LruCache(
+            _TAILS_MAX, Cache.SPELLINGS
+        )
+        self._members: LruCache[tuple[int, str, str], Spellings] = LruCache(
+            _MEMBERS_MAX, Cache.SPELLINGS
+        )
 
     def of(self, views: Iterable[ShardView], key: str) -> Spellings:
         """The spellings or the structure under a key. Raises AlderError(CORRUPT)."""

@@ -11,6 +11,7 @@ import pyarrow as pa
 from alder_common.arrays.buffers import single_array, string_parts
 from alder_common.arrays.json_tokens import Numbers
 from alder_common.records.sparse_columns import TableColumns
+from alder_common.telemetry.metrics import Cache
 from leaf.format.shredding import list_columns, list_texts, run_bounds
 from leaf.segment.members import Members, Piece
 from leaf.segment.page_cache import PageCache
@@ -69,4 +70,4 @@ class TailMembers:
 
 
 def _cache(text_bytes: int) -> PageCache:
-    return PageCache(_CACHE_BYTES_MIN + _GROWTH_MAX * text_bytes)
+    return PageCache(_CACHE_BYTES_MIN + _GROWTH_MAX * text_bytes, Cache.TAIL_LISTS)

@@ -15,6 +15,7 @@ import numpy as np
 from numpy.typing import NDArray
 from pyroaring import FrozenBitMap
 
+from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import DeletedRows, Mask, TombstoneBlock, before, is_member
 from leaf.segment.dead_rows import NO_ROWS, DeadRows, bitmap_of_ids, united
@@ -145,7 +146,11 @@ class Visibility:
             else bitmap_of_ids(segment, one.row_ids)
             for one in self._recent
         }
-        if last is None or last.archived is not archived or known.keys() != recent.keys():
+        is_current = (
+            last is not None and last.archived is archived and known.keys() == recent.keys()
+        )
+        count_lookup(Cache.DEAD_ROWS, is_current)
+        if last is None or not is_current:
             added = [one for one in recent.values() if one]
             bitmap = united([archived, *added]) if added else archived
             dead = last.dead if last and last.dead.bitmap == bitmap else DeadRows(bitmap)

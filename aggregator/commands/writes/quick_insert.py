@@ -29,6 +29,7 @@ from alder.errors import AlderError
 from alder.v1 import catalog_pb2, query_pb2, tailer_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 
 VALUES_MAX: Final = 10_000
 """The most values of one call. They are converted on the event loop."""
@@ -59,8 +60,8 @@ class QuickInserts:
         self._server = server
         self._wall_clock_us = wall_clock_us
         self._statements: LruCache[str, PlainInsert] = LruCache(_ENTRIES_MAX)
-        self._commands: LruCache[str, Insert] = LruCache(_ENTRIES_MAX)
-        self._formats: LruCache[Hashable, _Format] = LruCache(_ENTRIES_MAX)
+        self._commands: LruCache[str, Insert] = LruCache(_ENTRIES_MAX, Cache.INSERTS)
+        self._formats: LruCache[Hashable, _Format] = LruCache(_ENTRIES_MAX, Cache.INSERTS)
         self._limits: tuple[int, bool] | None = None
         """An assignment of tailers, and whether they accept the largest plain document."""
         self._asking = asyncio.Lock()

@@ -181,7 +181,7 @@ def _unshare_metrics() -> None:
     latency.LATENCIES.__init__()
     for metric in metrics.DECLARED:
         if isinstance(metric, metrics.Shared):
-            metric._cells = latency.shared_cells(len(metric._cells))
+            metric.cells = latency.shared_cells(len(metric.cells))
     supervisor = import_module("alder_common.tasks.supervisor")
     supervisor._FAILURES = mmap.mmap(-1, len(supervisor._FAILURES))
 

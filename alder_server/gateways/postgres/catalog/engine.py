@@ -14,6 +14,7 @@ from alder.common_errors import over_limit
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
 from alder_common.lru import LruCache
+from alder_common.telemetry.metrics import Cache
 from alder_server.gateways.postgres.catalog.functions import BARE, Context
 from alder_server.gateways.postgres.catalog.model import (
     CANCELLED_KEY,
@@ -69,7 +70,7 @@ class Engine:
         )
         types = {name: TYPE_OIDS.get(kind, 0) for name, kind in columns.fetchall()}
         self._translator = Translator(types)
-        self._translations: LruCache[str, Translation] = LruCache(100)
+        self._translations: LruCache[str, Translation] = LruCache(100, Cache.CATALOG_QUERIES)
         self._context: Context | None = None
         self._failure: AlderError | None = None
 
