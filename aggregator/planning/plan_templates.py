@@ -25,7 +25,6 @@ from aggregator.statement.placeholders import ROWS_MAX, Fillings, Placeholder, V
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
-_KEPT_CHARACTERS_MAX: Final = 1_024
 _LIMIT: Final = ROWS_MAX // 2 + secrets.randbelow(ROWS_MAX // 2)
 _OFFSET: Final = ROWS_MAX // 4 + secrets.randbelow(ROWS_MAX // 4)
 ROW_COUNT_MARKS: Final[Mapping[Role, Expression]] = {
@@ -74,7 +73,7 @@ class PlanTemplate:
     def __init__(
         self, plan: Plan, roles: Mapping[int, Role], clock_times: Mapping[int, ClockTime]
     ) -> None:
-        self._clock_times = clock_times
+        self._plan, self._clock_times = plan, clock_times
         self._row_counts = {at: role for at, role in roles.items() if role in ROW_COUNT_MARKS}
         self._mark = _ANY_MARK if self._row_counts else _VALUE_MARK
         self._sign = _ANY_SIGN if self._row_counts else _VALUE_SIGN
@@ -86,21 +85,16 @@ class PlanTemplate:
             # The value of now() comes after the replacements of all marks.
             others: dict[str, _Fill] = {"now_us": itemgetter(-1)} if clock_times else {}
             self._fill = self._compile_dataclass(with_parameters(plan, marks), others)
-        self._last: tuple[Fillings | None, Plan] = None, plan
 
     def fill(self, values: Fillings, now_us: int) -> Plan:
         """The plan for these values of the placeholders, and for this value of now()."""
-        if self._fill is None or values == self._last[0]:
-            return self._last[1]
+        if self._fill is None:
+            return self._plan
         if self._clock_times:
             values = dict(values)
             for at, time in self._clock_times.items():
                 values[at] = placeholders.describe_moment(time.compute(now_us))
         plan: Plan = self._fill([*[replace(values) for replace in self._replacements], now_us])
-        # A dashboard sends the same values again, so the last plan is kept if they are short.
-        is_short = sum([len(one.sql) for one in values.values()]) <= _KEPT_CHARACTERS_MAX
-        if is_short and not self._clock_times:
-            self._last = values, plan
         return plan
 
     def _position_of(self, mark: str) -> int:
