@@ -265,9 +265,7 @@ def _name_rollup(run: _Run) -> None:
 
 def _kernels(run: _Run, _: Step) -> FragmentResult:
     if run.lookup:
-        job = kernels_over_few_rows(
-            run.shards, run.lookup, run.prepared, run.tools, run.mode.memoise
-        )
+        job = kernels_over_few_rows(run.shards, run.lookup, run.prepared, run.tools, run.mode)
         found = job.run(run.requested)
     else:
         with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):

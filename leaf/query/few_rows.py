@@ -2,28 +2,32 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Final, cast
 
 import pyarrow as pa
 
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array
-from alder_common.fragments.physical_plan import FEW_ROWS_MAX
+from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask
-from leaf.query.lookup_result import count_rows, engine_columns
+from leaf.query.lookup_result import Matched, count_rows, engine_columns
 from leaf.query.model import FragmentResult, FragmentTools
 from leaf.query.point_lookup import NEEDS_ENGINE, PointLookup
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_read import ShardAtCut
-from leaf.scan.row_fetch import Values, fetch_values
+from leaf.scan.batches import BATCH_BYTES_MAX, row_bytes
+from leaf.scan.row_fetch import Values, fetch_values, selections
 from leaf.scan.row_values import ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
+from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import fingerprint
 from leaf.snapshot.selection import SelectedRows
 
 _ROW_IDS: Final = "_birth"
+_ANY_SIZE_ROWS_MAX: Final = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +37,8 @@ class _Shape:
     fragment: leaf_pb2.Fragment
     name: bytes
     columns: Sequence[str] | None
-    needs_engine: bool
+    has_expressions: bool
+    is_finished_by_engine: bool
 
 
 def engine_over_few_rows(
@@ -51,7 +56,8 @@ def engine_over_few_rows(
     if fragment.key_filters:
         raise Unsupported
     columns = engine_columns(prepared.columns, (*prepared.columns.by_name,))
-    if count_rows(found := lookup.candidates(shards)) > FEW_ROWS_MAX:
+    count = count_rows(found := lookup.candidates(shards))
+    if count > FEW_ROWS_MAX or (count > _ANY_SIZE_ROWS_MAX and _is_large(found, columns.needed)):
         raise Unsupported
     table = columns.table(found, reader)
     if hands_over:
@@ -62,12 +68,19 @@ def engine_over_few_rows(
     )
 
 
+def _is_large(found: Sequence[Matched], names: Sequence[str]) -> bool:
+    """True if the rows may be so wide that they should be streamed, and not be held in memory."""
+    every = (selections(rows) if isinstance(rows, SegmentRows) else [rows] for rows, _ in found)
+    sizes = (one.rows_count * row_bytes(names, one.part) for one in chain.from_iterable(every))
+    return sum(sizes) > BATCH_BYTES_MAX
+
+
 def kernels_over_few_rows(
     shards: Sequence[ShardAtCut],
     lookup: PointLookup,
     prepared: PreparedFragment,
     tools: FragmentTools,
-    memoise: bool,
+    mode: FragmentMode,
 ) -> KernelJob:
     """The aggregation over copies of the matching rows.
 
@@ -78,14 +91,15 @@ def kernels_over_few_rows(
     if (names := shape.columns) is None:
         raise Unsupported("indexes leave few rows")
     # One statement over the rows costs less than the kernels and a statement after them.
-    if shape.needs_engine and lookup.estimate <= FEW_ROWS_MAX:
+    needs_engine = shape.has_expressions or (mode.hands_over_few and shape.is_finished_by_engine)
+    if needs_engine and lookup.estimate <= FEW_ROWS_MAX:
         raise Unsupported("DuckDB is needed anyway")
     if lookup.undecided:
         raise Unsupported(NEEDS_ENGINE)
     sealed = {id(one.found): one for one in shards if one.partly_visible.isdisjoint(one.places)}
     for rows, _ in lookup.rows(shards):
         # A statement that is repeated, as by a dashboard, reuses the rows of whole segments.
-        shard = sealed.get(id(rows)) if memoise and prepared.runs > 1 else None
+        shard = sealed.get(id(rows)) if mode.memoise and prepared.runs > 1 else None
         key = shard and (prepared.name, shard.view.segments.scopes[shard.places].tobytes())
         if not key or (table := tools.partials.get(key)) is None:
             table = _table(fetch_values(rows, names, reader), names, rows.rows_count)
@@ -124,9 +138,14 @@ def _shape_of(prepared: PreparedFragment, reader: ValueReader) -> _Shape:
     read = {name for one in values for name in one.columns}
     needs = reader.projection([one for one in given.columns if one.name in read]).needs
     is_copied = not (needs.row_ids or needs.reads_lists)
-    needs_engine = any(one.sql for one in values) or any(
-        one.distinct or one.function == "avg" for one in wanted.aggregates
+    shape = _Shape(
+        fragment,
+        name,
+        needs.stored if is_copied else None,
+        has_expressions=any(one.sql for one in values),
+        is_finished_by_engine=any(
+            one.distinct or one.function == "avg" for one in wanted.aggregates
+        ),
     )
-    shape = _Shape(fragment, name, needs.stored if is_copied else None, needs_engine)
     prepared.columns.derived.put(key, shape)
     return shape

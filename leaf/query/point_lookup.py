@@ -45,6 +45,8 @@ from leaf.snapshot.selection import Rows, SelectedRows, stored_column
 NEEDS_ENGINE: Final = "a condition needs DuckDB"
 _TOO_MANY: Final = "indexes leave too many rows"
 _NUMBERS: Final = ("int:", "float:", "timestamp:", "date:", "_time")
+_UNSEARCHED_ROWS_MAX: Final = 128
+"""For more rows, it pays to look up the other terms, such as words, in each segment's indexes."""
 _HANDED_ROWS_MAX: Final = 256
 """Fetching all columns of so many rows costs less than a second statement in DuckDB."""
 
@@ -97,6 +99,8 @@ class PointLookup:
         prepared, rows_max = self._prepared, self._rows_max
         if not self._fragment.HasField("selection"):
             rows_max //= len(shards)
+        if len(prepared.value_checks) < len(prepared.terms):
+            rows_max = min(rows_max, _UNSEARCHED_ROWS_MAX)
         searches = {one: search_of(one, prepared, rows_max) for one in shards if one.places}
         if not all(searches.values()):
             return {}
