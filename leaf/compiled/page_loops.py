@@ -2,12 +2,15 @@
 
 from array import array
 from collections.abc import Callable, Iterable
-from ctypes import addressof, c_char, c_char_p
+from ctypes import addressof, c_char
+from itertools import repeat
+from operator import add
 from typing import Any, Final
 
 from leaf.compiled.library import LIBRARY
 
-_POINTERS: Final = [c_char_p * (1 << bits) for bits in range(24)]
+_OFFSETS: Final = repeat(bytes.__basicsize__ - 1)  # From an object's id to its data, in CPython.
+_SIZE: Final = bytes.__len__  # It refuses other types, whose data is elsewhere.
 _ZERO: Final = array("q", [0])
 
 
@@ -40,8 +43,8 @@ def run(loop: Callable[..., int], *arguments: Any) -> int:
     passed: list[object] = []
     for one in arguments:
         if type(one) is list:
-            kept.append(sizes := array("q", map(len, one)))
-            passed += _POINTERS[(len(one) - 1).bit_length()](*one), sizes.buffer_info()[0]
+            kept.append(both := array("q", [*map(add, map(id, one), _OFFSETS), *map(_SIZE, one)]))
+            passed += both.buffer_info()[0], both.buffer_info()[0] + 8 * len(one)
         elif type(one) is array:
             passed.append(one.buffer_info()[0])
         else:

@@ -251,11 +251,9 @@ def pick_numbers(
         if size and count and (count < 0 or not fits):
             return -1
         for cell in range(begin, ends[run]):
-            index = np.int64(-1)
-            if size and places[cell] >= 0:
-                if places[cell] >= rows:
-                    return -1
-                index = _rank(data, np.int64(0), places[cell])
+            if size and places[cell] >= rows:
+                return -1
+            index = _rank(data, np.int64(0), places[cell]) if size and places[cell] >= 0 else -1
             valid[cell] = index >= 0
             if index < 0:
                 values[cell] = 0
@@ -265,7 +263,7 @@ def pick_numbers(
                 values[cell] = range_sum(data, at, count, np.int64(8), index, index + 1)
             else:
                 value, total = integer_at(data, at, count, index, last, total)
-                values[cell], last = value, index
+                values[cell], last = value, np.int64(index)
                 if scale:
                     floats[cell] = value / scale
         begin = ends[run]
@@ -297,11 +295,10 @@ def pick_strings(
         rows, count, at = page_header(data, size, start)
         last, total = np.int64(0), np.int64(0)
         for cell in range(begin, ends[run]):
-            index = np.int64(-1)
-            if size and places[cell] >= 0:
-                if count < 0 or places[cell] >= rows:
-                    return -1
-                index = _rank(data, start, places[cell])
+            is_stored = size > 0 and places[cell] >= 0
+            if is_stored and (count < 0 or places[cell] >= rows):
+                return -1
+            index = _rank(data, start, places[cell]) if is_stored else np.int64(-1)
             valid[cell] = index >= 0
             if index >= 0:
                 length, total = string_at(

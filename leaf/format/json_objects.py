@@ -10,15 +10,17 @@ from functools import lru_cache
 from typing import Final
 
 import orjson
-import pyarrow as pa
 
 from leaf.format.document_templates import QUOTED, Slot, Style, Template
+from leaf.format.mixed_templates import SlotTexts
 
 NO_VALUE: Final = Template(())
 """The template of a path at which documents have null or nothing."""
 _MAY_DIFFER: Final = re.compile(rb"\\u00|\de[-+]?\d+(?:[,}\]]|\Z)")
 """Finds control characters and exponents in JSON without spaces."""
 _SAME_TEXT: Final = frozenset({Style.PLAIN, Style.STRINGS, Style.NUMBERS})
+_DOUBTFUL: Final = {Style.ESCAPED: b"\\u00", Style.FLOAT: b"e"}
+"""The texts of these styles are the same, unless they have a control character or an exponent."""
 _CHANGED_BY_PARSING: Final = re.compile(rb"\\u0022|-0[\s,}\]]")
 _MARK: Final = "\ue000"
 _MARKED: Final = re.compile(f'"{_MARK}bare(\\d+){_MARK}"|{_MARK}(\\d+){_MARK}')
@@ -82,13 +84,9 @@ def object_template(template: Template, keys: tuple[str, ...]) -> Template | Non
     return Template(tuple(parts))
 
 
-def is_final(slots: Sequence[Slot], texts: pa.Array) -> bool:
-    """True if the texts of filled-in object templates with these slots need no parsing."""
-    if not (doubtful := [slot.style for slot in slots if not _has_same_text(slot)]):
+def is_final(slot: Slot, texts: SlotTexts) -> bool:
+    """True if an object that is filled in with the texts of a slot needs no parsing."""
+    if slot.style in _SAME_TEXT or slot.column.startswith(("int:", "bool:")):
         return True
-    is_searchable = {Style.ESCAPED, Style.FLOAT}.issuperset(doubtful)
-    return is_searchable and not _MAY_DIFFER.search(texts.buffers()[2])
-
-
-def _has_same_text(slot: Slot) -> bool:
-    return slot.style in _SAME_TEXT or slot.column.startswith(("int:", "bool:"))
+    doubtful = _DOUBTFUL.get(slot.style)
+    return doubtful is not None and doubtful not in texts.joined(slot)

@@ -7,10 +7,9 @@ written differently, such as 1.50, stays in the text, after a placeholder that s
 """
 
 import re
-from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import accumulate, chain, pairwise, repeat
+from itertools import chain, repeat
 from operator import itemgetter
 from typing import Any, Final, NamedTuple
 
@@ -32,6 +31,7 @@ from alder_common.arrays.json_tokens import (
 )
 from leaf.format.document_templates import Style, escaped, formatted_bytes
 from leaf.format.shredding import Found
+from leaf.format.value_texts import common_texts, string_bytes, strings_from
 
 _MARK: Final = 1
 _WIDTH: Final = 4
@@ -42,10 +42,9 @@ _PLACEHOLDER: Final = re.compile(rb"(\x01...)", re.DOTALL)
 _SKIPPING: Final = re.compile(rb"\x01..[\x60-\x7f]", re.DOTALL)
 _FILLED: Final = re.compile(rb"\x01..[^\x60-\x7f]", re.DOTALL)
 _LITERAL_BYTES: Final = _LITERAL_MARK.to_bytes(_WIDTH, "little")
-_SPECIAL: Final = re.compile(rb'["\\\x00-\x1f]')
 _DIVIDER: Final = b"\xff"
 _NOTHING: Final = itemgetter(slice(0))
-_STRING: Final = pa.string()
+_STYLES: Final = {pa.string(): Style.ESCAPED, pa.int64(): Style.NUMBER, pa.float64(): Style.FLOAT}
 _FEW_VALUES_MAX: Final = 1 << 10
 """Up to this many values are filled in faster by Python than by Arrow."""
 _MISMATCH: Final = "its placeholders do not match its member columns"
@@ -163,22 +162,15 @@ def restored_rows(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
     if sum(map(len, present.values())) > _FEW_VALUES_MAX:
         return restored(texts, present)
     written = {name: _written_bytes(one) for name, one in present.items()}
-    return _replaced(texts, _filled(_strings(texts), written))
+    return strings_from(_filled(string_bytes(texts), written), texts.buffers()[0])
 
 
 def restored_without_columns(texts: pa.Array) -> pa.Array | None:
     """Like :func:`restored_alone` for an array that is not a slice."""
-    offsets, data = _bounds(texts)
-    if _FILLED.search(data, offsets[0], offsets[-1]):
+    own = string_bytes(texts)
+    if any(map(_FILLED.search, own)):
         return None
-    return _replaced(texts, [_SKIPPING.sub(b"", one) for one in _strings(texts)])
-
-
-def _replaced(texts: pa.Array, filled: Sequence[bytes]) -> pa.Array:
-    """An array of other strings with the same nulls as ``texts``."""
-    offsets = array("i", accumulate(map(len, filled), initial=0))
-    buffers = [texts.buffers()[0], pa.py_buffer(offsets), pa.py_buffer(b"".join(filled))]
-    return pa.Array.from_buffers(_STRING, len(filled), buffers)
+    return strings_from([_SKIPPING.sub(b"", one) for one in own], texts.buffers()[0])
 
 
 def _filled(texts: Sequence[bytes], written: Mapping[str, Sequence[bytes]]) -> list[bytes]:
@@ -201,26 +193,9 @@ def _filled(texts: Sequence[bytes], written: Mapping[str, Sequence[bytes]]) -> l
     return filled
 
 
-def _bounds(texts: pa.Array) -> tuple[list[int], memoryview]:
-    _, offsets, data = texts.buffers()
-    own = memoryview(offsets).cast("i")[texts.offset : texts.offset + len(texts) + 1]
-    return own.tolist(), memoryview(data or b"")
-
-
-def _strings(texts: pa.Array) -> list[bytes]:
-    """The bytes of each string, several times as fast as ``to_pylist``."""
-    offsets, data = _bounds(texts)
-    first, own = offsets[0], bytes(data[offsets[0] : offsets[-1]])
-    return [own[begin - first : end - first] for begin, end in pairwise(offsets)]
-
-
 def _written_bytes(values: pa.Array) -> Sequence[bytes]:
-    if not len(values):
-        return ()
-    if values.type != _STRING:
-        return _written_few(numbers_of(values).tolist())
-    texts = _strings(values)
-    return _strings(escaped(values)) if _SPECIAL.search(b"".join(texts)) else texts
+    texts = common_texts(_STYLES[values.type], values)
+    return string_bytes(_written(values)) if texts is None else texts
 
 
 def restored_alone(text: object) -> bytes | None:

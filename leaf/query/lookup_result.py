@@ -22,11 +22,10 @@ from leaf.scan.checks import TAGS
 from leaf.scan.document_objects import DocumentParts, is_document_part
 from leaf.scan.lookup_values import BoundColumn
 from leaf.scan.member_fetch import StructLists
-from leaf.scan.row_fetch import BRIEF_VALUES, fetch_values
+from leaf.scan.row_fetch import BRIEF_VALUES, fetch_values, reading_rows
 from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
-from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows
@@ -91,17 +90,14 @@ class RowColumns:
     def _table(self, matched: Matched, reader: ValueReader) -> pa.Table:
         (rows, streams), (reading, plan) = matched, CONTEXT.get()
         if reading and not plan:
-            parts = rows.by_segment() if isinstance(rows, SegmentRows) else [(rows.part, rows.rows)]
-            steps = (Step(part, own) for part, own in parts if isinstance(part, Segment))
-            with reading_ahead(steps, self.needed):
+            with reading_rows(rows, self.needed):
                 return self._table(matched, reader)
         if (count := rows.rows_count) * len(self.stored) > BRIEF_VALUES:
             reader.cancellation.may_take_long()
         stored = fetch_values(rows, self.stored, reader)
         texts = self._parts.read(rows, reader) if self._parts else {}
         arrays = [*map(stored.__getitem__, self._inputs)]
-        for lists in self._lists:
-            arrays.append(lists.read(rows, streams, reader))
+        arrays += [one.read(rows, streams, reader) for one in self._lists] if self._lists else ()
         arrays += [
             texts[one]
             if isinstance(one, str)

@@ -23,7 +23,7 @@ from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, is_stored, pointer_literal
 from leaf.format.document_templates import Template
 from leaf.format.json_objects import NO_VALUE, UnsureError, is_final, object_template, object_text
-from leaf.format.mixed_templates import mixed_templates
+from leaf.format.mixed_templates import SlotTexts, mixed_templates
 from leaf.format.segment_meta import TEMPLATES
 from leaf.scan.row_fetch import BRIEF_VALUES, Values, fetch_values
 from leaf.scan.row_values import ValueReader
@@ -82,11 +82,11 @@ class DocumentParts:
         kinds = (rows.positions >> ROW_BITS << ROW_BITS) + numbers_of(codes)
         kinds += validity(codes) if codes.null_count else 1
         numbers: dict[int, int] = {}
-        choices = np.array([numbers.setdefault(one, len(numbers)) for one in kinds.tolist()])
-        by_path = zip(*[self._templates(rows, kind) for kind in numbers], strict=True)
-        parts = dict(zip(self._keys, by_path, strict=True))
-        is_odd = np.array([None in own for own in zip(*parts.values(), strict=True)])
-        if is_odd.all():
+        choices = [numbers.setdefault(one, len(numbers)) for one in kinds.tolist()]
+        by_kind = [self._templates(rows, kind) for kind in numbers]
+        parts = dict(zip(self._keys, zip(*by_kind, strict=True), strict=True))
+        is_odd = [not all(own) for own in by_kind]
+        if all(is_odd):
             return None
         fillers = {
             path: mixed_templates(tuple([one or NO_VALUE for one in own]))
@@ -98,18 +98,19 @@ class DocumentParts:
         if len(rows) * len(names) > BRIEF_VALUES:
             reader.cancellation.may_take_long()
         stored = fetch_values(rows, names, reader)
-        values = {name: single_array(stored[name]) for name in names}
+        slots = [*dict.fromkeys([slot for one in fillers.values() for slot in one.slots])]
+        written = SlotTexts(slots, {name: single_array(stored[name]) for name in names}, len(rows))
         found: dict[str, Values] = {}
         for path, filler in fillers.items():
-            texts = filler.fill(choices, values)
-            if path != DOCUMENTS and not is_final(filler.slots, texts):
+            texts = filler.fill(choices, written)
+            if path != DOCUMENTS and not all(is_final(one, written) for one in filler.slots):
                 (parsed,) = _parse(texts, [()]) or objects_at(
                     texts, [DOCUMENTS], reader.engine, reader.cancellation
                 )
                 texts = single_array(parsed)
             found[path] = texts
-        if is_odd.any():
-            odd = is_odd[choices]
+        if any(is_odd):
+            odd = np.array(is_odd)[choices]
             documents = fetch_values(rows.taken(odd), [DOCUMENTS], reader)[DOCUMENTS]
             others, mask = self._from_documents(documents, reader), pa.array(odd)
             for path, texts in found.items():

@@ -1,6 +1,7 @@
 """Fetches the stored values of some rows of a shard, for all their segments and columns at once."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from functools import lru_cache, partial
 from itertools import filterfalse, islice
 from operator import call
@@ -14,6 +15,7 @@ from leaf.format.segment_meta import TEMPLATES
 from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
 from leaf.scan.row_values import ValueReader
+from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows, stored_column
@@ -50,6 +52,16 @@ def fetch_values(
     if missing := [*dict.fromkeys(filterfalse({*known, TEMPLATES}.__contains__, names))]:
         return {**known, **dict(_by_segment(rows, missing, reader, unread))}
     return known
+
+
+def reading_rows(
+    rows: SegmentRows | SelectedRows, names: Sequence[str]
+) -> AbstractContextManager[None]:
+    """Announces that a ``with`` block reads these columns, for segments in object storage."""
+    if isinstance(rows, SegmentRows):
+        return rows.reading(names)
+    steps = [Step(rows.part, rows.rows)] if isinstance(rows.part, Segment) else []
+    return reading_ahead(steps, names)
 
 
 def announce_values(reader: ValueReader, count: int) -> None:

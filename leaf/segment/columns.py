@@ -38,7 +38,7 @@ _LOOKUP_ROWS_MAX: Final = 48
 """Up to this many rows are always read one by one."""
 _ROWS_PER_PAGE_FEW: Final = 16
 """Up to this many rows of each page, one array for all pages is faster than one for each."""
-_TOUCHED_SHARE: Final = 4
+TOUCHED_SHARE: Final = 4
 """If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
 _DENSE_SHARE: Final = 32
 """If at least 1/N of the rows of some pages are needed, these pages are decoded and cached."""
@@ -165,7 +165,7 @@ class ColumnPages:
         if 2 * (rows[-1] - rows[0]) < meta.rows or meta.rows > _WHOLE_ROWS_MAX or not may_evict():
             return False
         touched = np.diff(rows.searchsorted(np.arange(meta.pages + 1) * meta.page_rows))
-        is_dense = np.count_nonzero(touched) * _TOUCHED_SHARE >= meta.pages
+        is_dense = np.count_nonzero(touched) * TOUCHED_SHARE >= meta.pages
         return bool(is_dense and self.compact_bytes(name))
 
     def _cached_whole(self, name: str) -> pa.Array | None:
@@ -182,7 +182,7 @@ class ColumnPages:
             if not isinstance(rows, range) and end - first > len(rows):
                 starts = np.arange(pages.start, pages.stop + 1) * meta.page_rows
                 touched = pages.start + np.flatnonzero(np.diff(rows.searchsorted(starts)))
-                if len(touched) * _TOUCHED_SHARE >= len(whole):
+                if len(touched) * TOUCHED_SHARE >= len(whole):
                     pages = whole
                 elif len(rows) * _DENSE_SHARE < len(touched) * meta.page_rows:
                     return self._compact_rows(name, rows)

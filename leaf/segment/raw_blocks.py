@@ -69,7 +69,10 @@ class RawColumn:
         """For a column of list lengths, the number of elements before each page."""
         if meta and tag == LIST:
             self.starts = segment.lists[field_path(path)].starts[path]
-        self.key = (blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)) << BLOCK_BITS
+        number = blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)
+        # A dict finds an integer by its lowest bits, so these must differ between columns.
+        self.key = number << BLOCK_BITS | hash((number,)) & _PAGE_MASK
+        """XOR with the kind and the number of a block gives its cache key."""
         self.what = blocks.what(f"a block of column {name!r}")
         self.kind = pa.int64() if name == TEMPLATES else value_type(name)
         """The type in which the loops read it. Templates are read as their codes."""
@@ -110,7 +113,7 @@ def fetch(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]
     if len(addresses) > _FEW and 2 * len(distinct := dict.fromkeys(addresses)) <= len(addresses):
         known = dict(zip(distinct, fetch(columns, list(distinct)), strict=True))
         return list(map(known.__getitem__, addresses))
-    keys = [columns[one >> BLOCK_BITS].key | one & _BLOCK_MASK for one in addresses]
+    keys = [columns[one >> BLOCK_BITS].key ^ one & _BLOCK_MASK for one in addresses]
     blocks = columns[0].blocks
     found: list[bytes] = blocks.cache.get_all(keys)  # type: ignore[assignment]
     misses = found.count(None)  # type: ignore[arg-type]
@@ -118,15 +121,16 @@ def fetch(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]
     if not misses:
         return found
     pairs = list(zip(keys, found, strict=True))
-    loaded = _load({one.key: one for one in columns}, {key for key, one in pairs if one is None})
+    by_key = {one.key >> BLOCK_BITS: one for one in columns}
+    loaded = _load(by_key, {key for key, one in pairs if one is None})
     return [loaded[key] if one is None else one for key, one in pairs]
 
 
 def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes]:
     loaded, unread = {}, []
     for key in sorted(keys):
-        column, part, page = columns[key & ~_BLOCK_MASK], key >> PAGE_BITS & 15, key & _PAGE_MASK
-        meta = column.meta
+        column, part = columns[key >> BLOCK_BITS], key >> PAGE_BITS & 15
+        meta, page = column.meta, (key ^ column.key) & _PAGE_MASK
         if (
             meta is None
             or part == _NO_PART
@@ -147,7 +151,7 @@ def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes
         loaded[key] = b"" if data is None else next(payloads)
     evicts = may_evict()
     for kind, own in groupby(loaded.items(), lambda one: one[0] >> PAGE_BITS):
-        blocks = columns[kind << PAGE_BITS & ~_BLOCK_MASK].blocks
+        blocks = columns[kind >> BLOCK_BITS - PAGE_BITS].blocks
         entries = [(key, data, len(data) + _ENTRY_BYTES) for key, data in own]
         # A lookup reads a page of hashes in every segment, and few of them are needed again.
         is_needed = evicts and kind & 15 != HASH_PAGE

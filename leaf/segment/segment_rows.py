@@ -21,6 +21,7 @@ from leaf.format.shredding import member_type, table_of
 from leaf.format.skeletons import restored_rows, restored_without_columns
 from leaf.format.zonemap import Zones
 from leaf.remote.reading import CONTEXT
+from leaf.segment.columns import TOUCHED_SHARE
 from leaf.segment.raw_blocks import ZONE_FIELDS, RawColumn, fetch
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
@@ -38,7 +39,6 @@ _PAGES_MAX: Final = 1 << 11
 _TEXT_BYTES_MAX: Final = 64 << 20
 """These bound the memory of one read. Beyond them, each segment is read by itself."""
 _JSON_ROWS_MAX: Final = 1 << 10
-"""The JSON of more rows is read by segment, which caches it after it is restored."""
 _PICKED_MIN: Final = 64
 """With more rows in each segment, columns that are decoded already are not read again."""
 _DECODED_PER_PICKED: Final = 2
@@ -173,7 +173,7 @@ class SegmentRows:
                 numbers.append(own)
             elif not name.startswith("json:"):
                 strings.append(own)
-            elif self.rows_count <= _JSON_ROWS_MAX:
+            elif self._picks_json(own):
                 strings.append(own)
                 if fillers := [*dict.fromkeys(chain(*map(_FILLERS, own)))]:
                     skeletons[name] = fillers
@@ -184,6 +184,14 @@ class SegmentRows:
             for (name, fillers), one in zip(skeletons.items(), texts, strict=True):
                 known[name] = self._restored(one, fillers, announce)
         return known
+
+    def _picks_json(self, column: _Column) -> bool:
+        """False if the rows lie in many pages, which each segment then restores and caches."""
+        if self.rows_count > _JSON_ROWS_MAX:
+            return False
+        if self.rows_count <= _PICKED_MIN * len(column):
+            return True
+        return self.rows_count * TOUCHED_SHARE < sum(one.meta.pages for one in column if one.meta)
 
     def _restored(self, texts: pa.Array, fillers: Sequence[str], announce: Announce) -> pa.Array:
         """Fills in skeletons. Raises Malformed."""

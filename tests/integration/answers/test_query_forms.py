@@ -25,6 +25,7 @@ from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
 from leaf.compiled import page_loops
 from leaf.compiled.library import Library
+from leaf.format import mixed_templates
 from leaf.format.mixed_templates import MixedTemplates
 from leaf.query.scan import Scan
 from leaf.segment import member_choice
@@ -257,6 +258,7 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
         load(picking, lines, 1)
         scanning.execute("SET direct_lookup = false")
         for key in range(count := int(volume.size(60, 300))):
+            monkeypatch.setattr(mixed_templates, "PYTHON_ROWS_MAX", rng.choice([0, 100, 100]))
             where = f"k = 'k{key}' {rng.choice(['', 'AND id % 8 = 0', 'AND id < 1500'])}"
             sql = (
                 f"SELECT {rng.choice(SELECTED)} FROM {forms.EVENTS} WHERE {where} ORDER BY id DESC"

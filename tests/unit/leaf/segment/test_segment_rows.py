@@ -46,8 +46,9 @@ def some_rows(rng, segments, count):
     return [(one, np.sort(rng.sample(range(one.rows), min(count, one.rows)))) for one in segments]
 
 
-@pytest.mark.parametrize("count", [1, 8, 400])
-def test_json_equals_that_of_each_segment_in_any_order(segments, count):
+@pytest.mark.parametrize("count", [1, 8, 70])
+def test_json_equals_that_of_each_segment_in_any_order(segments, count, monkeypatch):
+    monkeypatch.setattr("leaf.format.skeletons._FEW_VALUES_MAX", 200)
     rng = random.Random(count)
     for _ in range(volume.cases(10)):
         rows = some_rows(rng, segments, count)
@@ -67,8 +68,8 @@ def test_one_row_reads_one_page_of_each_column(segments, monkeypatch):
 
 
 def test_the_caller_learns_how_many_members_will_be_read(segments):
-    counts, rows = [], SegmentRows.of([(segments[2], np.arange(100))])
-    lists = 100 - rows.values([NAME], counts.append)[NAME].null_count
+    counts, rows = [], SegmentRows.of([(segments[2], np.arange(60))])
+    lists = 60 - rows.values([NAME], counts.append)[NAME].null_count
     assert counts == [lists * 2 * 3]
 
 

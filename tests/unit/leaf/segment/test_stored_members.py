@@ -17,18 +17,25 @@ from alder import IndexSetting
 from alder.errors import AlderError, Reason
 from alder_common.catalog.members import ELEMENTS
 from alder_common.sql.spellings import spellings_of
+from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.format import keyspace, shredding
-from leaf.format.frame import payload_bytes
+from leaf.format.frame import framed, payload_bytes
 from leaf.format.meta_block import decode_meta
 from leaf.format.pages import encode_page
 from leaf.format.segment_meta import META_SUFFIX, PAGE, suffix
 from leaf.format.shredding import extract, path_of
 from leaf.format.skeletons import placeholder
+from leaf.scan.member_fetch import StructLists
+from leaf.scan.row_fetch import fetch_values
+from leaf.scan.row_values import ValueReader
+from leaf.scan.unsupported import Unsupported
 from leaf.segment import builder, member_choice, merge_job, merge_lists, stored_members
 from leaf.segment.read_counts import ReadCounts
+from leaf.segment.segment_rows import SegmentRows
 from leaf.shard import merge_choice
 from leaf.snapshot import tail_members
 from leaf.snapshot.memtable import MemtableChunk, appended
+from leaf.snapshot.selection import MemberColumn
 
 E = "f" + ELEMENTS
 SKU = f"string:{E}.sku"
@@ -276,3 +283,35 @@ def test_a_damaged_member_is_reported(segments, rows, page):
     with pytest.raises(AlderError) as caught:
         segment.column("_doc", rows)
     assert caught.value.reason is Reason.CORRUPT
+
+
+@pytest.mark.usefixtures("with_page_loops")
+@pytest.mark.parametrize("name", [f"int:{E}.qty", "list:f", "json:f"])
+@pytest.mark.parametrize("page", [b"\x04" * 20, framed(b"\0\0\0\0\x0a\x09")])
+def test_damage_is_reported_for_the_candidates_of_a_search(segments, name, page):
+    segment = segments.sealed(carts(10))
+    key = suffix(segment.stored_meta.columns[name].number, PAGE)
+    batch = segments.store.batch()
+    batch.put(keyspace.COLUMNS, keyspace.number_key(segment.number) + key, page)
+    segments.store.write(batch)
+    reader = ValueReader(None, {}, False, Cancellation())
+    with pytest.raises(AlderError) as caught:
+        fetch_values(SegmentRows.of([(segment, np.array([1]))]), ["json:f"], reader)
+    assert caught.value.reason is Reason.CORRUPT
+
+
+@pytest.mark.usefixtures("with_page_loops")
+def test_few_members_are_read_on_the_event_loop_and_too_many_by_a_scan(segments, monkeypatch):
+    found = [(segments.sealed(carts(10)), np.arange(10))]
+    lists = StructLists(MemberColumn("list", "f", (("q", MemberColumn("int", f"{E}.qty")),)))
+    brief = ValueReader(None, {}, False, Cancellation(brief=True))
+    texts = fetch_values(SegmentRows.of(found), ["json:f"], brief)["json:f"].to_pylist()
+    assert texts == [None if text == "[]" else text for text in carts(10)]
+    expected = [[{"q": item["qty"]} for item in json.loads(text)] for text in carts(10)]
+    assert lists.read(SegmentRows.of(found), None, brief).to_pylist() == expected
+    monkeypatch.setattr("leaf.scan.row_fetch.BRIEF_VALUES", 15)
+    with pytest.raises(NeedsThread):
+        fetch_values(SegmentRows.of(found), ["json:f"], brief)
+    monkeypatch.setattr("leaf.segment.segment_rows._VALUES_MAX", 15)
+    with pytest.raises(Unsupported):
+        lists.read(SegmentRows.of(found), None, brief)
