@@ -189,15 +189,11 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
 
 def _search(run: _Run, step: Step) -> None:
     lookup = PointLookup(run.prepared, run.reader, step.rows_max)
-    try:
-        if not lookup.search(run.shards):
-            run.notes.pop()
-            return
-    except Unsupported as refusal:
-        known = f", at least {lookup.estimate}" if lookup.estimate else ""
-        raise Unsupported(f"{refusal}{known}") from None
-    run.lookup = lookup
-    run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
+    if lookup.search(run.shards):
+        run.lookup = lookup
+        run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
+    else:
+        run.notes.pop()  # There is nothing for it to search, as in most small collections.
 
 
 def _top_n(run: _Run, _: Step) -> None:

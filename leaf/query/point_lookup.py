@@ -86,7 +86,9 @@ class PointLookup:
         if found is None or not (accepts_many or sum(map(len, found.values())) <= FEW_ROWS_MAX):
             self._searches = ()
             prepared.has_many_rows |= self.estimate > FEW_ROWS_MAX
-            raise Unsupported(_TOO_MANY)
+            if self.estimate:
+                raise Unsupported(f"the most selective index has at least {self.estimate} rows")
+            raise Unsupported(_TOO_MANY if prepared.has_many_rows else "no term or hash index fits")
         self._is_sorted = bool(column)
         for shard in shards:
             shard.found = found.get(shard, NO_ROWS)

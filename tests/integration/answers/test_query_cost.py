@@ -14,6 +14,8 @@ from scanned_tables import ROWS, counting, lowered_limits, reference, serving
 from aggregator.engine import engine
 from aggregator.gather import key_filters
 from leaf.calls.fragment import FragmentCalls
+from leaf.compiled import page_loops
+from leaf.compiled.library import Library
 from leaf.kernels import filters, partials
 from leaf.query.kernel_choice import Choice
 from leaf.scan.row_values import ValueReader
@@ -76,7 +78,8 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
 @pytest.mark.parametrize(
     ("sql", "operators"),
     [
-        ("SELECT note FROM events WHERE id = 7", ["direct lookup"]),
+        ("SELECT note FROM events WHERE id = 7", ["index search skipped", "direct lookup"]),
+        ("SELECT id FROM events WHERE small = 3", ["index search", "direct lookup"]),
         ("SELECT kind, sum(small) FROM events GROUP BY 1", ["kernels"]),
         ("SELECT max(odd) FROM events", ["kernels skipped", "handover"]),
         ("SELECT id, price FROM events ORDER BY note LIMIT 3", ["top-N", "direct lookup"]),
@@ -91,7 +94,10 @@ def test_a_selective_join_makes_few_calls_and_decodes_few_pages(loaded, truth):
         ),
     ],
 )
-def test_explain_names_the_operators_that_run(loaded, truth, sql, operators):
+def test_explain_names_the_operators_that_run(loaded, truth, sql, operators, monkeypatch):
+    monkeypatch.setattr(page_loops, "LIBRARY", Library())
+    page_loops.LIBRARY.load()
+
     def listed(command):
         lines = server.execute(f"{command} {sql}").fetchall()
         return re.findall(r"─ operator ([^:]+): \w", str(lines))
