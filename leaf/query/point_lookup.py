@@ -88,7 +88,7 @@ class PointLookup:
             prepared.has_many_rows |= self.estimate > FEW_ROWS_MAX
             if self.estimate:
                 raise Unsupported(f"the most selective index has at least {self.estimate} rows")
-            raise Unsupported(_TOO_MANY if prepared.has_many_rows else "no term or hash index fits")
+            raise Unsupported(_TOO_MANY if prepared.has_many_rows else "no index has the values")
         self._is_sorted = bool(column)
         for shard in shards:
             shard.found = found.get(shard, NO_ROWS)

@@ -186,12 +186,13 @@ class Search:
         if others := {
             at for own in columns for at, one in enumerate(own) if one.index not in _SEARCHED
         }:
-            if len(others) == len(places):
+            # Only a sorted index is sure to leave few rows, and it counts them without a read.
+            is_sorted = any(one.index is Index.SORTED for own in columns for one in own)
+            if len(others) == len(places) and (counts or not is_sorted):
                 raise _GivenUp
-            # Such segments are few, and mostly small.
             indexed = [place for at, place in enumerate(places) if at not in others]
             rest = self._one_by_one([places[at] for at in sorted(others)])
-            return self._wave(indexed, inf, counts)[0] + rest, len(places)
+            return (self._wave(indexed, inf, counts)[0] + rest if indexed else rest), len(places)
         found = [
             Equality(own, [*{*one.values}])
             for own, one in zip(columns, self._equalities, strict=True)
@@ -252,22 +253,27 @@ class Search:
 
     def _one_by_one(self, places: Sequence[int]) -> SegmentRows:
         """The rows of segments in which an equality has another kind of index, or none."""
-        shard, found = self._shard, []
+        shard, found, is_exact = self._shard, [], True
         shard.cancellation.may_take_long()
         for place in places:
             segment = shard.view.segments[place]
             candidates = shard.filter.of_segment(segment)
+            self._candidates += candidates.count
+            self.estimate = max(self.estimate, self._candidates)
             if candidates.count > self._rows_left:
                 raise _GivenUp
-            selected = shard.filter.matching(shard.task_at(place).selected)[0]
+            self._paths += candidates.paths
+            self._searched, self._with_rows = self._searched + 1, self._with_rows + 1
+            if not candidates.count:
+                self._with_rows -= 1
+                continue
+            selected, exact = shard.filter.matching(shard.task_at(place).selected)
             if selected.rows_count > self._rows_left:
                 raise _GivenUp
             self._rows_left -= selected.rows_count
-            self._candidates += candidates.count
-            self._paths += candidates.paths
-            self._searched, self._with_rows = self._searched + 1, self._with_rows + 1
+            is_exact &= exact
             found.append((segment, selected.numbers()))
-        return self._checked(SegmentRows.of(found), self._checks)
+        return self._checked(SegmentRows.of(found), () if is_exact else self._checks)
 
     def _checked(self, rows: SegmentRows, checks: Sequence[ValueCheck]) -> SegmentRows:
         """The rows that pass some checks. No value is read for a range that zone maps decide."""

@@ -134,6 +134,20 @@ def test_duckdb_sees_only_the_candidates_and_runs_once(asked, monkeypatch):
         assert max(attached, default=0) < 50, sql
 
 
+def test_a_sorted_index_gives_the_candidates_too(tmp_path, monkeypatch):
+    scans = calls_of(monkeypatch, Scan, "__init__")
+    with asked_shard(tmp_path) as asked:
+        for first in (0, 30_000):
+            numbers = range(first, first + 30_000)
+            asked.push([{"n": n, "big": n * 7919 % 20_011} for n in numbers], seal=True)
+        expected = [(one["n"],) for one in asked.rows if one["big"] == 77 and one["n"] % 5]
+        assert asked.ask("select n from c where big = 77 and n % 5 > 0 order by n") == expected
+        assert asked.scan.access_paths == ["sorted values(big)"]
+        assert asked.scan.operators[0].startswith("index search:")
+        assert expected
+        assert not scans
+
+
 def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, monkeypatch):
     rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "in_order")
     monkeypatch.setattr(row_values, "PARALLEL_ROWS_MIN", 1)
