@@ -101,5 +101,6 @@ class Stream(Peer, Protocol):
 
 
 def tree_bytes(folder: Path) -> int:
-    """Bytes that the files below a folder occupy on the disk."""
-    return sum(path.stat().st_blocks * 512 for path in folder.rglob("*") if path.is_file())
+    """Bytes that the files below a folder occupy on the disk. Hard links count once."""
+    files = (path.stat() for path in folder.rglob("*") if path.is_file())
+    return sum({one.st_ino: one.st_blocks * 512 for one in files}.values())
