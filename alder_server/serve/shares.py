@@ -27,6 +27,7 @@ TAILERS_DEFAULT_MAX: Final = 3
 """All tailers push to the one writer process, so more of them would wait for each other."""
 _CORES_PER_TAILER: Final = 3
 _BYTES_PER_QUERY_PROCESS: Final = 1 << 30
+_BYTES_FOR_TWO_PROCESSES: Final = 4 << 30
 _BYTES_PER_TAILER: Final = 8 << 30
 WRITER_CACHE_DIVISOR: Final = 16
 """The caches of the writer process are this many times smaller than those of the query processes.
@@ -49,11 +50,13 @@ def default_query_processes(memory_bytes: int = 0) -> int:
 def query_processes_for(cores: int, memory_bytes: int = sys.maxsize) -> int:
     """Returns how many query processes to run with this many cores and this memory budget.
 
-    It allows two cores for ingestion and two for each query process. Even a small machine gets one
-    query process, so that queries don't compete with ingestion for the interpreter lock.
+    A large machine has two cores for ingestion and two for each query process. A small one gets two
+    processes if it has the memory, because short queries keep an interpreter on one core. It always
+    gets one, so that queries don't compete with ingestion for the interpreter lock.
     """
     fitting = min(cores // 2 - 1, memory_bytes // _BYTES_PER_QUERY_PROCESS)
-    return max(1, min(fitting, PROCESSES_DEFAULT_MAX))
+    least = 2 if cores >= 2 and memory_bytes >= _BYTES_FOR_TWO_PROCESSES else 1
+    return max(least, min(fitting, PROCESSES_DEFAULT_MAX))
 
 
 def tailer_processes_for(cores: int, memory_bytes: int) -> int:

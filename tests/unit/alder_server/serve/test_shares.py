@@ -48,12 +48,13 @@ def queries_bytes(settings, leaves):
 
 
 def test_the_default_grows_with_the_cores():
-    counts = [query_processes_for(cores) for cores in (0, 1, 3, 4, 6, 8, 10, 64)]
-    assert counts == [1, 1, 1, 1, 2, 3, 4, 4]
+    counts = [query_processes_for(cores) for cores in (0, 1, 2, 4, 6, 8, 10, 64)]
+    assert counts == [1, 1, 2, 2, 2, 3, 4, 4]
 
 
 def test_the_defaults_are_limited_by_the_memory():
     assert [query_processes_for(64, size) for size in (GIB // 2, 2 * GIB, 64 * GIB)] == [1, 2, 4]
+    assert [query_processes_for(2, size * GIB) for size in (3, 4, 64)] == [1, 2, 2]
     assert [tailer_processes_for(cores, 64 * GIB) for cores in (2, 12, 16, 64)] == [0, 0, 2, 3]
     assert tailer_processes_for(64, 12 * GIB) == 1
 
@@ -62,7 +63,7 @@ def test_only_linux_has_query_processes_by_default(monkeypatch):
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: range(2), raising=False)
     for platform, count in (("linux", 1), ("darwin", 0)):
         monkeypatch.setattr("sys.platform", platform)
-        assert default_query_processes() == count
+        assert default_query_processes(2 * GIB) == count
 
 
 def test_budgets_are_divided_and_limits_of_a_query_are_not():
