@@ -121,7 +121,9 @@ class PreparedConnection:
         )
         self._last_relation: Relation | None = None
         self._seen: deque[int] = deque(maxlen=_RELATIONS_MAX)
-        self._statements: LruCache[Hashable, _Statement] = LruCache(_RELATIONS_MAX)
+        self._statements: LruCache[Hashable, _Statement] = LruCache(
+            _RELATIONS_MAX, Cache.PREPARED_STATEMENTS
+        )
 
     def set_zone(self, zone: str) -> None:
         """Sets the time zone of the next statements; "" is UTC."""

@@ -172,6 +172,7 @@ class Cache(StrEnum):
     SPELLINGS = "spellings"
     TAIL_LISTS = "tail lists"
     RELATIONS = "relations"
+    PREPARED_STATEMENTS = "prepared statements"
     LOG_BLOCKS = "log blocks"
     BATCHES = "batches"
     CATALOG_QUERIES = "catalog queries"

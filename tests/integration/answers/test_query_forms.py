@@ -184,9 +184,7 @@ def test_a_form_needs_at_most_one_statement_which_is_planned_once(tmp_path, monk
                 statements.clear()
                 clients.run(PROTOCOLS[0], calls.draw(form, tenant))
             needed[form.describe()] = statements.copy()
-    assert all(len(own) <= 1 for own in needed.values()), needed
-    planned = [name for name, own in needed.items() if own not in ([], ["_execute"])]
-    assert all("list functions" in name for name in planned), planned
+    assert {name: own for name, own in needed.items() if own not in ([], ["_execute"])} == {}
     for name in ("two scalars", "objects", "list", "*", "_doc", "pages", "totals", "tenant view"):
         assert needed[name] == [], name
 

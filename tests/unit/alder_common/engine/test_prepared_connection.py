@@ -1,5 +1,7 @@
 """A reused connection gives each statement its own rows, types and time zone."""
 
+from concurrent.futures import ThreadPoolExecutor, wait
+
 import duckdb
 import pyarrow as pa
 import pytest
@@ -126,3 +128,14 @@ def test_kept_plans_are_bounded_and_can_be_freed(prepared, keeps_plans, monkeypa
     monkeypatch.setattr(prepared_connection, "KEPT_RUN_S_MAX", -1)
     assert run_twice(prepared, "SELECT x + 79 FROM t") == [80]
     assert not prepared.free_statements()
+
+
+def test_an_interrupted_statement_is_not_run_again_as_a_relation(prepared):
+    prepared.attach("t", pa.table({"x": [1]}))
+    sql = "SELECT sum(x + range) FROM t, range(50_000_000_000)"
+    assert prepared.run_prepared(sql, {}) is None
+    with ThreadPoolExecutor(1) as threads:
+        running = threads.submit(prepared.run_prepared, sql, {})
+        while not wait([running], 0.05).done:
+            prepared.duckdb.interrupt()
+    assert isinstance(running.exception(), duckdb.InterruptException)
