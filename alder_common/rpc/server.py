@@ -75,14 +75,20 @@ class Server:
         shared_port: bool = False,
         authenticate: Authenticate | None = None,
         tls: TlsFiles | None = None,
+        reconnect_ms: int = 0,
     ) -> None:
-        """If ``shared_port`` is True, several processes can accept connections on the same port."""
+        """If ``shared_port`` is True, several processes can accept connections on the same port.
+
+        With ``reconnect_ms``, a connection of that age gets a GOAWAY: its calls continue without a
+        time limit, and the client opens a new connection for further calls.
+        """
         options = (
             *SERVER_OPTIONS,
             ("grpc.server_handshake_timeout_ms", HANDSHAKE_MS_MAX),
             ("grpc.max_connection_idle_ms", IDLE_MS_MAX),
             ("grpc.max_allowed_incoming_connections", _connections_max()),
             ("grpc.so_reuseport", int(shared_port)),
+            *([("grpc.max_connection_age_ms", reconnect_ms)] if reconnect_ms else []),
         )
         self._server = grpc.aio.server(options=options)
         self._health = health_aio.HealthServicer()

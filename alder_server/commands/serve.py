@@ -22,6 +22,7 @@ from alder_server.serve.separated import run_separated
 from alder_server.serve.shares import (
     default_query_processes,
     server_budget,
+    starts_on_demand,
     tailer_processes_for,
     within_budget,
 )
@@ -121,6 +122,7 @@ def serve(
             )
         check_ports(listen, metrics_port or 0)
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
+        is_default = query_processes is None
         if query_processes is None:
             query_processes = default_query_processes(settings.memory_bytes)
         if (tailer_processes or append_port) and not query_processes:
@@ -139,6 +141,7 @@ def serve(
                 server, tailer_processes=tailer_processes, append_port=append_port or 0
             )
             if query_processes:
-                run_separated(server, query_processes)
+                on_demand = is_default and starts_on_demand(budget.cores, query_processes)
+                run_separated(server, query_processes, on_demand)
             else:
                 run_until_signal(partial(standalone, server), server.warnings)

@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Final, ParamSpec, Protocol, TypeVar
 
@@ -17,6 +17,12 @@ P = ParamSpec("P")
 T = TypeVar("T")
 TIMEOUT_S: Final = 30.0
 """The timeout for all service calls other than queries."""
+CROWDED_CONNECTIONS: Final = 3
+"""With this many open connections, a gateway awaits ``start_sibling`` before it accepts more.
+
+Its connections can't move to another process later, when the load begins.
+"""
+StartSibling = Callable[[], Awaitable[None]]
 _INLINE_BYTES_MAX: Final = 4 << 10
 
 
@@ -53,7 +59,8 @@ class Backend:
     SSL context with the newest certificate. ``unguarded_query`` is the query service without
     privilege checks. It is for PostgreSQL cancel requests, which carry a session's secret key but
     no credentials, and for waiting until an append is visible. ``follower`` has the unfiltered
-    catalog. ``allowed_hosts`` is the setting of that name in ``[auth]``.
+    catalog. ``allowed_hosts`` is the setting of that name in ``[auth]``. ``start_sibling`` starts
+    the second query process, on a server that does so on demand.
     """
 
     query: QueryService
@@ -67,6 +74,7 @@ class Backend:
     allowed_hosts: str = ""
     index_rules: IndexRules = field(default_factory=IndexRules)
     batches: SharedBatches = field(default_factory=SharedBatches)
+    start_sibling: StartSibling | None = None
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:

@@ -22,7 +22,7 @@ from alder.v1 import log_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import QueryService
 from alder_common.sql.postgres_dialect import DATABASE
-from alder_server.gateways.backend import Backend
+from alder_server.gateways.backend import Backend, StartSibling
 from alder_server.gateways.otlp import export as otlp
 from alder_server.index_rules import IndexRules, daily_index_hints
 from alder_server.nodes.controller_states import ControllerStates
@@ -32,6 +32,8 @@ from alder_server.nodes.security import UNPROTECTED, Security, Services
 logger = logging.getLogger(__name__)
 PG_PORT_DEFAULT: Final = 5433
 PG_PORT_VARIABLE: Final = "ALDER_PG_PORT"
+RECONNECT_MS: Final = 3_000
+"""The age at which half of the gRPC connections reconnect. A sibling starts in less time."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,10 +101,12 @@ async def serve_users(
     settings: AggregatorSettings,
     shared_port: bool = False,
     route: log_pb2.AppendRoute | None = None,
+    start_sibling: StartSibling | None = None,
 ) -> str:
     """Serves ``services`` over gRPC and the enabled gateways, with access control if configured.
 
     Returns the gRPC address. ``route`` says where local clients can reach the log directly.
+    ``start_sibling`` is given if the second query process starts on demand.
     """
     guarded: Any = security.services(services)
     tls = security.channels.tls
@@ -117,15 +121,20 @@ async def serve_users(
         unguarded_query=cast(QueryService, services[QUERY]),
         login=security.guard,
         tls=tls.server_context if tls else None,
+        start_sibling=start_sibling,
     )
     for name, listener in (("postgres", listeners.postgres), ("http", listeners.http)):
         if listener:  # Import only enabled gateways, to save startup time and memory.
             await import_module(f"alder_server.gateways.{name}.server").serve(
                 stack, backend, listener
             )
-    server = security.server(shared_port)
-    otlp.add_services(server, backend)
-    address = await serve(stack, listen, guarded, server, route)
+    # The connections whose load starts a sibling must be able to move there. Stopping a gRPC server
+    # would cancel the calls on their way to it, and an age limit can't be set later. So a second
+    # server with an age limit shares the port. A client reconnects until it gets one without.
+    for reconnect_ms in (0, RECONNECT_MS) if start_sibling else (0,):
+        server = security.server(shared_port, reconnect_ms)
+        otlp.add_services(server, backend)
+        address = await serve(stack, listen, guarded, server, route)
     # Subscriptions end first, or the servers would wait for them in vain.
     stack.push_async_callback(cast(Any, services[QUERY]).subscriptions.close)
     return address

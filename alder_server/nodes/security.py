@@ -55,14 +55,13 @@ class Security:
         """Wraps services so that each call's privileges are checked, if authentication is on."""
         return self.guard.services(services) if self.guard else services
 
-    def server(self, shared_port: bool = False) -> Server:
+    def server(self, shared_port: bool = False, reconnect_ms: int = 0) -> Server:
         """Creates a gRPC server that authenticates callers.
 
         The server does not check privileges; wrap its services with :meth:`services` for that.
         """
-        return Server(
-            shared_port, self.guard.authenticate if self.guard else None, self.channels.tls
-        )
+        authenticate = self.guard.authenticate if self.guard else None
+        return Server(shared_port, authenticate, self.channels.tls, reconnect_ms)
 
     def without_tls(self) -> "Security":
         """Returns a copy without TLS, for the Unix sockets between the processes of one server."""

@@ -36,6 +36,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.watched_process import watch_process
+from alder_server.serve.demand import Demand
 from alder_server.serve.siblings import (
     APPENDS,
     LOG_PROCESS,
@@ -65,6 +66,8 @@ async def query_process(
         siblings.channel(stack, LOG_PROCESS, security.without_tls().channels) for _ in range(2)
     )
     catalog = wrapped(clients.catalog_client(channel), calling_log)
+    # From now on, changes of privileges wait for this process. It reads earlier ones as it starts.
+    siblings.revisions.raise_to(number - 1, 1)
     follower = await follow(stack, catalog)
     security.follow(follower)
     if security.guard:
@@ -101,7 +104,10 @@ async def query_process(
         stack, settings.aggregator, security, control, follower, directory, spill, siblings=others
     )
     await serve(stack, siblings.address(name), {QUERY: aggregator})
-    queries = CaughtUp(aggregator, leaves, follower, siblings.watermark, siblings.catalog, number)
+    demand = siblings.demand
+    queries = CaughtUp(
+        aggregator, leaves, follower, siblings.watermark, siblings.catalog, number, demand
+    )
     services = {
         QUERY: WithWarnings(queries, server.warnings, follower),
         PROOF: aggregator.prover,
@@ -118,7 +124,10 @@ async def query_process(
         settings.aggregator,
         shared_port=True,
         route=_append_route(server, siblings),
+        start_sibling=demand.start_sibling if demand else None,
     )
+    if demand and number > 1:
+        demand.report_started()
     return name
 
 
@@ -152,6 +161,7 @@ class CaughtUp:
     watermark: Watermark
     catalog: Watermark
     process: int
+    demand: Demand | None = None
 
     def __getattr__(self, method: str) -> Any:
         return getattr(self.aggregator, method)
@@ -163,6 +173,8 @@ class CaughtUp:
 
         If catching up failed, the result's trailer reports how stale the data is.
         """
+        if self.demand:
+            self.demand.note_query()
         await self._catch_up()
         stale_us = round(self.leaves.subscriber.stale_s * 1e6)
         async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:

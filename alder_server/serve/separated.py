@@ -16,6 +16,7 @@ from alder_common.logs.repeats import ALWAYS
 from alder_common.rpc.server import address_taken
 from alder_server.nodes.process import say_ready
 from alder_server.nodes.watched_process import offences_file
+from alder_server.serve.demand import Demand
 from alder_server.serve.log_process import log_process
 from alder_server.serve.query_process import query_process
 from alder_server.serve.shares import share_of, writer_share
@@ -29,12 +30,16 @@ from leaf.following.watermark import Watermark
 logger = logging.getLogger(__name__)
 
 
-def run_separated(server: Standalone, processes: int) -> None:
-    """Runs a server with the given number of query processes until SIGTERM or SIGINT."""
+def run_separated(server: Standalone, processes: int, on_demand: bool = False) -> None:
+    """Runs a server with the given number of query processes until SIGTERM or SIGINT.
+
+    With ``on_demand``, the second of two query processes starts when several clients need it.
+    """
     with (
         _reserved(server.listen) as listen,
         closing(SocketDirectory()) as sockets,
         closing(Supervisor()) as supervisor,
+        closing(Demand()) as demand,
     ):
         if sys.platform == "linux":
             offences_file()
@@ -43,7 +48,7 @@ def run_separated(server: Standalone, processes: int) -> None:
         writer = replace(server, settings=writer_share(whole, processes, server.leaves))
         names = [f"query-{number}" for number in range(1, processes + 1)]
         counters = Watermark(processes + 1), Watermark(processes), Watermark(1)
-        siblings = Siblings(sockets.path, names, *counters)
+        siblings = Siblings(sockets.path, names, *counters, demand if on_demand else None)
         log_number = processes + 1
         supervisor.start([Child(log_number, LOG_PROCESS, partial(log_process, server, siblings))])
         supervisor.start([Child(0, WRITER, partial(writer_process, writer, siblings))])
@@ -57,6 +62,8 @@ def run_separated(server: Standalone, processes: int) -> None:
             for number, name in enumerate(names, 1)
         ]
         supervisor.start(tailers)
+        if on_demand:
+            supervisor.start_later(queries.pop(), demand.requested)
         supervisor.start(queries)
         say_ready(server.warnings, server.ready_line(listen))
         while not supervisor.run_until_signal(sockets.is_intact):

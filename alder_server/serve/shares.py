@@ -59,6 +59,14 @@ def query_processes_for(cores: int, memory_bytes: int = sys.maxsize) -> int:
     return max(least, min(fitting, PROCESSES_DEFAULT_MAX))
 
 
+def starts_on_demand(cores: int, processes: int) -> bool:
+    """True if the second of the default query processes should start only when it is needed.
+
+    That is so on a small machine, where it has no cores of its own.
+    """
+    return processes == 2 and cores // 2 - 1 < processes
+
+
 def tailer_processes_for(cores: int, memory_bytes: int) -> int:
     """Returns how many further tailers to run, on the cores that query processes leave free."""
     free_cores = cores - 2 * (1 + PROCESSES_DEFAULT_MAX)

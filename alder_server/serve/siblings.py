@@ -19,6 +19,7 @@ from alder_common.cluster.membership import Directory
 from alder_common.rpc import clients
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.wrapping import Around
+from alder_server.serve.demand import Demand
 from leaf.following.watermark import Watermark
 
 LOG_PROCESS: Final = "log"
@@ -49,6 +50,8 @@ class Siblings:
     """The catalog revision that each query process has reached, if authentication is on."""
     catalog: Watermark
     """The newest catalog revision that the log process may have shown to a client."""
+    demand: Demand | None = None
+    """Set if the second query process starts on demand."""
 
     def address(self, name: str) -> str:
         """Returns the Unix socket address on which a process or node accepts internal calls."""

@@ -94,6 +94,7 @@ class Supervisor:
 
     def __init__(self) -> None:
         self._groups: list[Sequence[Child]] = []
+        self._later: dict[socket.socket, Child] = {}
         self._signalled, self._signalling = socket.socketpair()
         self._signalling.setblocking(False)
         signal.set_wakeup_fd(self._signalling.fileno())
@@ -111,18 +112,29 @@ class Supervisor:
             child.wait_until_ready()
             child.log_process_id()
 
+    def start_later(self, child: Child, requested: socket.socket) -> None:
+        """Makes the child start and join the last group when ``requested`` becomes readable."""
+        self._later[requested] = child
+
     def run_until_signal(self, may_continue: Callable[[], bool] = lambda: True) -> bool:
         """Restarts any child process that exits, until SIGTERM or SIGINT arrives.
 
         Returns False as soon as ``may_continue`` does, which is asked regularly.
         """
-        children = [child for group in self._groups for child in group]
         while True:
-            ended = wait([self._signalled, *(one.process.sentinel for one in children)], CHECK_S)
+            children = [child for group in self._groups for child in group]
+            sentinels = [one.process.sentinel for one in children]
+            ended = wait([self._signalled, *self._later, *sentinels], CHECK_S)
             if self._signalled in ended:
                 return True
             if not may_continue():
                 return False
+            for requested in [one for one in self._later if one in ended]:
+                ended.remove(requested)
+                child = self._later.pop(requested)
+                child.start()
+                child.log_process_id()
+                self._groups[-1] = [*self._groups[-1], child]
             if not ended:
                 continue
             child = min(

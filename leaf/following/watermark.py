@@ -24,8 +24,8 @@ class Watermark:
         self._versions[process] = max(self._versions[process], version)
 
     def all_have(self, version: int) -> bool:
-        """True if every process has recorded this version or a higher one."""
-        return min(self._versions) >= version
+        """True if every process that has recorded any version has this one or a higher one."""
+        return all(recorded >= version for recorded in self._versions if recorded)
 
     @property
     def version(self) -> int:

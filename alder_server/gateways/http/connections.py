@@ -18,7 +18,7 @@ from starlette.types import ASGIApp
 
 from alder.errors import AlderError, Reason
 from alder_common.tasks.supervisor import keep_running
-from alder_server.gateways.backend import common_name
+from alder_server.gateways.backend import CROWDED_CONNECTIONS, StartSibling, common_name
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.http.errors import raw_response
 from alder_server.gateways.http.protocol import HEAD_BYTES_MAX, HttpProtocol
@@ -46,8 +46,13 @@ class Connections:
     """
 
     def __init__(
-        self, app: ASGIApp, tls: Callable[[], ssl.SSLContext] | None, listener: socket.socket
+        self,
+        app: ASGIApp,
+        tls: Callable[[], ssl.SSLContext] | None,
+        listener: socket.socket,
+        start_sibling: StartSibling | None = None,
     ) -> None:
+        self._start_sibling = start_sibling
         self._tls = tls
         self._app = app
         self._requests: set[asyncio.Task[None]] = set()
@@ -125,6 +130,8 @@ class Connections:
 
     async def _accept(self, listener: socket.socket) -> None:
         while True:
+            if self._start_sibling and len(self._open) >= CROWDED_CONNECTIONS:
+                await self._start_sibling()
             await _readable(listener)
             try:
                 self._add(listener.accept()[0])

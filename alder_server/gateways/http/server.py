@@ -12,5 +12,5 @@ async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket
     from alder_server.gateways.http.app import App
     from alder_server.gateways.http.connections import Connections
 
-    connections = Connections(App(backend), backend.tls, listener)
+    connections = Connections(App(backend), backend.tls, listener, backend.start_sibling)
     stack.push_async_callback(connections.close)

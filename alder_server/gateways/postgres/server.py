@@ -6,7 +6,7 @@ import importlib
 import logging
 import secrets
 import socket
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, closing, suppress
 from typing import TYPE_CHECKING, Final
 
 from pygwire import messages
@@ -15,7 +15,7 @@ from alder.auth.model import NO_CREDENTIALS
 from alder.errors import AlderError
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import CALLER, CREDENTIALS
-from alder_server.gateways.backend import Backend
+from alder_server.gateways.backend import CROWDED_CONNECTIONS, Backend, StartSibling
 from alder_server.gateways.postgres import startup
 from alder_server.gateways.postgres.errors import Fatal, PgError, State, translated
 from alder_server.gateways.postgres.wire import Wire
@@ -51,9 +51,11 @@ async def serve(stack: AsyncExitStack, backend: Backend, listener: socket.socket
             listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
     gateway = _Gateway(backend)
     stack.push_async_callback(gateway.close)
-    loop = asyncio.get_running_loop()
-    server = await loop.create_server(lambda: Wire(gateway.serve), sock=listener, backlog=_BACKLOG)
-    stack.callback(server.close)
+    if backend.start_sibling:
+        accepting = gateway.accept_with_pause(listener, backend.start_sibling)
+        stack.callback(asyncio.create_task(accepting).cancel)
+    else:
+        stack.callback((await gateway.accept(listener)).close)
 
 
 class _Gateway:
@@ -66,6 +68,19 @@ class _Gateway:
         self._sessions: dict[str, Session] = {}
         self._clients: dict[Wire, tuple[str, Silence]] = {}
         self._catalog: SystemCatalog | None = None
+        self._crowded = asyncio.Event()
+
+    async def accept(self, listener: socket.socket) -> asyncio.Server:
+        loop = asyncio.get_running_loop()
+        return await loop.create_server(lambda: Wire(self.serve), sock=listener, backlog=_BACKLOG)
+
+    async def accept_with_pause(self, listener: socket.socket, start_sibling: StartSibling) -> None:
+        """Accepts connections, but leaves them in the socket's queue while the sibling starts."""
+        with closing(await self.accept(listener.dup())):
+            await self._crowded.wait()
+        await start_sibling()
+        with closing(await self.accept(listener)):
+            await asyncio.Future()
 
     async def close(self) -> None:
         for wire in self._wires:
@@ -77,6 +92,8 @@ class _Gateway:
 
     async def serve(self, wire: Wire) -> None:
         self._wires.add(wire)
+        if len(self._wires) >= CROWDED_CONNECTIONS:
+            self._crowded.set()
         try:
             host, port, *_ = wire.transport.get_extra_info("peername") or ("", 0)
             CALLER.set(f"ipv6:[{host}]:{port}" if ":" in host else f"ipv4:{host}:{port}")

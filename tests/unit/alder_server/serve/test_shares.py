@@ -16,6 +16,7 @@ from alder_server.serve.shares import (
     query_processes_for,
     server_budget,
     share_of,
+    starts_on_demand,
     tailer_processes_for,
     within_budget,
     writer_share,
@@ -57,6 +58,11 @@ def test_the_defaults_are_limited_by_the_memory():
     assert [query_processes_for(2, size * GIB) for size in (3, 4, 64)] == [1, 2, 2]
     assert [tailer_processes_for(cores, 64 * GIB) for cores in (2, 12, 16, 64)] == [0, 0, 2, 3]
     assert tailer_processes_for(64, 12 * GIB) == 1
+
+
+def test_only_a_small_machine_starts_a_process_on_demand():
+    found = [cores for cores in range(12) if starts_on_demand(cores, query_processes_for(cores))]
+    assert found == [2, 3, 4, 5]
 
 
 def test_only_linux_has_query_processes_by_default(monkeypatch):
