@@ -8,7 +8,6 @@ numbers instead, because the planner adds them up and puts them into integer fie
 """
 
 import re
-import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import fields, is_dataclass
 from operator import attrgetter, itemgetter
@@ -21,20 +20,24 @@ from aggregator.planning.prepared_sql import with_parameters
 from aggregator.planning.shapes import Role
 from aggregator.reads.plan import Plan
 from aggregator.statement import placeholders, search_marks, words
-from aggregator.statement.placeholders import ROWS_MAX, Fillings, Placeholder, ValuesNeeded
+from aggregator.statement.placeholders import (
+    LIMIT_MARK,
+    OFFSET_MARK,
+    Fillings,
+    Placeholder,
+    ValuesNeeded,
+)
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Expression, Node, Query
 
-_LIMIT: Final = ROWS_MAX // 2 + secrets.randbelow(ROWS_MAX // 2)
-_OFFSET: Final = ROWS_MAX // 4 + secrets.randbelow(ROWS_MAX // 4)
 ROW_COUNT_MARKS: Final[Mapping[Role, Expression]] = {
-    Role.LIMIT: tree.integer(_LIMIT),
-    Role.OFFSET: tree.integer(_OFFSET),
+    Role.LIMIT: tree.integer(LIMIT_MARK),
+    Role.OFFSET: tree.integer(OFFSET_MARK),
 }
 _SUMMANDS: Final = {
-    _LIMIT: {Role.LIMIT},
-    _OFFSET: {Role.OFFSET},
-    _LIMIT + _OFFSET: {Role.LIMIT, Role.OFFSET},
+    LIMIT_MARK: {Role.LIMIT},
+    OFFSET_MARK: {Role.OFFSET},
+    LIMIT_MARK + OFFSET_MARK: {Role.LIMIT, Role.OFFSET},
 }
 _ROW_COUNT_MARK: Final = re.compile("|".join(map(str, _SUMMANDS)))
 _VALUE_MARK: Final = re.compile(f"{placeholders.MARK}|{search_marks.MARK}")

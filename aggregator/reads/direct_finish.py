@@ -19,6 +19,7 @@ from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.reads import pushdown
 from aggregator.reads.leaf_aggregation import described_value
 from aggregator.statement.aliases import expand_aliases, resolve_term
+from aggregator.statement.placeholders import read_row_count
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1 import leaf_pb2
 from alder_common.syntax import tree
@@ -85,8 +86,8 @@ def final_select(outer: Select, groups: str) -> FinalSelect | None:
 
 def first_rows(limit: Limit, end: int) -> tuple[int, int] | None:
     """The offset and the count of a LIMIT; None unless they are integer literals below ``end``."""
-    count = tree.row_count(limit.count, end)
-    offset = tree.row_count(limit.offset, end) if limit.offset else 0
+    count = read_row_count(limit.count, end)
+    offset = read_row_count(limit.offset, end) if limit.offset else 0
     return None if limit.is_percentage or count is None or offset is None else (offset, count)
 
 

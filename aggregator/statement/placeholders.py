@@ -5,6 +5,7 @@ printed as a mark, which each query replaces (:mod:`aggregator.planning.plan_tem
 """
 
 import re
+import secrets
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from operator import attrgetter
@@ -35,6 +36,13 @@ MARK: Final = rf"""{SQL_MARK}|"{masking.SECRET}[^"]+\""""
 """The pattern of a mark in SQL or in an index term."""
 ROWS_MAX: Final = 1 << 30
 """The plan for a LIMIT or OFFSET of this size is not shared."""
+LIMIT_MARK: Final = (1 << 60) + secrets.randbits(60)
+OFFSET_MARK: Final = (1 << 60) + secrets.randbits(60)
+"""The numbers that are planned for a shared LIMIT and OFFSET.
+
+They are so long that no user can guess them, and that constant folding never computes them. Their
+sum is still a valid LIMIT in DuckDB, and has as many digits, so no mark is a part of another.
+"""
 PLAIN_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d(\.\d{1,6})?)?", re.ASCII)
 _SQL_TYPES: Final = {"INTEGER": "BIGINT", "NUMERIC": "DOUBLE", "TIMESTAMP": "TIMESTAMP"}
 _EXACT_IN_DOUBLE: Final = 1 << 53
@@ -119,6 +127,13 @@ def replacement_of(mark: str) -> Callable[[Fillings], str]:
         bound = TextBound(int(parts[0]), parts[1], int(parts[2]), parts[3])
         return lambda values: bound.format_json(datetime.fromisoformat(values[at].json[1:-1]))
     return (lambda values: values[at].json) if mark[0] == '"' else lambda values: values[at].sql
+
+
+def read_row_count(node: Node | None, end: int) -> int | None:
+    """Like ``tree.row_count``. It also accepts a mark, whose values are below ``2 * ROWS_MAX``."""
+    count = tree.row_count(node, 1 << 62)
+    is_mark = end >= 2 * ROWS_MAX and count in {LIMIT_MARK, OFFSET_MARK, LIMIT_MARK + OFFSET_MARK}
+    return count if count is not None and (count < end or is_mark) else None
 
 
 def describe_row_count(value: Expression, least: int) -> Filling | None:

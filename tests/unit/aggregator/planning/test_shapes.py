@@ -179,10 +179,34 @@ def test_any_groups_are_planned_for_their_number(planning, clock):
         assert planning.plan(sql.format(3)).reads[0].any_groups.count == 3
 
 
-def test_a_literal_that_equals_the_mark_of_a_limit_stays(planning, clock):
-    for mark in plan_cache.plan_templates.ROW_COUNT_MARKS.values():
-        sql = f"SELECT n + {mark.text} FROM c LIMIT {{}} OFFSET 3"
-        count_work(planning, clock, [sql.format(5), sql.format(6)])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT n + {mark} FROM c",
+        "SELECT n FROM c WHERE n = {mark} OR s = 'a{mark}'",
+        "SELECT n FROM c WHERE n = {mark_less_one} + 1",
+        "SELECT n FROM c WHERE s LIKE '%{mark}%' OR match(m, '{mark}')",
+        'SELECT n AS "{mark}" FROM c',
+        "FROM (SELECT n FROM c ORDER BY n LIMIT {mark})",
+    ],
+)
+def test_a_number_that_equals_the_mark_of_a_limit_stays(planning, clock, sql):
+    limit, offset = (int(one.text) for one in plan_cache.plan_templates.ROW_COUNT_MARKS.values())
+    for mark in limit, offset, limit + offset:
+        head = sql.format(mark=mark, mark_less_one=mark - 1)
+        count_work(planning, clock, [f"{head} LIMIT {count} OFFSET 3" for count in (5, 6)])
+
+
+@pytest.mark.parametrize(
+    "text", ["{0[0]}", "{", "}}", "$v0", "\\1", "TRY_CAST(''~0'' AS VARCHAR)", '"~0"', "a0", "0x0"]
+)
+def test_a_text_that_looks_like_a_mark_stays(planning, clock, text):
+    name = text.replace('"', '""')
+    sql = (
+        f"SELECT s || '{text}' AS \"{name}\" FROM c WHERE s IN ('{text}', '{{}}') "
+        f"AND (match(m, 'a {text}') OR lower(m) = '{text}') ORDER BY 1 LIMIT 5"
+    )
+    count_work(planning, clock, [sql.replace("'{}'", f"'{one}'") for one in ("a", text)])
 
 
 @pytest.mark.parametrize(
