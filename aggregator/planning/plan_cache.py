@@ -8,7 +8,7 @@ collections over leaves, and the requested plan class.
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, NamedTuple
+from typing import Final
 
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
@@ -55,7 +55,6 @@ VALUES_BYTES_MAX: Final = 100_000
 
 A plan holds several copies of the values.
 """
-_CUTS_MAX: Final = 16
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
 
@@ -104,15 +103,6 @@ class _PlanRequest:
         }
 
 
-class _Tables(NamedTuple):
-    """What a plan depends on in a cut. ``parts`` are kept, so that their ids are not reused."""
-
-    parts: Sequence[object]
-    versions: Hashable
-    distributions: Mapping[str, Distribution]
-    layouts: Hashable
-
-
 @dataclass(frozen=True, slots=True)
 class _Guess:
     """A plan that holds only if the strings at ``paths`` turn out to have no spellings."""
@@ -133,7 +123,6 @@ class PlanCache:
         self._wall_clock_us = wall_clock_us
         self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX, Cache.PLANS)
         self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(_NAMES_MAX)
-        self._cuts: LruCache[Hashable, _Tables] = LruCache(_CUTS_MAX)
 
     def forget(self) -> None:
         """Drops all cached plans."""
@@ -175,12 +164,18 @@ class PlanCache:
         is_large = sum(map(query_pb2.Parameter.ByteSize, request.parameters)) > VALUES_BYTES_MAX
         convert = partial(parameters.literals, parsed.parameters, request.parameters, bool(zone))
         given = await self._threads.run(convert) if is_large else convert()
-        _, versions, distributions, layouts = self._tables(collections, states)
+        versions = [
+            (name, one.collection_id, *_versions(states[one.collection_id]))
+            for name, one in collections.items()
+        ]
         # Text statistics make the score of each row depend on all others.
         incremental = incremental and not texts and not any(map(_as_of, collections))
         if incremental:
             distributions = dict.fromkeys(collections, Distribution(incremental=True))
             layouts = None
+        else:
+            distributions = {name: _distribution(name, one) for name, one in collections.items()}
+            layouts = _layouts([*distributions.values()])
         now_us = self._wall_clock_us() if now_us is None else now_us
         spec = _PlanRequest(
             parsed,
@@ -211,7 +206,7 @@ class PlanCache:
             parsed.accelerated,
             spec.shares_clock,
             spec.user,
-            versions,
+            tuple(versions),
             frozenset(texts.items()),
             layouts,
         )
@@ -238,22 +233,6 @@ class PlanCache:
                 fillings = {at: filling for at, filling in fillings.items() if at not in outcome}
             else:
                 return outcome if isinstance(outcome, Missing) else outcome.fill(fillings, now_us)
-
-    def _tables(
-        self, collections: Mapping[str, Collection], states: Mapping[int, State]
-    ) -> _Tables:
-        """Describes the tables of a cut. The result is cached, because cuts are used again."""
-        parts = *collections.values(), *states.values()
-        key = *collections, *map(id, parts)
-        if (found := self._cuts.get(key)) is None:
-            versions = tuple(
-                (name, one.collection_id, *_versions(states[one.collection_id]))
-                for name, one in collections.items()
-            )
-            spread = {name: _distribution(name, one) for name, one in collections.items()}
-            found = _Tables(parts, versions, spread, _layouts([*spread.values()]))
-            self._cuts.put(key, found)
-        return found
 
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
