@@ -122,7 +122,9 @@ class PlanCache:
         self._threads = threads
         self._wall_clock_us = wall_clock_us
         self._plans: LruCache[Hashable, _Outcome] = LruCache(PLANS_MAX, Cache.PLANS)
-        self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(_NAMES_MAX)
+        self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(
+            _NAMES_MAX, Cache.COLUMN_NAMES
+        )
 
     def forget(self) -> None:
         """Drops all cached plans."""

@@ -18,6 +18,7 @@ from alder.v1.storage_pb2 import LogObject
 from alder_common.backup.store import LOG_OBJECTS, BackupStore
 from alder_common.lru import LruCache
 from alder_common.tasks.daemon_threads import DaemonThreads
+from alder_common.telemetry.metrics import Cache
 from alder_log import block as blocks
 from alder_log.archive.log_objects import Stored, blocks_from, pages_of
 from alder_log.place import ReadRange
@@ -36,7 +37,7 @@ class ArchiveReader:
 
     def __init__(self, store: BackupStore) -> None:
         self.store: Final = store
-        self._windows: LruCache[tuple[str, int], bytes] = LruCache(_CACHE_BYTES)
+        self._windows: LruCache[tuple[str, int], bytes] = LruCache(_CACHE_BYTES, Cache.LOG_OBJECTS)
         self._threads = DaemonThreads(_THREADS, "log-archive")
 
     def close(self) -> None:

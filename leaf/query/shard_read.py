@@ -19,6 +19,7 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
+from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
@@ -227,7 +228,9 @@ def _changed_rows(
     """The rows that only one of two cuts has. Subscriptions ask for the same ones in turn."""
     known: tuple[PositionVector, _Changed] | None = view.derived.get("changes")
     if known is not None and known[1].changes.at is at and known[0].offsets == except_at.offsets:
+        count_lookup(Cache.VISIBLE_ROWS, True)
         return known[1]
+    count_lookup(Cache.VISIBLE_ROWS, False)
     if view.tombstones.archive.runs or view.tombstones.recent:
         cancellation.may_take_long()
     changes = Changes.of(at, visibility_of(view, except_at, keeps=False))
@@ -254,7 +257,9 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
     cut = view.positions if cut is None else cut
     known: tuple[PositionVector, Visibility] | None = view.derived.get("visibility")
     if known is not None and known[0].offsets == cut.offsets:
+        count_lookup(Cache.VISIBLE_ROWS, True)
         return known[1]
+    count_lookup(Cache.VISIBLE_ROWS, False)
     ends = cut_ends(view.streams, cut)
     missing = view.log_time.missing(ends)
     if missing is not None:

@@ -29,7 +29,7 @@ from alder.errors import AlderError
 from alder.v1 import catalog_pb2, query_pb2, tailer_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
-from alder_common.telemetry.metrics import Cache
+from alder_common.telemetry.metrics import Cache, count_lookup
 
 VALUES_MAX: Final = 10_000
 """The most values of one call. They are converted on the event loop."""
@@ -165,13 +165,16 @@ class QuickInserts:
     async def _tailers_accept(self, run: Run) -> bool:
         """True if the limits in the tailers' settings are no lower than those of plain rows."""
         snapshot = self._server.follower.snapshot
-        if self._limits is None or self._limits[0] != snapshot.assignment:
-            async with self._asking:
-                if self._limits is None or self._limits[0] != snapshot.assignment:
-                    try:
-                        self._limits = snapshot.assignment, await self._ask_tailers(run)
-                    except AlderError:
-                        return False
+        if self._limits is not None and self._limits[0] == snapshot.assignment:
+            count_lookup(Cache.TAILER_LIMITS, True)
+            return self._limits[1]
+        count_lookup(Cache.TAILER_LIMITS, False)
+        async with self._asking:
+            if self._limits is None or self._limits[0] != snapshot.assignment:
+                try:
+                    self._limits = snapshot.assignment, await self._ask_tailers(run)
+                except AlderError:
+                    return False
         return self._limits[1]
 
     async def _ask_tailers(self, run: Run) -> bool:
