@@ -24,6 +24,7 @@ from aggregator.statement.barriers import Barrier
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import Instant
 from aggregator.statement.names import Names
+from aggregator.statement.open_pivots import NO_COLUMNS
 from aggregator.statement.scope import Bindings
 from aggregator.values import time_zones
 from aggregator.values.context import Context
@@ -162,7 +163,7 @@ class Binder:
         try:
             return self.query(node, cte.parent, cte.ctes)
         except AlderError as error:
-            if not isinstance(node, Barrier) or error.message == utc_views.REFUSAL:
+            if not isinstance(node, Barrier) or error.message in {utc_views.REFUSAL, NO_COLUMNS}:
                 raise
             # The message would suggest columns that the view hides.
             raise AlderError(

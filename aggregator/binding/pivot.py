@@ -16,6 +16,7 @@ from aggregator.binding.select import SelectBinder
 from aggregator.binding.select_list import default_name, expand
 from aggregator.functions.allowed import AGGREGATE_MACROS
 from aggregator.statement.evaluator import Evaluator
+from aggregator.statement.open_pivots import NO_COLUMNS, NOTHING
 from aggregator.statement.security import Catalog
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError, Reason
@@ -75,6 +76,8 @@ def _pivot(expressions: Expressions, node: Pivot, source: TableRef, scope: Scope
         return tree.first_of([found, *zero])
 
     entries = [[_entry(one, pivot, evaluator) for one in pivot.entries] for pivot in node.columns]
+    if not groups and any(values == [NOTHING] for own in entries for _, values in own):
+        raise AlderError(Reason.UNKNOWN_COLUMN, NO_COLUMNS)
     spread = [
         tree.named(one, column.name)
         for one, column in zip(nodes, columns[: len(groups)], strict=False)

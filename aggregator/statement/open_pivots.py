@@ -34,7 +34,11 @@ from alder_common.syntax.nodes import (
 
 VALUES_MAX: Final = 1_000
 PLACEHOLDER: Final = "\ue000 values of a PIVOT"
-_NOTHING: Final = "\ue000 no value"
+NOTHING: Final = "\ue000 no value"
+NO_COLUMNS: Final = (
+    "a PIVOT has no columns, because it found no values and has nothing to group by; list the "
+    "values with ON … IN (…), or add a column to group by"
+)
 _MAY_NEED_REWRITE: Final = re.compile(r"\bPIVOT(_WIDER)?\b", re.IGNORECASE)
 _PIVOT: Final = frozenset({"PIVOT", "PIVOT_WIDER"})
 _AFTER_ON: Final = frozenset(
@@ -99,7 +103,7 @@ def with_values(query: Query, pivot: OpenPivot, values: Sequence[str | None]) ->
     [expression] = columns[pivot.place].expressions
     columns[pivot.place] = columns[pivot.place].replace(
         expressions=(tree.cast(expression, "VARCHAR"),),
-        entries=tuple(PivotEntry(_literal(value)) for value in found or [_NOTHING]),
+        entries=tuple(PivotEntry(_literal(value)) for value in found or [NOTHING]),
     )
     filled = pivot.node.replace(columns=tuple(columns))
     closed = filled if found else _without_values(filled)
@@ -118,7 +122,7 @@ def _without_values(pivot: Pivot) -> TableRef:
     DuckDB's PIVOT needs at least one value, so it gets a dummy value whose columns are then
     removed.
     """
-    is_dummy = tree.function("contains", tree.column("name"), tree.string(_NOTHING))
+    is_dummy = tree.function("contains", tree.column("name"), tree.string(NOTHING))
     is_group = tree.operation("NOT", is_dummy)
     groups = tree.function("list_filter", Star(), tree.lambda_of("name", is_group))
     query = Select(

@@ -195,6 +195,15 @@ def test_a_view_that_would_depend_on_the_zone_is_refused(admin, tenant, query):
     assert raised.value.reason.name == "FORBIDDEN"
 
 
+def test_a_pivot_without_values_or_groups_names_the_cause(admin, tenant):
+    pivot = "PIVOT (SELECT owner FROM orders WHERE owner <> current_user AND n = 0) ON owner"
+    admin.execute(f"CREATE VIEW v_pivot AS {pivot}")
+    assert admin.execute("FROM v_pivot").fetchall() == [(1,)]
+    for connection, sql in (tenant, "FROM v_pivot"), (admin, pivot.replace("n = 0", "n < 0")):
+        with pytest.raises(Error, match="found no values and has nothing to group by"):
+            connection.execute(sql)
+
+
 def test_every_function_that_makes_a_value_with_a_zone_is_known():
     """A new version of DuckDB may add one, with which a view would depend on its reader's zone."""
 
