@@ -69,7 +69,7 @@ _TYPED_LOCAL: Final = {"DATE": _TYPED_LOCAL_DAY, "TIMESTAMP": _TYPED_LOCAL_TIME}
 _TYPED_NUMBER: Final = "typeof(a0) || ':' || CAST(a0 AS VARCHAR)"
 _MONTHS: Final = "CAST(12 * datepart('year', a0) + datepart('month', a0) AS INTEGER)"
 _TYPED_INTERVAL: Final = (
-    f"typeof(a0) || ':' || {_MONTHS} || ':' || "
+    f"typeof(a0) || ':' || {_MONTHS} || ':' || datepart('day', a0) || ':' || "
     f"epoch_us(TIMESTAMP '1970-01-01' + (a0 - to_months({_MONTHS})))"
 )
 
@@ -96,13 +96,15 @@ class Folding:
                 return node
             key = tree.identity(node)
             if key not in times and len(times) < FOLDED_MAX:
-                times[key] = read_clock_time(node, self._interval_of)
+                time = read_clock_time(node, self._interval_of, bool(self._evaluator.zone))
+                # DuckDB would compare a TIMESTAMPTZ with the column as a local time.
+                times[key] = None if time and time.is_zoned else time
             return Placeholder(first + [*times].index(key), "TIMESTAMP") if times.get(key) else node
 
         root = _replace_compared(root, take)
         return root, {at: time for at, time in enumerate(times.values(), first) if time}
 
-    def _interval_of(self, node: Expression) -> tuple[int, int] | None:
+    def _interval_of(self, node: Expression) -> tuple[int, int, int] | None:
         if not _is_cheap(node):
             return None
         try:
@@ -110,7 +112,10 @@ class Folding:
         except AlderError:
             return None
         kind, *parts = (found or "").split(":")
-        return (int(parts[0]), int(parts[1])) if kind == "INTERVAL" else None
+        if kind != "INTERVAL":
+            return None
+        months, days, length_us = map(int, parts)
+        return months, days, length_us - days * _MICROSECONDS["DATE"]
 
     def _literal(self, column: Expression, node: Expression, rounded: _Rounding) -> Expression:
         """The literal for a value that is compared with a column, or else the value itself."""

@@ -191,7 +191,7 @@ class PlanCache:
             join_strategy.may_join_on_leaves(request.join_strategy, shares_memory),
             incremental,
             now_us,
-            not zone and 0 <= now_us < NOW_US_MAX,
+            0 <= now_us < NOW_US_MAX,
             dict(parsed.reader).get(reader_values.BARE_USER),
         )
         values = [

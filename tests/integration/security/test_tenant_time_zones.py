@@ -6,12 +6,14 @@ import callers
 import psycopg
 import pyarrow as pa
 import pytest
+from asked_shard import calls_of
 from postgres_client import connected
 from subscribers import Subscriber
 from waiting import eventually
 
 from aggregator.binding.utc_views import ZONED_FUNCTIONS
 from aggregator.functions.engine_functions import engine_functions
+from aggregator.planning import plan_cache
 from aggregator.statement.security import CLOCK
 from alder.client import Error
 
@@ -113,6 +115,17 @@ def test_a_view_admits_the_same_rows_in_every_zone(admin, tenant, column):
         except (AssertionError, Error) as error:
             pytest.fail(f"{condition}: {error}")
         assert rows or "current_time" in condition, condition
+
+
+def test_a_view_that_reads_the_clock_is_planned_once_in_a_zone(admin, tenant, monkeypatch):
+    admin.execute(f"CREATE VIEW v_week AS SELECT n, ts {OWN} AND ts >= today() - INTERVAL 7 DAY")
+    sql = "SELECT count(*) FROM v_week WHERE ts < now() + INTERVAL 100 HOUR"
+    binds = calls_of(monkeypatch, plan_cache, "bind")
+    assert in_zone(tenant, "Europe/Berlin", sql) == [(len(HOURS),)]
+    assert binds
+    binds.clear()
+    assert tenant.execute(sql).fetchall() == [(len(HOURS),)]
+    assert not binds
 
 
 def test_a_view_computes_the_same_values_in_every_zone(admin, tenant):

@@ -72,14 +72,14 @@ def planning(clock):
     planning.close()
 
 
-def outcome(planning, sql):
+def outcome(planning, sql, zone):
     try:
-        return planning.plan(sql)
+        return planning.plan(sql, time_zone=zone)
     except AlderError as error:
         return error.message
 
 
-def count_work(planning, clock, statements, moments=MOMENTS):
+def count_work(planning, clock, statements, moments=MOMENTS, zone=""):
     """Checks the plans, and counts the parses, binds and DuckDB statements after the first."""
     found = []
     with pytest.MonkeyPatch.context() as patch:
@@ -90,7 +90,7 @@ def count_work(planning, clock, statements, moments=MOMENTS):
         ]
         for sql, moment in zip(statements, moments, strict=False):
             clock.set(moment)
-            found.append(outcome(planning, sql))
+            found.append(outcome(planning, sql, zone))
             if len(found) == 1:
                 for calls in work:
                     calls.clear()
@@ -100,7 +100,7 @@ def count_work(planning, clock, statements, moments=MOMENTS):
         patch.setattr(plan_cache, "NOW_US_MAX", 0)
         for sql, moment, plan in zip(statements, moments, found, strict=False):
             clock.set(moment)
-            assert plan == outcome(planning, sql), (sql, moment)
+            assert plan == outcome(planning, sql, zone), (sql, moment)
     return counted
 
 
@@ -141,6 +141,39 @@ def test_the_clock_is_a_parameter_in_all_comparisons_with_columns(planning, cloc
 )
 def test_other_uses_of_the_clock_are_planned_each_time(planning, clock, sql):
     assert count_work(planning, clock, [sql] * 4) > 0
+
+
+@pytest.mark.parametrize("column", ["_time", "ts", "zoned"])
+@pytest.mark.parametrize(
+    ("time", "is_shared"),
+    [
+        ("now()", True),
+        ("now() - INTERVAL 24 HOUR", True),
+        ("current_timestamp + INTERVAL '1 hour 30 minutes' - INTERVAL 5 SECOND", True),
+        ("ago(INTERVAL 45 MINUTE)", True),
+        ("now() - INTERVAL 1 DAY", False),
+        ("now() - INTERVAL '1 day -24 hours'", False),
+        ("now() - INTERVAL 1 MONTH", False),
+        ("date_trunc('hour', now())", False),
+        ("current_date", False),
+        ("localtimestamp", False),
+        ("now()::TIMESTAMP + INTERVAL 1 HOUR", False),
+        ("now()::DATE", False),
+        ("now() AT TIME ZONE 'UTC'", False),
+    ],
+)
+def test_under_a_zone_only_fixed_lengths_are_parameters(planning, clock, column, time, is_shared):
+    # Both zones change their offset at or near these times.
+    moments = [
+        "2024-03-31 01:10",
+        "2024-10-27 00:40",
+        "2024-10-27 01:10:00.000001",
+        "2024-04-06 15:10",
+    ]
+    sql = f"SELECT n FROM c WHERE s = 'v{{0}}' AND {column} > ({time}) ORDER BY n LIMIT 2{{0}}"
+    for zone in "Europe/Berlin", "Australia/Lord_Howe":
+        work = count_work(planning, clock, [*map(sql.format, range(4))], moments, zone)
+        assert (work == 0) == is_shared
 
 
 @pytest.mark.parametrize("column", ["ts", "zoned"])
