@@ -27,25 +27,6 @@ def string_parts(values: pa.Array) -> tuple[NDArray[np.int64], NDArray[np.uint8]
     return _offsets(values, offsets_buffer), data
 
 
-def strings_at(values: pa.Array, places: Sequence[int]) -> list[bytes]:
-    """Returns the strings at the given indexes, as bytes.
-
-    The array must have no nulls. Raises IndexError if an index is out of range.
-    """
-    if not places:
-        return []
-    if min(places) < 0 or max(places) >= len(values):
-        raise IndexError("string index out of range")
-    _, offsets_data, data = values.buffers()
-    distinct = set(places)
-    if 2 * len(distinct) < len(places):
-        few = list(distinct)
-        by_place = dict(zip(few, strings_at(values, few), strict=True))
-        return [by_place[place] for place in places]
-    offsets, texts = memoryview(offsets_data).cast("i")[values.offset :], memoryview(data or b"")
-    return [texts[offsets[place] : offsets[place + 1]].tobytes() for place in places]
-
-
 def list_offsets(values: pa.Array) -> NDArray[np.int64]:
     """The start offset of each list in a list array, followed by the end of the last list."""
     return _offsets(values, values.buffers()[1])

@@ -7,11 +7,10 @@ relies on a template.
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cached_property
-from itertools import repeat
 from json import JSONDecoder
 from typing import Final, NamedTuple
 
@@ -24,14 +23,12 @@ from alder.catalog.paths import child
 from alder.common_errors import corrupt
 from alder_common.records.row_layout import LAYOUT_START
 from leaf.format.frame import BASE_VERSION, LAYOUTS_VERSION, TYPED_VERSION
-from leaf.format.page_lookup import Value
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SCALAR: Final = re.compile(r"[^\s,\]}]+")
 _UTC: Final = re.compile(r"(?:Z|\+00)\Z")
 _ESCAPED: Final = r'["\\\x00-\x1f]'
-_ESCAPED_BYTES: Final = re.compile(_ESCAPED.encode())
 _SHORT_ESCAPES: Final = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\b": "\\b", "\f": "\\f"}
 _CONTROLS: Final = r"[\x00-\x1f]"
 _JSON: Final = JSONDecoder()
@@ -88,6 +85,13 @@ class Template:
 
     parts: tuple[str | Slot, ...]
 
+    def __hash__(self) -> int:
+        return self._hash
+
+    @cached_property
+    def _hash(self) -> int:
+        return hash(self.parts)
+
     @cached_property
     def columns(self) -> tuple[str, ...]:
         """The names of the columns that the template refers to."""
@@ -97,10 +101,6 @@ class Template:
     def slots(self) -> tuple[Slot, ...]:
         """The distinct placeholders."""
         return tuple(dict.fromkeys(part for part in self.parts if isinstance(part, Slot)))
-
-    @cached_property
-    def _encoded(self) -> list[bytes | Slot]:
-        return [part.encode() if isinstance(part, str) else part for part in self.parts]
 
     def encode(self) -> str:
         """Serializes the template for storage."""
@@ -139,21 +139,6 @@ class Template:
             for part in self.parts
         ]
         return pc.binary_join_element_wise(*parts, pa.scalar("", pa.string()))
-
-    def join(
-        self, columns: Mapping[str, tuple[pa.DataType, Sequence[Value]]], rows: int
-    ) -> list[bytes]:
-        """Builds the JSON text of a few documents from Python values, for a point lookup.
-
-        Raises the same errors as :meth:`render`, and ValueError if a value is null.
-        """
-        parts: list[Iterable[bytes]] = [
-            repeat(part, rows)
-            if isinstance(part, bytes)
-            else formatted_bytes(part.style, *columns[part.column])
-            for part in self._encoded
-        ]
-        return [b"".join(pieces) for pieces in zip(*parts, strict=True)]
 
 
 def frame_version(templates: pa.Array) -> int:
@@ -388,17 +373,3 @@ _FORMATTERS: Final[Mapping[Style, Callable[[pa.Array], pa.Array]]] = {
     Style.TIME: time_texts,
     Style.ISO_TIME: _iso_time,
 }
-
-
-def formatted_bytes(style: Style, kind: pa.DataType, values: Sequence[Value]) -> Sequence[bytes]:
-    """Formats values as JSON: common types in plain Python, other types through Arrow."""
-    if kind == pa.string() and style in {Style.PLAIN, Style.ESCAPED, Style.TEXT}:
-        texts = [value for value in values if isinstance(value, bytes)]
-        if style is not Style.ESCAPED or not any(map(_ESCAPED_BYTES.search, texts)):
-            return texts
-    elif kind == pa.int64() and style is Style.NUMBER:
-        return [b"%d" % value for value in values if isinstance(value, int)]
-    elif kind == pa.bool_() and style is Style.NUMBER:
-        return [b"true" if value else b"false" for value in values if value is not None]
-    spelled = _FORMATTERS[style](pa.array(values, kind))
-    return [text.encode() for text in spelled.to_pylist() if text is not None]

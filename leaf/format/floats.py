@@ -6,19 +6,16 @@ follow as integers (a simple form of ALP: Afroozeh, Kuffo and Boncz, 2023). The 
 only if it restores every bit and is shorter, so the length tells the two forms apart.
 """
 
-import struct
-from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-from leaf.format.integers import IntegerLookup, decode_integers, encode_integers, from_planes
+from leaf.format.integers import decode_integers, encode_integers, from_planes
 
 FLOAT_BYTES: Final = 8
 _SCALES: Final = tuple(float(10**places) for places in range(10))
 _DIGITS_MAX: Final = 1 << 53
-_FLOAT: Final = struct.Struct("<d")
 Floats = NDArray[np.float64]
 
 
@@ -55,24 +52,3 @@ def decode_floats(body: memoryview, count: int) -> Floats:
     if scale := scale_of(body, count):
         return decode_integers(body[1:], count) / scale
     return from_planes(body, count, FLOAT_BYTES).view("<f8")
-
-
-class FloatLookup:
-    """Reads individual values from encoded floats without decoding the rest."""
-
-    def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """Opens ``count`` floats that start at byte ``begin``. Raises ValueError if malformed."""
-        self._body, self._begin, self._count = body, begin, count
-        scale = scale_of(memoryview(body)[begin:], count)
-        self._scaled = (IntegerLookup(body, begin + 1, count), scale) if scale else None
-
-    def at(self, numbers: Sequence[int]) -> list[float]:
-        """Reads the floats at the given indexes, which must be ascending and in range."""
-        if self._scaled:
-            digits, scale = self._scaled
-            return [one / scale for one in digits.at(numbers)]
-        return [_FLOAT.unpack(self._body[self._begin + at :: self._count])[0] for at in numbers]
-
-    def one(self, number: int) -> float:
-        """Reads the float at the given index, which must be in range."""
-        return self.at((number,))[0]

@@ -8,15 +8,12 @@ and so on. The planes of the high bytes compress well.
 """
 
 import struct
-from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final
 
 import numpy as np
 from numpy.typing import NDArray
 
-ARRAY_VALUES_MIN: Final = 24
-"""If at least this many values are read from a page, numpy is faster than a Python loop."""
 HEADER: Final = struct.Struct(">?qqB")
 Integers = NDArray[np.int64]
 
@@ -53,71 +50,6 @@ def decode_integers(body: memoryview, count: int) -> Integers:
         wrapped[0] = _wrapped(first)
         np.cumsum(wrapped, out=wrapped)
     return values
-
-
-class IntegerLookup:
-    """Reads individual values from encoded integers without decoding the rest."""
-
-    def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """Parses the header of ``count`` encoded integers that start at byte ``begin`` of ``body``.
-
-        Raises ValueError if the data is malformed.
-        """
-        self._stepped, self._base, self._first, width = integer_header(
-            memoryview(body)[begin:], count
-        )
-        begin += HEADER.size
-        self._wraps = not -(1 << 63) <= self._base <= (1 << 63) - (1 << 8 * width)
-        stored = count - 1 if self._stepped else count
-        planes, plane_width = (1, width) if width in {1, 2} else (width, 1)
-        self._planes = [
-            np.frombuffer(body, f"<u{plane_width}", stored, begin + plane * stored)
-            for plane in range(planes)
-        ]
-
-    def at(self, numbers: Sequence[int]) -> list[int]:
-        """Reads the integers at the given indexes, which must be ascending and in range."""
-        if len(numbers) >= ARRAY_VALUES_MIN:
-            return self._by_arrays(np.asarray(numbers))
-        if self._stepped:
-            return list(map(_signed, self._summed(numbers)))
-        found = [self._base] * len(numbers)
-        for place, plane in enumerate(self._planes):
-            shift = 8 * place
-            found = [f + (plane.item(n) << shift) for f, n in zip(found, numbers, strict=True)]
-        return list(map(_signed, found)) if self._wraps else found
-
-    def one(self, number: int) -> int:
-        """Reads the integer at the given index, which must be in range."""
-        (found,) = self.at((number,))
-        return found
-
-    def _by_arrays(self, numbers: NDArray[np.int64]) -> list[int]:
-        found = np.full(len(numbers), _wrapped(self._base))
-        if self._stepped:
-            found = found * numbers.astype(np.uint64) + _wrapped(self._first)
-        for place, plane in enumerate(self._planes):
-            if self._stepped:
-                sums = np.zeros(numbers[-1] + 1, dtype=np.uint64)
-                np.cumsum(plane[: numbers[-1]], dtype=np.uint64, out=sums[1:])
-                own = sums[numbers]
-            else:
-                own = plane[numbers].astype(np.uint64)
-            found += own << np.uint64(8 * place)
-        values: list[int] = found.view(np.int64).tolist()
-        return values
-
-    def _summed(self, numbers: Sequence[int]) -> Iterator[int]:
-        value, before = self._first, 0
-        for number in numbers:
-            value += self._base * (number - before)
-            for place, plane in enumerate(self._planes):
-                if number == before + 1:  # As for the elements of a list.
-                    value += plane.item(before) << 8 * place
-                else:
-                    value += int(plane[before:number].sum(dtype=np.uint64)) << 8 * place
-            before = number
-            yield value
 
 
 def integer_header(body: memoryview, count: int) -> tuple[bool, int, int, int]:
@@ -181,11 +113,6 @@ def _planes(values: NDArray[np.integer], width: int) -> bytes:
 
 def _width(largest: int) -> int:
     return (largest.bit_length() + 7) // 8
-
-
-def _signed(value: int) -> int:
-    """Wraps a Python integer into the int64 range, in the same way as numpy's int64 overflows."""
-    return (value + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 def _wrapped(value: int) -> np.uint64:

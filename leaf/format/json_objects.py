@@ -10,9 +10,10 @@ from functools import lru_cache
 from typing import Final
 
 import orjson
+import pyarrow as pa
 
 from leaf.format.document_templates import QUOTED, Slot, Style, Template
-from leaf.format.mixed_templates import SlotTexts
+from leaf.format.value_texts import text_bytes
 
 NO_VALUE: Final = Template(())
 """The template of a path at which documents have null or nothing."""
@@ -84,9 +85,9 @@ def object_template(template: Template, keys: tuple[str, ...]) -> Template | Non
     return Template(tuple(parts))
 
 
-def is_final(slot: Slot, texts: SlotTexts) -> bool:
+def is_final(slot: Slot, texts: pa.Array) -> bool:
     """True if an object that is filled in with the texts of a slot needs no parsing."""
     if slot.style in _SAME_TEXT or slot.column.startswith(("int:", "bool:")):
         return True
     doubtful = _DOUBTFUL.get(slot.style)
-    return doubtful is not None and doubtful not in texts.joined(slot)
+    return doubtful is not None and doubtful not in text_bytes(texts)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain, repeat
 from operator import itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -29,7 +29,7 @@ from alder_common.arrays.json_tokens import (
     stable_order,
     text_parts,
 )
-from leaf.format.document_templates import Style, escaped, formatted_bytes
+from leaf.format.document_templates import Style, escaped
 from leaf.format.shredding import Found
 from leaf.format.value_texts import common_texts, string_bytes, strings_from
 
@@ -144,13 +144,6 @@ def restored(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
     return _like(texts, offsets[stretch] + bounds - edges[stretch], filled)
 
 
-def restored_few(texts: Sequence[Any], columns: Mapping[str, Sequence[Any]]) -> list[object]:
-    """Like :func:`restored` for the Python values of a point lookup."""
-    written = {name: _written_few(values) for name, values in columns.items()}
-    filled = _filled([text or b"" for text in texts], written)
-    return [text and own for text, own in zip(texts, filled, strict=True)]
-
-
 def restored_rows(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
     """Like :func:`restored`, but faster for few rows, and for plain columns that may have nulls.
 
@@ -166,7 +159,7 @@ def restored_rows(texts: pa.Array, columns: Mapping[str, pa.Array]) -> pa.Array:
 
 
 def restored_without_columns(texts: pa.Array) -> pa.Array | None:
-    """Like :func:`restored_alone` for an array that is not a slice."""
+    """The JSON of skeletons that have kept all their values; None if some need the columns."""
     own = string_bytes(texts)
     if any(map(_FILLED.search, own)):
         return None
@@ -198,13 +191,6 @@ def _written_bytes(values: pa.Array) -> Sequence[bytes]:
     return string_bytes(_written(values)) if texts is None else texts
 
 
-def restored_alone(text: object) -> bytes | None:
-    """The JSON of a skeleton that has kept all its values; None if it needs the columns."""
-    return (
-        _SKIPPING.sub(b"", text) if isinstance(text, bytes) and not _FILLED.search(text) else None
-    )
-
-
 def _written(values: pa.Array) -> pa.Array:
     """Scalars as JSON, but strings without quotes. Plain strings are returned as they are."""
     if values.type == pa.string():
@@ -220,15 +206,6 @@ def _written(values: pa.Array) -> pa.Array:
     if is_whole.true_count:
         texts = pc.if_else(is_whole, pc.binary_join_element_wise(texts, ".0", ""), texts)
     return texts.take(distinct.indices)
-
-
-def _written_few(values: Sequence[Any]) -> Sequence[bytes]:
-    if not values or isinstance(values[0], int):
-        return [b"%d" % value for value in values]
-    if isinstance(values[0], bytes):
-        return formatted_bytes(Style.ESCAPED, pa.string(), values)
-    texts = pa.array(values, pa.float64()).cast(pa.string()).view(pa.binary()).to_pylist()
-    return [text + b".0" if text.lstrip(b"-").isdigit() else text for text in texts]
 
 
 def _words(data: Bytes) -> NDArray[np.int32]:

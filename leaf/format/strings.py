@@ -7,7 +7,6 @@ are stored only once.
 
 import re
 import struct
-from collections.abc import Sequence
 from typing import Final
 
 import numpy as np
@@ -21,7 +20,6 @@ _HEADER: Final = struct.Struct(">BH")
 _FIXED: Final = 0
 _SAMPLE_ROWS: Final = 8
 _WIDTHS: Final = (1, 2, 4)
-_RUN: Final = re.compile("0+|1+")
 _VARYING: Final = re.compile(b"\x01+")
 Bytes = NDArray[np.uint8]
 
@@ -50,80 +48,6 @@ def decode_parts(body: memoryview, count: int) -> tuple[NDArray[np.int64], Bytes
         raise ValueError("the string lengths are missing or invalid")
     lengths = np.frombuffer(body, f"<u{width}", count).astype(np.int64)
     return lengths, np.frombuffer(body, np.uint8, offset=count * width)
-
-
-class StringLookup:
-    """Reads individual values from encoded strings without decoding the rest."""
-
-    def __init__(self, body: bytes, begin: int, count: int) -> None:
-        """Parses the header of ``count`` encoded strings that start at byte ``begin`` of ``body``.
-
-        Raises ValueError or struct.error if the data is malformed.
-        """
-        width, length = _HEADER.unpack_from(body, begin)
-        begin += _HEADER.size
-        self._body = body
-        self._pieces: list[bytes | slice] | None = None
-        self._head = b""
-        if width == _FIXED:
-            self._pieces = self._parse_fixed(begin, count, length)
-        elif width not in _WIDTHS or len(body) < begin + count * width:
-            raise ValueError("the string lengths are missing or invalid")
-        else:
-            lengths = np.frombuffer(body, f"<u{width}", count, begin)
-            self._begin = begin + count * width
-            ends = np.zeros(count + 1, dtype=np.int64)
-            np.cumsum(lengths, out=ends[1:])
-            if self._begin + ends[-1] != len(body) or len(body) >= 1 << 31:
-                raise ValueError("the string lengths do not match the size of the data")
-            self._ends = ends.astype(np.int32)
-
-    def at(self, numbers: Sequence[int]) -> list[bytes]:
-        """Reads the strings at the given indexes, which must be in range."""
-        return [self.one(number) for number in numbers]
-
-    def one(self, number: int) -> bytes:
-        """Reads the string at the given index, which must be in range."""
-        if self._pieces is None:
-            begin, ends = self._begin, self._ends
-            return self._body[begin + ends.item(number) : begin + ends.item(number + 1)]
-        begin = self._begin + number * self._step
-        own = self._head + self._body[begin : begin + self._step]
-        if not self._pieces:
-            return own
-        return b"".join([one if isinstance(one, bytes) else own[one] for one in self._pieces])
-
-    def _parse_fixed(self, begin: int, count: int, length: int) -> list[bytes | slice]:
-        """Parses the header of equal-length strings, and returns how to reassemble each string.
-
-        The result is a list of pieces to concatenate. A piece is either bytes that all strings
-        share, or a slice of the bytes that are stored for each string. The list is empty if the
-        strings share only a prefix or nothing at all, because such strings need no reassembly from
-        pieces.
-        """
-        constant = begin + (length + 7) // 8
-        mask = int.from_bytes(self._body[begin:constant], "big")
-        varies = f"{mask:0{(length + 7) // 8 * 8}b}"[:length]
-        self._step = varies.count("1")
-        self._begin = constant + length - self._step
-        if len(self._body) != self._begin + count * self._step:
-            raise ValueError("the string data has the wrong length")
-        pieces: list[bytes | slice] = []
-        place = 0
-        for run in _RUN.findall(varies):
-            if run[0] == "1":
-                pieces.append(slice(place, place + len(run)))
-                place += len(run)
-            else:
-                pieces.append(self._body[constant : constant + len(run)])
-                constant += len(run)
-        own = slice(0, self._step)
-        if pieces == [own]:
-            return []
-        if len(pieces) == 2 and isinstance(pieces[0], bytes):
-            self._head = pieces[0]
-            return []
-        return pieces
 
 
 def placed(

@@ -10,7 +10,7 @@ The text is a stored format, although it is never stored. Version 1 has no space
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from functools import lru_cache, reduce
 from itertools import repeat
@@ -20,15 +20,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.arrays.buffers import single_array
+from alder_common.arrays.buffers import single_array, validity
 from alder_common.records.row_layout import LAYOUTS, Entry, Layout, columns_of, decode_layout
 from leaf.format.document_templates import SHORT_DIGITS_MAX, escaped, float_texts, time_texts
-from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS
 
 _CONTROL: Final = "\\u{:04X}"
 _TO_ESCAPE: Final = re.compile(rb'["\\\x00-\x1f]')
-Columns = Mapping[str, tuple[pa.DataType, Sequence[Value]]]
 
 
 class TypedTemplate:
@@ -63,29 +61,29 @@ class TypedTemplate:
         has_value = reduce(pc.or_, map(pc.is_valid, present))
         return pc.if_else(has_value, self._objects[entry.key].render(columns, rows), None)
 
-    def join(self, columns: Columns, rows: int) -> list[bytes]:
-        """Writes a few documents from Python values, for a point lookup."""
+    def join(self, columns: Mapping[str, pa.Array], rows: int) -> list[bytes]:
+        """Like :meth:`render` in plain Python, which is faster for a few documents."""
         parts: list[Iterable[bytes]] = []
         for prefix, entry in self._entries:
             parts += [repeat(prefix, rows), self._joined(entry, columns, rows)]
         return [b"".join(pieces) + b"}" for pieces in zip(*parts, strict=True)]
 
-    def _joined(self, entry: Entry, columns: Columns, rows: int) -> Iterable[bytes]:
+    def _joined(self, entry: Entry, columns: Mapping[str, pa.Array], rows: int) -> Iterable[bytes]:
         if entry.entries:
             inner = self._objects[entry.key]
-            present = [columns[name][1] for name in inner.columns if name in columns]
-            return [
-                text if any(values[row] is not None for values in present) else b"null"
-                for row, text in enumerate(inner.join(columns, rows))
-            ]
+            texts, present = inner.join(columns, rows), np.zeros(rows, np.bool_)
+            for name in filter(columns.__contains__, inner.columns):
+                if not columns[name].null_count:
+                    return texts
+                present |= validity(columns[name])
+            return [text if has else b"null" for text, has in zip(texts, present, strict=True)]
         if entry.column not in columns:
             return repeat(b"null", rows)
-        kind, values = columns[entry.column]
-        write = _WRITERS.get(entry.column.partition(":")[0])
+        values, write = columns[entry.column], _WRITERS.get(entry.column.partition(":")[0])
         if write is None:
-            texts = _texts(pa.array(values, kind), entry).to_pylist()
-            return [(text or "null").encode() for text in texts]
-        return [b"null" if value is None else write(value) for value in values]
+            values, write = _texts(values, entry), bytes
+        plain = values.view(pa.binary()) if values.type == pa.string() else values
+        return [b"null" if value is None else write(value) for value in plain.to_pylist()]
 
 
 @lru_cache(maxsize=256)

@@ -1,7 +1,7 @@
-"""Writes the values of a few rows as JSON, in lists of bytes.
+"""Writes the values of a few rows as JSON.
 
-A call to an Arrow kernel costs as much as formatting a hundred values in Python. So the common
-types are read straight from their buffers, and only the others go through Arrow.
+A call to an Arrow kernel costs as much as formatting dozens of values in Python. So types that
+would need several calls are read straight from their buffers.
 """
 
 import re
@@ -11,9 +11,12 @@ from itertools import accumulate, pairwise
 from typing import Any, Final
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from leaf.format.document_templates import Slot, Style
 
+PYTHON_ROWS_MAX: Final = 128
+_TO_STRING: Final = pc.CastOptions(pa.string())
 _STRING: Final = pa.string()
 _INT: Final = pa.int64()
 _FLOAT: Final = pa.float64()
@@ -32,13 +35,24 @@ _LISTS: Final = {
 """For each style of lists: its brackets, its separator and the style of its elements."""
 
 
-def slot_texts(slot: Slot, values: pa.Array) -> Sequence[bytes | None]:
-    """Like :meth:`Slot.texts`, for at least one value. A null gives None."""
-    if (texts := common_texts(slot.style, values)) is None:
-        texts = string_bytes(values := slot.texts(values))
-    if not values.null_count:
-        return texts
-    return [one if bit == "1" else None for one, bit in zip(texts, _bits(values, 0), strict=True)]
+def slot_texts(slot: Slot, values: pa.Array) -> pa.Array:
+    """Like :meth:`Slot.texts`, but faster for few values. There must be at least one."""
+    style, kind = slot.style, values.type
+    if kind == _STRING:
+        is_plain = style is Style.ESCAPED and not _NEEDS_ESCAPE.search(text_bytes(values))
+        return values if is_plain else slot.texts(values)
+    if style is Style.NUMBER:
+        return pc.call_function("cast", [values], _TO_STRING)
+    is_few = len(values) <= PYTHON_ROWS_MAX and not values.offset
+    texts = common_texts(style, values) if is_few else None
+    return slot.texts(values) if texts is None else strings_from(texts, values.buffers()[0])
+
+
+def text_bytes(texts: pa.Array) -> bytes:
+    """The bytes of at least one string, one after the other."""
+    _, offsets, data = texts.buffers()
+    ends = memoryview(offsets)[4 * texts.offset : 4 * (texts.offset + len(texts) + 1)].cast("i")
+    return bytes(memoryview(data or b"")[ends[0] : ends[-1]])
 
 
 def common_texts(style: Style, values: pa.Array) -> list[bytes] | None:
@@ -52,7 +66,7 @@ def common_texts(style: Style, values: pa.Array) -> list[bytes] | None:
     if style is Style.NUMBER and kind == _INT:
         return [b"%d" % one for one in _numbers(values, "q", len(values))]
     if style is Style.NUMBER and kind == _BOOL:
-        return [*map(_BOOLEANS.__getitem__, _bits(values, 1))]
+        return [*map(_BOOLEANS.__getitem__, _bits(values))]
     if style is Style.FLOAT and kind == _FLOAT:
         floats = _numbers(values, "d", len(values))
         texts = [b"%r" % one for one in floats if _FLOAT_MIN <= abs(one) < _FLOAT_MAX or not one]
@@ -96,9 +110,9 @@ def _numbers(values: pa.Array, letter: Any, count: int) -> list[Any]:
     return own.cast(letter).tolist()
 
 
-def _bits(values: pa.Array, buffer: int) -> str:
-    """A "0" or "1" for each entry of one of an array's bitmaps."""
+def _bits(values: pa.Array) -> str:
+    """A "0" or "1" for each boolean."""
     first, count = values.offset, len(values)
-    data = memoryview(values.buffers()[buffer])[first // 8 : (first + count + 7) // 8]
+    data = memoryview(values.buffers()[1])[first // 8 : (first + count + 7) // 8]
     bits = int.from_bytes(data, "little") >> first % 8
     return f"{bits:0{count}b}"[::-1][:count]

@@ -17,7 +17,7 @@ values, as in DuckDB.
 import struct
 from collections.abc import Mapping, Sequence
 from math import ceil, floor
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
 import numpy as np
 import pyarrow as pa
@@ -45,7 +45,7 @@ _TAGS: Final = frozenset({"int", "float", "timestamp", "timestamp_ns", "date", "
 PAGES: Final = "pages"
 """The key in ``IndexMeta.details`` that holds the number of pages."""
 _HEADER: Final = struct.Struct("<IqB")
-_WIDTHS: Final = (1, 2, 4, 8)
+_WIDTHS: Final[Mapping[int, Any]] = {1: "B", 2: "H", 4: "I", 8: "Q"}
 _KEY_MAX: Final = (1 << 63) - 1
 _KEY_MIN: Final = -1 << 63
 Keys = NDArray[np.int64]
@@ -277,12 +277,19 @@ def encode_pairs(keys: Keys, rows: NDArray[np.uint32]) -> bytes:
 
 def decode_pairs(data: bytes, what: str) -> Pairs:
     """Decodes a stored page of (key, row) pairs. Raises AlderError(CORRUPT)."""
-    payload = unframed(data, what)
+    try:
+        base, distances, rows = stored_pairs(unframed(data, what))
+    except ValueError as error:
+        raise corrupt(f"{what} can't be decoded: {error}") from None
+    keys = np.asarray(distances).astype(np.uint64) + np.uint64(base % (1 << 64))
+    return keys.view(np.int64), np.asarray(rows)
+
+
+def stored_pairs(payload: bytes) -> tuple[int, memoryview, memoryview]:
+    """A page's first key, each key's distance from that, and the rows. Raises ValueError."""
     if len(payload) >= _HEADER.size:
         count, base, width = _HEADER.unpack_from(payload)
-        middle = _HEADER.size + count * width
+        middle, data = _HEADER.size + count * width, memoryview(payload)
         if width in _WIDTHS and 0 < count <= PAIRS_PER_PAGE and len(payload) == middle + 4 * count:
-            distances = np.frombuffer(payload, f"<u{width}", count, _HEADER.size)
-            keys = (distances.astype(np.uint64) + np.uint64(base % (1 << 64))).view(np.int64)
-            return keys, np.frombuffer(payload, "<u4", count, middle)
-    raise corrupt(f"{what} can't be decoded: invalid header or length")
+            return base, data[_HEADER.size : middle].cast(_WIDTHS[width]), data[middle:].cast("I")
+    raise ValueError("invalid header or length")

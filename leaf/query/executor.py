@@ -102,7 +102,7 @@ def run_fragment(
     others: list[ShardAtCut] = []
     every = [*views.values(), *(joined.views.values() if joined else ())]
     reading = Context(Reading(cancellation)) if any(map(_REMOTE_BYTES, every)) else None
-    with ReadCounts(reading=reading) as counts:
+    with ReadCounts(reading=reading, loader=reader.load) as counts:
         shards = [
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
             for number, view in ordered

@@ -19,7 +19,6 @@ from leaf.compiled import page_loops
 from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
 from leaf.compiled.page_source import ROW_BITS
-from leaf.format.segment_meta import Index
 from leaf.indexes import zones
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import LARGE_ROWS_MIN
@@ -29,9 +28,10 @@ from leaf.scan.checks import Comparison, ValueCheck
 from leaf.scan.conditions import EQUAL_OR_IN
 from leaf.scan.row_fetch import fetch_values
 from leaf.scan.row_values import ValueReader
-from leaf.segment.equalities import Equality
+from leaf.segment.equalities import INDEXES, Equality
+from leaf.segment.page_reader import Positions
 from leaf.segment.reader import Segment
-from leaf.segment.segment_rows import Positions, SegmentRows, raw_columns
+from leaf.segment.segment_rows import SegmentRows, raw_columns
 
 VALUES_MAX: Final = 64
 """A longer IN list is looked up in each segment's whole dictionary."""
@@ -42,7 +42,6 @@ _WAVE_MAX: Final = 256
 """Segments are searched in waves, which bounds memory, and lets a LIMIT stop early."""
 _ENTRIES_PER_ROW: Final = 64
 """Reading this many entries of an index costs as much as checking one row."""
-_SEARCHED: Final = Index.TERMS, Index.HASHES
 _CHECKED_ROWS_MAX: Final = 1 << 11
 """More rows are not read to check a range that has an index."""
 _LIKELY_ROWS_MAX: Final = 4
@@ -55,7 +54,7 @@ class _GivenUp(Exception):
 
 
 def is_equality(check: ValueCheck) -> TypeGuard[Comparison]:
-    """True for a comparison that a term or hash index may find."""
+    """True for a comparison that an index may find."""
     if not isinstance(check, Comparison):
         return False
     is_listed = check.operator in EQUAL_OR_IN and len(check.values) <= VALUES_MAX
@@ -184,11 +183,9 @@ class Search:
         segments = [*map(shard.view.segments.__getitem__, places)]
         columns = [raw_columns(segments, [one.column]) for one in self._equalities]
         if others := {
-            at for own in columns for at, one in enumerate(own) if one.index not in _SEARCHED
+            at for own in columns for at, one in enumerate(own) if one.index not in INDEXES
         }:
-            # Only a sorted index is sure to leave few rows, and it counts them without a read.
-            is_sorted = any(one.index is Index.SORTED for own in columns for one in own)
-            if len(others) == len(places) and (counts or not is_sorted):
+            if len(others) == len(places):
                 raise _GivenUp
             indexed = [place for at, place in enumerate(places) if at not in others]
             rest = self._one_by_one([places[at] for at in sorted(others)])
@@ -252,7 +249,7 @@ class Search:
         return np.concatenate([*parts, positions[begin:]])
 
     def _one_by_one(self, places: Sequence[int]) -> SegmentRows:
-        """The rows of segments in which an equality has another kind of index, or none."""
+        """The rows of segments in which an equality has no index, as is usual in small ones."""
         shard, found, is_exact = self._shard, [], True
         shard.cancellation.may_take_long()
         for place in places:

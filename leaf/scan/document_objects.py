@@ -23,8 +23,9 @@ from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, is_stored, pointer_literal
 from leaf.format.document_templates import Template
 from leaf.format.json_objects import NO_VALUE, UnsureError, is_final, object_template, object_text
-from leaf.format.mixed_templates import SlotTexts, mixed_templates
+from leaf.format.mixed_templates import mixed_templates
 from leaf.format.segment_meta import TEMPLATES
+from leaf.format.value_texts import slot_texts
 from leaf.scan.row_fetch import BRIEF_VALUES, Values, fetch_values
 from leaf.scan.row_values import ValueReader
 from leaf.segment.documents import DOCUMENTS, FEW_ROWS_MAX
@@ -82,28 +83,28 @@ class DocumentParts:
         kinds = (rows.positions >> ROW_BITS << ROW_BITS) + numbers_of(codes)
         kinds += validity(codes) if codes.null_count else 1
         numbers: dict[int, int] = {}
-        choices = [numbers.setdefault(one, len(numbers)) for one in kinds.tolist()]
+        choices = np.array([numbers.setdefault(one, len(numbers)) for one in kinds.tolist()])
         by_kind = [self._templates(rows, kind) for kind in numbers]
-        parts = dict(zip(self._keys, zip(*by_kind, strict=True), strict=True))
         is_odd = [not all(own) for own in by_kind]
         if all(is_odd):
             return None
-        fillers = {
-            path: mixed_templates(tuple([one or NO_VALUE for one in own]))
-            for path, own in parts.items()
+        parts = {
+            path: [one or NO_VALUE for one in own]
+            for path, own in zip(self._keys, zip(*by_kind, strict=True), strict=True)
         }
+        fillers = {path: mixed_templates(frozenset(own)) for path, own in parts.items()}
         if any(one.spare_columns > _SPARE_COLUMNS for one in fillers.values()):
             return None
         names = [*dict.fromkeys([name for one in fillers.values() for name in one.columns])]
         if len(rows) * len(names) > BRIEF_VALUES:
             reader.cancellation.may_take_long()
         stored = fetch_values(rows, names, reader)
-        slots = [*dict.fromkeys([slot for one in fillers.values() for slot in one.slots])]
-        written = SlotTexts(slots, {name: single_array(stored[name]) for name in names}, len(rows))
+        slots = dict.fromkeys([slot for one in fillers.values() for slot in one.slots])
+        written = {slot: slot_texts(slot, single_array(stored[slot.column])) for slot in slots}
         found: dict[str, Values] = {}
         for path, filler in fillers.items():
-            texts = filler.fill(choices, written)
-            if path != DOCUMENTS and not all(is_final(one, written) for one in filler.slots):
+            texts = filler.fill(parts[path], choices, written)
+            if path != DOCUMENTS and not all(is_final(one, written[one]) for one in filler.slots):
                 (parsed,) = _parse(texts, [()]) or objects_at(
                     texts, [DOCUMENTS], reader.engine, reader.cancellation
                 )

@@ -10,7 +10,6 @@ from typing import Final, TypeAlias
 import pyarrow as pa
 
 from alder_common.fragments.derived_columns import derived_column
-from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES
 from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
@@ -21,7 +20,7 @@ from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows, stored_column
 
 Values: TypeAlias = pa.Array | pa.ChunkedArray
-BRIEF_VALUES: Final = 1 << 10
+BRIEF_VALUES: Final = 1 << 12
 """To read more values may take long."""
 
 
@@ -42,12 +41,11 @@ def fetch_values(
         with rows.reading(names):
             return fetch_values(rows, names, reader)
     picked, unread = [*filterfalse(_is_derived, names)], 0
-    if cells > BRIEF_VALUES and _may_take_long(rows, len(names), reader):
+    if cells > BRIEF_VALUES:
+        cancellation.will_process(cells)
         others = [name for name in picked if name != TEMPLATES]
         unread = sum(one.rows for one in rows.segments if not all(map(one.has_cached, others)))
         picked = [name for name in picked if name == TEMPLATES or not rows.prefers_decoded(name)]
-        read = partial(rows.values, announce=partial(announce_values, reader))
-        reader.map(read, [picked[::2], picked[1::2]], unread)
     known = rows.values(picked, partial(announce_values, reader))
     if missing := [*dict.fromkeys(filterfalse({*known, TEMPLATES}.__contains__, names))]:
         return {**known, **dict(_by_segment(rows, missing, reader, unread))}
@@ -73,15 +71,6 @@ def announce_values(reader: ValueReader, count: int) -> None:
 def selections(rows: SegmentRows) -> Iterator[SelectedRows]:
     """The rows of each segment, in the order of their positions."""
     return (SelectedRows(segment, own) for segment, own in rows.by_segment())
-
-
-def _may_take_long(rows: SegmentRows, columns: int, reader: ValueReader) -> bool:
-    """Announces a read of many values or pages; false if it is brief after all."""
-    pages = sum([one.rows for one in rows.segments]) // PAGE_ROWS + len(rows.segments)
-    if pages * columns > BRIEF_VALUES // 2:
-        reader.cancellation.may_take_long()
-    reader.cancellation.will_process(len(rows) * columns)
-    return reader.cancellation.is_long
 
 
 def _by_segment(

@@ -7,7 +7,8 @@ expression, so it means here what it means in a query that DuckDB runs alone.
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass, field
-from functools import cached_property, partial
+from functools import cached_property, partial, reduce
+from operator import or_
 from typing import Final, TypeVar
 
 import numpy as np
@@ -20,16 +21,21 @@ from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import converted, single_array
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, Projection, engine_names, is_stored, projection
+from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
 from leaf.scan.threads import ScanThreads
 from leaf.scan.unsupported import Unsupported
+from leaf.segment.read_counts import Blocks, Load
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows, selected_table, stored_column
 
 T = TypeVar("T")
 R = TypeVar("R")
+SHARED_BLOCKS_MIN: Final = 24
+"""Fewer blocks are read before it pays to wake another thread."""
+_BRIEF_BLOCKS: Final = 1 << 8
 PARALLEL_ROWS_MIN: Final = 1 << 19
 _PLAIN_TAGS: Final = frozenset({"string", "int", "bool", "float", "timestamp", "date"})
 _RESULT: Final = "result"
@@ -102,6 +108,14 @@ class ValueReader:
         if self.threads is None or self.builds or rows < PARALLEL_ROWS_MIN:
             return list(map(call, items))
         return list(self.threads.in_order(partial(copy_context().run, call, one) for one in items))
+
+    def load(self, load: Load, keys: Sequence[int]) -> Blocks:
+        """Loads blocks on all cores, because reading and decompressing them needs no GIL."""
+        if len(keys) > _BRIEF_BLOCKS:
+            self.cancellation.may_take_long()
+        if self.threads is None or len(keys) < 2 * SHARED_BLOCKS_MIN or CONTEXT.get().reading:
+            return load(keys)
+        return reduce(or_, self.threads.shared(load, keys, SHARED_BLOCKS_MIN))
 
     def projection(self, bindings: Sequence[leaf_pb2.ColumnBinding]) -> Projection:
         """How DuckDB reads some columns."""

@@ -1,12 +1,14 @@
 """The threads on which the scans of a leaf decode and filter their batches."""
 
 from collections import deque
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from contextvars import copy_context
 from itertools import chain, islice
 from typing import TypeVar
 
 T = TypeVar("T")
+U = TypeVar("U")
 
 
 class ScanThreads:
@@ -36,6 +38,22 @@ class ScanThreads:
                 yield running.popleft().result()
         finally:
             wait([future for future in running if not future.cancel()])
+
+    def shared(self, call: Callable[[Sequence[U]], T], items: Sequence[U], least: int) -> list[T]:
+        """Calls a function for parts of at least ``least`` items, on this thread and idle ones.
+
+        It never waits for a part that has not begun, so scans don't delay it, and a job may use it.
+        """
+        size = -(-len(items) // max(1, min(self._count, len(items) // least)))
+        first, *others = [items[at : at + size] for at in range(0, len(items), size)]
+        futures = [self._threads.submit(copy_context().run, call, one) for one in others]
+        try:
+            results = [call(first)]
+            for future, own in zip(futures, others, strict=True):
+                results.append(call(own) if future.cancel() else future.result())
+            return results
+        finally:
+            wait([future for future in futures if not future.cancel()])
 
     def close(self) -> None:
         """Ends the threads."""

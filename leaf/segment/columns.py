@@ -2,16 +2,17 @@
 
 A scan decodes and caches a *span*: neighbouring pages, up to a hundred thousand rows or so. The
 cache holds the compact form of a span: dictionary codes instead of strings, and integers and
-decimals in the narrowest type that fits the segment. A point lookup fetches all pages that it needs
-in one store read, caches the pages undecoded, and extracts only the values of the requested rows.
+decimals in the narrowest type that fits the segment. A point lookup reads only its values from the
+stored pages (:mod:`leaf.segment.page_reader`). Without the compiled loops, and for types that they
+lack, it decodes and caches single pages.
 
 For aggregations and for scattered rows, a column of numbers or codes is cached as one array.
 """
 
-from bisect import bisect_right
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from functools import cache, partial
-from itertools import islice, pairwise
+from itertools import count, filterfalse
 from typing import Final, cast
 
 import numpy as np
@@ -19,15 +20,18 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.arrow_take import take_rows
-from alder_common.arrays.buffers import converted, numbers_of, short_decimal, strings_at, taken
-from leaf.format.dictionary import TERMS_PER_PAGE, StoredDictionary
-from leaf.format.frame import unframed
-from leaf.format.page_lookup import PageLookup, Value, is_plain
+from alder_common.arrays.buffers import converted, numbers_of, short_decimal, taken
+from leaf.compiled import page_loops
+from leaf.compiled.library import LIBRARY
+from leaf.compiled.page_loops import Malformed
 from leaf.format.page_runs import decode_pages, is_compiled
-from leaf.format.pages import UNDECODABLE, decoding, is_integral, undecodable
-from leaf.format.segment_meta import PAGE, TERMS, ColumnMeta, suffix
+from leaf.format.pages import decoding, is_integral, undecodable
+from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.shredding import value_type
+from leaf.indexes.paged import by_page
 from leaf.segment.blocks import SegmentBlocks
+from leaf.segment.page_reader import read_values
+from leaf.segment.raw_blocks import RawColumn
 from leaf.segment.read_counts import may_evict
 
 SPAN_ROWS_MAX: Final = 1 << 17
@@ -36,8 +40,6 @@ _SPAN_PAGES_MAX: Final = 512
 _WHOLE_ROWS_MAX: Final = 1 << 21
 _LOOKUP_ROWS_MAX: Final = 48
 """Up to this many rows are always read one by one."""
-_ROWS_PER_PAGE_FEW: Final = 16
-"""Up to this many rows of each page, one array for all pages is faster than one for each."""
 TOUCHED_SHARE: Final = 4
 """If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
 _DENSE_SHARE: Final = 32
@@ -45,15 +47,10 @@ _DENSE_SHARE: Final = 32
 _CODE_BYTES: Final = 2
 """The usual size of a code. The real one is known only after reading the dictionary."""
 _INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
+_DECODED_PAGES: Final = count()
+_DECODED_PAGES_MAX: Final = 1 << 10
+"""Once point lookups have decoded so many pages, the compiled loops are worth their memory."""
 Rows = NDArray[np.int64]
-
-
-_Runs = tuple[list[int], list[list[int]]]
-"""Page numbers, and for each page the needed rows, counted from the page's first row."""
-_Wanted = tuple[str, _Runs, list[bytes | None]]
-"""A column's name, its needed pages and rows, and each page's key (None if not stored)."""
-_Pages = list[tuple[PageLookup | None, Sequence[int]]]
-"""Pages (None if not stored), each with the indexes of the needed rows in it."""
 
 
 class ColumnPages:
@@ -64,6 +61,7 @@ class ColumnPages:
         self._columns = columns
         self._whole_keys: dict[str, bytes] = {}
         self._compact_types: dict[str, pa.DataType] = {}
+        self._raw_columns: dict[tuple[str, bool], RawColumn] = {}
 
     def zone(self, name: str, zone: int) -> pa.Array:
         """Reads and caches a column's values in one zone (the rows of one zone map entry)."""
@@ -116,7 +114,7 @@ class ColumnPages:
     def column(self, name: str, rows: Rows | range) -> list[pa.Array]:
         """Reads a column's values in the given ascending rows."""
         if not (isinstance(rows, range) or len(rows) > _LOOKUP_ROWS_MAX or self.has_whole(name)):
-            return self.rows([name], rows)
+            return [*self.rows([name], rows).values()]
         # The strings of a whole column may not fit into one array.
         return [
             self.expanded(name, compact.slice(begin, SPAN_ROWS_MAX))
@@ -195,7 +193,7 @@ class ColumnPages:
         return _picked(cast(pa.Array, values), rows, pages.start * meta.page_rows)
 
     def _compact_rows(self, name: str, rows: Rows) -> pa.Array:
-        (found,) = self._looked_up([name], rows)
+        found = self._looked_up([name], rows, as_codes=True)[name]
         with decoding(self._what(name)):
             return self._checked(name, found.cast(self._compact_type(name)))
 
@@ -207,6 +205,10 @@ class ColumnPages:
         return taken(self._decoded(name, pages.tolist()), places)
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
+        """The values of ascending pages. Subclasses make some columns from others."""
+        return self._stored(name, pages)
+
+    def _stored(self, name: str, pages: Sequence[int]) -> pa.Array:
         """Reads and decodes ascending pages. Pages that have only nulls are not stored."""
         meta = self._columns[name]
         stored = [*filter(meta.is_stored, pages)] if meta.gaps else pages
@@ -247,127 +249,51 @@ class ColumnPages:
             self._compact_types[name] = kind
         return kind
 
-    def rows(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        """Reads the values of each named column in a few ascending rows, one by one."""
-        found = []
-        for name, stored in zip(names, self._looked_up(names, rows), strict=True):
+    def rows(self, names: Sequence[str], rows: Rows) -> dict[str, pa.Array]:
+        """Reads the values of some columns in a few ascending rows."""
+        if len(names) > 1:
+            self.request(names, rows)
+        return self._looked_up(names, rows, as_codes=False)
+
+    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
+        """Like :meth:`rows`. ``as_codes``: the values may be left in the compact form."""
+        if not len(rows):
+            return {name: pa.nulls(0, value_type(name)) for name in names}
+        found: dict[str, pa.Array] = {}
+        if page_loops.are_loaded():
+            columns = [[self._raw_column(name, as_codes)] for name in names]
+            with suppress(Malformed):
+                found = read_values(columns, np.array(rows, np.int64))
+        for name in filterfalse(found.__contains__, names):
+            compact = self._of_single_pages(name, rows)
             with decoding(self._what(name)):
-                found.append(self.expanded(name, stored))
+                found[name] = compact if as_codes else self.expanded(name, compact)
         return found
 
-    def _looked_up(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        """Like :meth:`rows`, but gives the codes of a dictionary-encoded column."""
-        found = []
-        for name, pages in zip(names, self._pages_of([(one, rows) for one in names]), strict=True):
-            kind = _stored_type(name, self._columns[name])
-            with decoding(self._what(name)):
-                if is_plain(kind) and len(rows) <= _ROWS_PER_PAGE_FEW * len(pages):
-                    found.append(pa.array(_values(pages), kind))
-                    found[-1].validate(full=True)
-                    continue
-                parts = [one.array(at) if one else pa.nulls(len(at), kind) for one, at in pages]
-                found.append(pa.concat_arrays(parts or [pa.array([], kind)]))
-        return found
+    def _raw_column(self, name: str, as_codes: bool) -> RawColumn:
+        meta = self._columns[name]
+        key = name, as_codes and meta.coded
+        if key not in self._raw_columns:
+            self._raw_columns[key] = RawColumn(self._blocks, name, meta, key[1])
+        return self._raw_columns[key]
 
-    def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
-        """For each (column, ascending rows) pair, the values of these rows as Python objects."""
-        found = []
-        name = ""
-        try:
-            for one, pages in zip(wanted, self._pages_of(wanted), strict=True):
-                name = one[0]
-                found.append(_values(pages))
-            if self._blocks.location:
-                self._request_terms([name for name, _ in wanted], found)
-            for at, (name, _) in enumerate(wanted):
-                if (meta := self._columns[name]).coded:
-                    found[at] = _texts(self._blocks.dictionary(name, meta), found[at])
-        except UNDECODABLE as error:
-            raise undecodable(self._what(name), error) from error
-        return found
-
-    def _request_terms(self, names: Sequence[str], codes: Sequence[Sequence[Value]]) -> None:
-        """Requests the pages of all dictionaries at once. A small dictionary has none."""
-        metas = map(self._columns.__getitem__, names)
-        keys = {
-            suffix(meta.number, TERMS, 1 + code // TERMS_PER_PAGE)
-            for meta, own in zip(metas, codes, strict=True)
-            for code in (own if meta.coded else ())
-            if isinstance(code, int) and code >= 0
-        }
-        self._blocks.request([*keys])
-
-    def codes_at(self, name: str, rows: Rows) -> list[Value]:
-        """The dictionary codes of a column in the given ascending rows, as Python objects."""
-        (pages,) = self._pages_of([(name, rows)])
-        with decoding(self._what(name)):
-            return _values(pages)
-
-    def _pages_of(self, wanted: Sequence[tuple[str, Rows]]) -> list[_Pages]:
-        """For each (column, rows) pair, returns the pages that hold the rows.
-
-        All pages are fetched in one store read. A column may appear only once in ``wanted``. If
-        several columns are passed with the same array of rows, that array is grouped by page only
-        once.
-        """
-        grouped: dict[tuple[int, int], _Runs] = {}
-        keys: list[bytes | None] = []
-        named: list[_Wanted] = []
-        for name, rows in wanted:
-            meta = self._columns[name]
-            shared = id(rows), meta.page_rows
-            if shared not in grouped:
-                grouped[shared] = _runs(rows, meta.page_rows)
-            runs = grouped[shared]
-            own: list[bytes | None] = [suffix(meta.number, PAGE, page) for page in runs[0]]
-            if meta.gaps:
-                for place, page in enumerate(runs[0]):
-                    if not meta.is_stored(page):
-                        own[place] = None
-            named.append((name, runs, own))
-            keys += own
-        lookups = iter(self._lookups(named, keys))
-        return [
-            list(zip(islice(lookups, len(own)), runs[1], strict=True)) for _, runs, own in named
-        ]
-
-    def _lookups(
-        self, named: Sequence[_Wanted], keys: Sequence[bytes | None]
-    ) -> list[PageLookup] | list[PageLookup | None]:
-        """Fetches the page for each key from the cache or the store. A key of None yields None."""
-        stored = [key for key in keys if key is not None]
-        cached = self._blocks.get_all_cached(stored)
-        lookups = [one for one in cached if isinstance(one, PageLookup)]
-        if len(lookups) < len(stored):
-            lookups = self._read_lookups(named, stored, cached)
-        if len(stored) == len(keys):
-            return lookups
-        found = iter(lookups)
-        return [None if key is None else next(found) for key in keys]
-
-    def _read_lookups(
-        self, named: Sequence[_Wanted], keys: Sequence[bytes], cached: Sequence[object | None]
-    ) -> list[PageLookup]:
-        """Returns the page for each key. Pages that are not cached yet are read and cached."""
-        blocks = iter(
-            self._blocks.columns(
-                [key for key, one in zip(keys, cached, strict=True) if one is None]
-            )
-        )
-        pages = (
-            (name, page)
-            for name, runs, own in named
-            for page, key in zip(runs[0], own, strict=True)
-            if key is not None
-        )
-        lookups = []
-        for key, one, (name, page) in zip(keys, cached, pages, strict=True):
-            if not isinstance(one, PageLookup):
-                kind = _stored_type(name, self._columns[name])
-                one = PageLookup(unframed(next(blocks), self._what(name, page)), kind)
-                self._blocks.keep(key, one, one.size_bytes)
-            lookups.append(one)
-        return lookups
+    def _of_single_pages(self, name: str, rows: Rows) -> pa.Array:
+        """Reads rows in the compact form, from pages that are decoded and cached one by one."""
+        meta = self._columns[name]
+        numbers, within = np.divmod(rows, meta.page_rows)
+        parts = dict(by_page(numbers))
+        keys = {page: suffix(meta.number, PAGE, page) for page in parts}
+        pages = dict(zip(parts, self._blocks.get_all_cached([*keys.values()]), strict=True))
+        if missing := [page for page, values in pages.items() if values is None]:
+            decoded, size = self._stored(name, missing), meta.page_rows
+            for at, page in enumerate(missing):
+                # A slice would keep the memory of all pages alive.
+                pages[page] = own = pa.concat_arrays([decoded.slice(at * size, size)])
+                self._blocks.keep(keys[page], own, own.get_total_buffer_size())
+                if next(_DECODED_PAGES) == _DECODED_PAGES_MAX:
+                    LIBRARY.load_in_background()
+        picked = [_picked(pages[page], within[own], 0) for page, own in parts.items()]
+        return pa.concat_arrays(picked)
 
     def _what(self, name: str, page: int | None = None) -> str:
         pages = "a page" if page is None else f"page {page}"
@@ -384,41 +310,6 @@ def _picked(values: pa.Array, rows: Rows | range, offset: int) -> pa.Array:
     if rows[-1] - rows[0] + 1 == len(rows):
         return values.slice(int(rows[0]) - offset, len(rows))
     return taken(values, np.asarray(rows) - offset if offset else np.asarray(rows))
-
-
-def _values(pages: _Pages) -> list[Value]:
-    """Extracts the needed values from pages. Raises the same errors as PageLookup."""
-    found: list[Value] = []
-    for lookup, places in pages:
-        if lookup is None:
-            found += [None] * len(places)
-        elif len(places) == 1:
-            found.append(lookup.value(places[0]))
-        else:
-            found += lookup.values(places)
-    return found
-
-
-def _texts(dictionary: StoredDictionary, codes: Sequence[Value]) -> list[Value]:
-    """Looks up codes in a dictionary; a null code gives None. Raises IndexError."""
-    places = [code for code in codes if isinstance(code, int)]
-    if dictionary.prefers_whole(1):
-        texts = iter(strings_at(dictionary.whole(), places))
-    else:
-        terms, moved = dictionary.around(pa.array(places, pa.int64()))
-        texts = iter(strings_at(terms, moved.to_pylist()))
-    return [None if code is None else next(texts) for code in codes]
-
-
-def _runs(rows: Rows, page_rows: int) -> _Runs:
-    """Groups ascending row numbers by the page that holds them."""
-    if len(rows) == 1:
-        page, place = divmod(int(rows[0]), page_rows)
-        return [page], [[place]]
-    numbers, within = (part.tolist() for part in np.divmod(rows, page_rows))
-    pages = list(dict.fromkeys(numbers))
-    ends = [bisect_right(numbers, page) for page in pages]
-    return pages, [within[begin:end] for begin, end in pairwise([0, *ends])]
 
 
 def span_rows(meta: ColumnMeta) -> int:

@@ -5,7 +5,7 @@ values (:mod:`leaf.segment.template_search`). Their documents are rebuilt by fil
 template. The other rows store the full text of their document.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from itertools import chain
@@ -19,11 +19,12 @@ from numpy.typing import NDArray
 from alder.common_errors import corrupt
 from alder_common.records.row_layout import LAYOUT_START, LAYOUTS
 from leaf.format.document_templates import Slot, Template
-from leaf.format.page_lookup import Value
+from leaf.format.json_objects import NO_VALUE
+from leaf.format.mixed_templates import mixed_templates
 from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import TEMPLATES, SegmentMeta
 from leaf.format.typed_documents import TypedTemplate, typed_template
-from leaf.rows.pushed_rows import column_type
+from leaf.format.value_texts import slot_texts, strings_from
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages
 
@@ -32,6 +33,8 @@ FEW_ROWS_MAX: Final = 1024
 """Up to this many documents are built one by one. More are built with Arrow."""
 BLOCK_ROWS: Final = 32
 """Documents of adjacent rows are built and cached in blocks of this many rows."""
+_FEW_VALUES_MAX: Final = 1 << 15
+"""With more values, each column is read only for the rows whose templates need it."""
 _NONE: Final = -1
 Rows = NDArray[np.int64]
 
@@ -102,70 +105,35 @@ class DocumentReader:
         return pa.concat_arrays(blocks).take(pa.array(rows - first))
 
     def _few(self, rows: Rows) -> pa.Array:
-        """Builds a few documents in plain Python, fetching all their values in one read.
-
-        For so few documents, concatenating strings in Python is cheaper than setting up Arrow
-        arrays.
-        """
-        places: dict[Value, list[int]] = {}
-        for place, code in enumerate(self._pages.codes_at(TEMPLATES, rows)):
-            places.setdefault(code, []).append(place)
-        values = self._values(places, rows)
-        documents: list[Value] = [None] * len(rows)
-        for code, chosen in places.items():
-            own = {name: (column_type(name), values[name]) for name in self._needs(code)}
-            if len(chosen) < len(rows):
-                own = {
-                    name: (kind, [everything[at] for at in chosen])
-                    for name, (kind, everything) in own.items()
-                }
-            made = self._joined(code, own, len(chosen))
-            for place, document in zip(chosen, made, strict=True):
-                documents[place] = document
+        """Builds a few documents from one read of all columns that any of them needs."""
+        if not len(rows):
+            return pa.nulls(0, pa.string())
+        codes = pa.concat_arrays(self._pages.compact(TEMPLATES, rows)).to_pylist()
+        used = {code: at for at, code in enumerate(dict.fromkeys(codes))}
+        names = [*dict.fromkeys(chain(*map(self._needs, used)))]
+        if len(rows) * len(names) > _FEW_VALUES_MAX:
+            return self._made(rows)
+        values, choices = self._pages.rows(names, rows), np.array([*map(used.get, codes)])
+        templates = [None if code is None else self.template(code) for code in used]
+        plain = [one if isinstance(one, Template) else NO_VALUE for one in templates]
+        filler = mixed_templates(frozenset(plain))
         with self._using():
-            return pa.array(documents, pa.string())
+            written = {slot: slot_texts(slot, values[slot.column]) for slot in filler.slots}
+            texts = filler.fill(plain, choices, written)
+            for at, template in enumerate(templates):
+                if isinstance(template, TypedTemplate):
+                    mask = pa.array(choices == at)
+                    own = {name: values[name] for name in template.columns if name in values}
+                    if len(used) > 1:
+                        own = {name: one.filter(mask) for name, one in own.items()}
+                    made = strings_from(template.join(own, mask.true_count), None)
+                    texts = pc.replace_with_mask(texts, mask, made)
+        return pc.coalesce(texts, values[DOCUMENTS]) if DOCUMENTS in values else texts
 
-    def _values(self, places: Mapping[Value, list[int]], rows: Rows) -> dict[str, list[Value]]:
-        """Reads the column values that are needed to fill in the document templates of ``rows``.
-
-        The argument ``places`` maps each template's number to the indexes in ``rows`` that use the
-        template. Each column is read once, and only for the rows whose template refers to that
-        column.
-        """
-        users: dict[str, list[Value]] = {}
-        for code in places:
-            for name in self._needs(code):
-                users.setdefault(name, []).append(code)
-        groups: dict[tuple[Value, ...], Rows] = {tuple(codes): rows for codes in users.values()}
-        for some in groups:
-            if len(some) < len(places):
-                groups[some] = rows[_places_of(some, places)]
-        wanted = [(name, groups[tuple(codes)]) for name, codes in users.items()]
-        found = dict(zip(users, self._pages.values(wanted), strict=True))
-        for name, codes in users.items():
-            if len(codes) < len(places):
-                spread: list[Value] = [None] * len(rows)
-                for place, value in zip(_places_of(codes, places), found[name], strict=True):
-                    spread[place] = value
-                found[name] = spread
-        return found
-
-    def _needs(self, code: Value) -> Sequence[str]:
-        """The columns needed to rebuild a document from template number ``code``.
-
-        ``code`` is None for a document that is stored as text.
-        """
-        if isinstance(code, int):
-            return [name for name in self.template(code).columns if name in self._columns]
-        return [DOCUMENTS] if DOCUMENTS in self._columns else []
-
-    def _joined(
-        self, code: Value, columns: Mapping[str, tuple[pa.DataType, Sequence[Value]]], count: int
-    ) -> Sequence[Value]:
-        if isinstance(code, int):
-            with self._using():
-                return self.template(code).join(columns, count)
-        return columns[DOCUMENTS][1] if columns else [None] * count
+    def _needs(self, code: int | None) -> Sequence[str]:
+        """The columns of a template. ``code`` is None for a document that is stored as text."""
+        names = [DOCUMENTS] if code is None else self.template(code).columns
+        return [name for name in names if name in self._columns]
 
     @cached_property
     def _templates(self) -> list[Template | TypedTemplate]:
@@ -265,8 +233,3 @@ class DocumentReader:
 
     def _what(self) -> str:
         return self._blocks.what("the template of a document")
-
-
-def _places_of(codes: Sequence[Value], places: Mapping[Value, list[int]]) -> list[int]:
-    """Returns the ascending indexes of the rows whose document template is listed in ``codes``."""
-    return sorted(chain.from_iterable(places[code] for code in codes))

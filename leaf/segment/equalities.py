@@ -1,33 +1,44 @@
 """Looks up an equality in the indexes of many segments at once, by compiled loops.
 
-The results are those of :mod:`leaf.indexes.terms` and :mod:`leaf.indexes.hashes`, which search one
-segment. Everything here may raise Malformed and AlderError(CORRUPT).
+The results are those of :mod:`leaf.indexes`, which search one segment for any comparison.
+Everything here may raise Malformed and AlderError(CORRUPT).
 """
 
 from array import array
+from bisect import bisect_left, bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
+from operator import add
 from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
 
 from leaf.compiled import index_source
-from leaf.compiled.page_loops import integers, run, zeros
+from leaf.compiled.page_loops import Malformed, integers, run, zeros
 from leaf.compiled.page_source import BLOCK_BITS, NO_BLOCK, PAGE_BITS, ROW_BITS
 from leaf.format.hashing import hash_value
 from leaf.format.postings import ROWS_PER_PAGE
-from leaf.format.segment_meta import HASH_PAGE, TERM_BITS, TERM_PAGE, TERMS, Index
-from leaf.indexes import hashes, terms
+from leaf.format.segment_meta import (
+    HASH_PAGE,
+    SORTED_PAGE,
+    SORTED_TOP,
+    TERM_BITS,
+    TERM_PAGE,
+    TERMS,
+    Index,
+)
+from leaf.indexes import hashes, sorted_values, terms
+from leaf.segment.page_reader import Positions
 from leaf.segment.raw_blocks import RawColumn, fetch
-from leaf.segment.segment_rows import Positions
 
-_HASHED_MAX: Final = 1 << 16
+INDEXES: Final = Index.TERMS, Index.HASHES, Index.SORTED
+_LISTED_MAX: Final = 1 << 16
 _HASHED_FEW: Final = 64
 
 
 class Equality:
-    """The rows that have one of some values, in columns that all have a term or a hash index.
+    """The rows that have one of some values, in columns that all have one of the INDEXES.
 
     ``counts`` has their number in each column. With a hash index it is an upper bound, and
     ``exact`` is false unless that is 0. Positions refer to the list of columns.
@@ -39,15 +50,19 @@ class Equality:
         self._facts = integers(b"".join([one.facts for one in columns]))
         probes = len(columns) * len(values)
         self._counts, self._bitmaps = zeros(probes), integers([-1]) * probes
-        self._hashed: Positions | None = None
+        self._listed: list[Positions] = []
+        """The rows from hash and sorted indexes, which are read in order to count them."""
+        self.is_listed = self.exact = True
+        """``is_listed`` is false if so many rows match that :meth:`positions` would lack some."""
         self.paths: list[str] = []
         """The kinds of index that were searched."""
-        counts = self._counts
-        if with_terms := [at for at, one in enumerate(columns) if one.index is Index.TERMS]:
-            self._search_terms(with_terms, values)
-        self.exact = True
-        if len(with_terms) < len(columns):
-            counts = self._search_hashes(values)
+        counts, kinds = self._counts, [one.index for one in columns]
+        if Index.TERMS in kinds:
+            self._search_terms([at for at, one in enumerate(kinds) if one is Index.TERMS], values)
+        if Index.HASHES in kinds:
+            counts = integers(map(add, counts, self._search_hashes(values)))
+        if Index.SORTED in kinds:
+            counts = integers(map(add, counts, self._search_sorted(values)))
         self.counts: Final = (
             counts.tolist()
             if self._width == 1
@@ -82,7 +97,6 @@ class Equality:
         self.paths.append(terms.PATH)
 
     def _search_hashes(self, values: Sequence[Any]) -> "array[int]":
-        """Returns the counts of both kinds of index."""
         columns, own = self._columns, [*map(hash_value, values)]
         addresses = [
             at << BLOCK_BITS
@@ -97,25 +111,50 @@ class Equality:
         rests = integers([each << one.hash_bits & 0xFFFFFFFF for one in columns for each in own])
         pages, counts = fetch(columns, addresses), zeros(len(addresses))
         rows, found = np.empty(0, np.int64), _HASHED_FEW
-        while len(rows) < found <= _HASHED_MAX:
+        while len(rows) < found <= _LISTED_MAX:
             rows = np.empty(found, np.int64)
             arrays = rows, counts, pages, rests, self._facts
             found = run(index_source.read_hashes, *arrays, len(pages), self._width, found)
-        self._hashed, self.exact = rows[:found], not found
+        self._listed.append(rows[:found])
+        self.exact, self.is_listed = not found, found <= _LISTED_MAX
         self.paths.append(hashes.PATH)
-        self._is_listed = found <= _HASHED_MAX
-        return integers(map(int.__add__, counts, self._counts))
+        return counts
+
+    def _search_sorted(self, values: Sequence[int]) -> "array[int]":
+        """Raises Malformed also for too many rows."""
+        columns, counts = self._columns, zeros(len(self._counts))
+        places = [at for at, one in enumerate(columns) if one.index is Index.SORTED]
+        tops = fetch(columns, [at << BLOCK_BITS | SORTED_TOP << PAGE_BITS for at in places])
+        try:
+            probes = [
+                (at, number, page)
+                for at, firsts in zip(
+                    places, [memoryview(one).cast("q") for one in tops], strict=True
+                )
+                for number, one in enumerate(values)
+                for page in range(max(bisect_left(firsts, one), 1) - 1, bisect_right(firsts, one))
+            ]
+            if (len(probes) - len(counts)) * sorted_values.PAIRS_PER_PAGE > _LISTED_MAX:
+                raise Malformed
+            addresses = [
+                at << BLOCK_BITS | SORTED_PAGE << PAGE_BITS | page for at, _, page in probes
+            ]
+            for (at, number, _), page in zip(probes, fetch(columns, addresses), strict=True):
+                base, keys, rows = sorted_values.stored_pairs(page)
+                key = values[number] - base
+                if own := rows[bisect_left(keys, key) : bisect_right(keys, key)]:
+                    counts[at * self._width + number] += len(own)
+                    self._listed.append(np.add(own, at << ROW_BITS, dtype=np.int64))
+        except (TypeError, ValueError):
+            raise Malformed from None
+        self.paths.append(sorted_values.PATH)
+        return counts
 
     def entries(self, places: Sequence[int]) -> int:
         """How many entries :meth:`holds` must read for these columns."""
         if self._width > 1:
             return sum([self.counts[at] for at in places])
         return sum([self.counts[at] for at in places if self._bitmaps[at] < 0])
-
-    @property
-    def is_listed(self) -> bool:
-        """False if so many rows have the hashes that :meth:`positions` would lack some."""
-        return self._hashed is None or self._is_listed
 
     def positions(self, places: Sequence[int]) -> Positions:
         """The ascending positions of the rows in some of the columns, which must ascend."""
@@ -136,12 +175,12 @@ class Equality:
             ]
             arrays = found, fetch(self._columns, addresses), counts, begins, self._facts
             run(index_source.read_postings, *arrays, len(counts), width)
-        if self._hashed is not None and len(hashed := self._hashed):
-            if len(hashed) > sum([self.counts[at] for at in places]) - len(found):
-                hashed = hashed[np.isin(hashed >> ROW_BITS, places)]
-            if len(found) or len(hashed) > 1:
-                return np.unique(np.concatenate([found, hashed]))
-            return hashed
+        if self._listed:
+            found = np.concatenate([found, *self._listed])
+            if len(found) > sum([self.counts[at] for at in places]):
+                found = found[np.isin(found >> ROW_BITS, places)]
+            # Values with the same hash have the same rows.
+            return np.unique(found) if len(found) > 1 else found
         if width > 1:
             found.sort()
         return found

@@ -1,12 +1,11 @@
 """Reads the columns of a segment that stores members, and restores the JSON of its lists.
 
-JSON is cached after it is restored, so only the first scan or lookup pays for that.
+A scan caches the JSON that it has restored, so only the first one pays for that.
 """
 
-import sys
 from collections.abc import Iterator, Sequence
 from functools import partial
-from itertools import pairwise
+from itertools import groupby, pairwise
 from typing import Final
 
 import numpy as np
@@ -14,16 +13,13 @@ import pyarrow as pa
 
 from alder_common.arrays.json_tokens import offsets_of, ranges
 from alder_common.catalog.members import LIST, list_path
-from leaf.format.page_lookup import Value
 from leaf.format.pages import PAGE_ROWS, decoding
 from leaf.format.segment_meta import SegmentMeta
 from leaf.format.shredding import run_bounds, table_of
-from leaf.format.skeletons import placeholder, restored, restored_alone, restored_few
+from leaf.format.skeletons import placeholder, restored, restored_rows, restored_without_columns
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.columns import ColumnPages, Rows
 
-_ENTRY_BYTES: Final = 320
-"""The memory of a cache entry without its value."""
 _FEW_BYTES_MAX: Final = 32 << 10
 """Skeletons up to this total size are filled in faster by Python than by Arrow."""
 
@@ -39,21 +35,11 @@ class ListPages(ColumnPages):
             for field in meta.lists
         }
 
-    def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
-        """For each (column, ascending rows) pair, the values of these rows as Python objects."""
-        found = super().values(wanted)
-        for at, (name, rows) in enumerate(wanted):
-            if name in self._filling:
-                found[at] = self._restored_values(name, rows, found[at])
-        return found
-
-    def _looked_up(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        found = super()._looked_up(names, rows)
-        for at, name in enumerate(names):
-            if name in self._filling:
-                texts = self._restored_values(name, rows, found[at].view(pa.binary()).to_pylist())
-                with decoding(self._what(name)):
-                    found[at] = pa.array(texts, pa.string())
+    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
+        found = super()._looked_up(names, rows, as_codes)
+        for name in filter(self._filling.__contains__, names if len(rows) else ()):
+            with decoding(self._what(name)):
+                found[name] = self._restored_rows(name, rows, pa.concat_arrays([found[name]]))
         return found
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
@@ -64,33 +50,17 @@ class ListPages(ColumnPages):
         rows = (np.asarray(pages)[:, None] * size + np.arange(size)).ravel()
         return self._restored(name, rows[: len(found)], found)
 
-    def _restored_values(self, name: str, rows: Rows, texts: list[Value]) -> list[Value]:
-        """Restores the rows of a point lookup, unless they are cached."""
-        found: list[Value] = [text and restored_alone(text) for text in texts]
-        places = [at for at, text in enumerate(texts) if text and found[at] is None]
-        prefix = b"restored %d " % self._columns[name].number
-        keys = {at: prefix + b"%d" % rows.item(at) for at in places}
-        for at, text in zip(places, self._blocks.get_all_cached(list(keys.values())), strict=True):
-            found[at] = text
-        if missing := [at for at in places if found[at] is None]:
-            made = self._filled(name, rows[missing], [texts[at] for at in missing])
-            for at, text in zip(missing, made, strict=True):
-                found[at] = text
-                self._blocks.keep(keys[at], text, _ENTRY_BYTES + sys.getsizeof(text))
-        return found
-
-    def _filled(self, name: str, rows: Rows, texts: list[Value]) -> list[Value]:
-        size = sum(len(text) for text in texts if isinstance(text, bytes))
-        with decoding(self._what(name)):
-            if size > _FEW_BYTES_MAX:
-                whole = self._restored(name, rows, pa.array(texts, pa.string()))
-                return list(whole.view(pa.binary()).to_pylist())
-            wanted = list(self._member_rows(name, rows))
-            columns = {
-                member: [value for value in values if value is not None]
-                for (member, _), values in zip(wanted, super().values(wanted), strict=True)
-            }
-            return restored_few(texts, columns)
+    def _restored_rows(self, name: str, rows: Rows, texts: pa.Array) -> pa.Array:
+        """Restores the rows of a point lookup."""
+        if texts.nbytes > _FEW_BYTES_MAX:
+            return self._restored(name, rows, texts)
+        if (found := restored_without_columns(texts)) is not None:
+            return found
+        columns: dict[str, pa.Array] = {}
+        for _, same in groupby(self._member_rows(name, rows), lambda one: id(one[1])):
+            members, elements = zip(*same, strict=True)
+            columns |= self.rows(members, elements[0])
+        return restored_rows(texts, columns)
 
     def _restored(self, name: str, rows: Rows, texts: pa.Array) -> pa.Array:
         parts = []

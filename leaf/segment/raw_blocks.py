@@ -1,6 +1,7 @@
 """Fetches blocks of many segments at once, decompressed but not decoded, for the compiled loops."""
 
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
@@ -28,7 +29,7 @@ from leaf.format.segment_meta import (
 from leaf.format.shredding import value_type
 from leaf.format.skeletons import placeholder
 from leaf.segment.blocks import SegmentBlocks, read_together
-from leaf.segment.read_counts import may_evict, note_cached
+from leaf.segment.read_counts import load_blocks, may_evict, note_cached
 
 FORMS: Final = {
     **dict.fromkeys([pa.int64(), pa.timestamp("us"), pa.date32()], page_source.INTEGERS),
@@ -58,33 +59,42 @@ class RawColumn:
         *("kind", "meta", "name", "starts", "what"),
     )
 
-    def __init__(self, blocks: SegmentBlocks, name: str, segment: SegmentMeta) -> None:
-        """Raises AlderError(CORRUPT)."""
-        meta, (tag, _, path) = segment.columns.get(name), name.partition(":")
+    def __init__(
+        self, blocks: SegmentBlocks, name: str, meta: ColumnMeta | None, as_codes: bool
+    ) -> None:
+        """``as_codes``: a dictionary's codes are read, and not its strings. Raises CORRUPT."""
         self.blocks, self.name, self.meta = blocks, name, meta
-        members = segment.member_columns(path) if tag == "json" else ()
-        self.fillers = (*filter(placeholder, members),)
+        self.fillers: Sequence[str] = ()
         """For a column of skeletons, the member columns that have its values."""
         self.starts: Sequence[int] = ()
         """For a column of list lengths, the number of elements before each page."""
-        if meta and tag == LIST:
-            self.starts = segment.lists[field_path(path)].starts[path]
         number = blocks.scope << _COLUMN_BITS | (meta.number + 1 if meta else 0)
         # A dict finds an integer by its lowest bits, so these must differ between columns.
         self.key = number << BLOCK_BITS | hash((number,)) & _PAGE_MASK
         """XOR with the kind and the number of a block gives its cache key."""
         self.what = blocks.what(f"a block of column {name!r}")
-        self.kind = pa.int64() if name == TEMPLATES else value_type(name)
-        """The type in which the loops read it. Templates are read as their codes."""
+        self.kind = pa.int64() if as_codes else value_type(name)
         self.index: Index | None = None
         self.hash_bits = 0
         self.facts = bytes(8 * page_source.FACTS) if meta is None else self._facts(meta)
 
+    @classmethod
+    def of(cls, blocks: SegmentBlocks, name: str, segment: SegmentMeta) -> "RawColumn":
+        """Opens a column together with its members. Templates are read as their codes."""
+        meta, (tag, _, path) = segment.columns.get(name), name.partition(":")
+        column = cls(blocks, name, meta, as_codes=name == TEMPLATES)
+        if tag == "json":
+            column.fillers = (*filter(placeholder, segment.member_columns(path)),)
+        if meta and tag == LIST:
+            column.starts = segment.lists[field_path(path)].starts[path]
+            if column.starts and meta.page_rows != PAGE_ROWS:
+                column.facts = b""
+        return column
+
     def _facts(self, meta: ColumnMeta) -> bytes:
         kind = self.kind
         form = FORMS.get(kind.value_type if isinstance(kind, pa.ListType) else kind)
-        has_starts = not self.starts or meta.page_rows == PAGE_ROWS
-        if form is None or meta.zone_rows != PAGE_ROWS or not has_starts:
+        if form is None or meta.zone_rows != PAGE_ROWS:
             return b""
         if meta.indexes and meta.indexes[0].kind in (Index.TERMS, Index.HASHES, Index.SORTED):
             self.index, self.hash_bits = (
@@ -122,13 +132,13 @@ def fetch(columns: Sequence[RawColumn], addresses: Sequence[int]) -> list[bytes]
         return found
     pairs = list(zip(keys, found, strict=True))
     by_key = {one.key >> BLOCK_BITS: one for one in columns}
-    loaded = _load(by_key, {key for key, one in pairs if one is None})
+    loaded = load_blocks(partial(_load, by_key), sorted({key for key, one in pairs if one is None}))
     return [loaded[key] if one is None else one for key, one in pairs]
 
 
 def _load(columns: dict[int, RawColumn], keys: Iterable[int]) -> dict[int, bytes]:
     loaded, unread = {}, []
-    for key in sorted(keys):
+    for key in keys:
         column, part = columns[key >> BLOCK_BITS], key >> PAGE_BITS & 15
         meta, page = column.meta, (key ^ column.key) & _PAGE_MASK
         if (

@@ -1,9 +1,14 @@
 """Per-thread counts of how many blocks of each segment a query reads."""
 
 from collections import defaultdict
+from collections.abc import Callable, Sequence
 from contextvars import ContextVar
 
 from leaf.remote.reading import CONTEXT, Context
+
+Blocks = dict[int, bytes]
+Load = Callable[[Sequence[int]], Blocks]
+Loader = Callable[[Load, Sequence[int]], Blocks]
 
 
 class ReadCounts:
@@ -11,13 +16,16 @@ class ReadCounts:
 
     Blocks are counted inside a ``with`` block. The counters are keyed by ``Segment.scope``, which
     identifies an opened segment. ``evicts``: the blocks may push others out of the cache.
-    ``reading``, if given, makes the requests for segments in object storage.
+    ``reading``, if given, makes the requests for segments in object storage. ``loader``, if
+    given, runs :func:`load_blocks`.
     """
 
-    __slots__ = ("_reading", "_token", "cached", "evicts", "read")
+    __slots__ = ("_reading", "_token", "cached", "evicts", "loader", "read")
 
-    def __init__(self, evicts: bool = True, reading: Context | None = None) -> None:
-        self._reading = reading
+    def __init__(
+        self, evicts: bool = True, reading: Context | None = None, loader: Loader | None = None
+    ) -> None:
+        self._reading, self.loader = reading, loader
         self.evicts = evicts
         self.read: dict[int, int] = defaultdict(int)
         self.cached: dict[int, int] = defaultdict(int)
@@ -47,6 +55,12 @@ def may_evict() -> bool:
     """False while this thread reads for a scan that is too large to be worth caching."""
     counts = _current.get()
     return counts is None or counts.evicts
+
+
+def load_blocks(load: Load, keys: Sequence[int]) -> Blocks:
+    """Calls a function for the keys of blocks that are not cached, perhaps on several threads."""
+    counts = _current.get()
+    return counts.loader(load, keys) if counts is not None and counts.loader else load(keys)
 
 
 def note_read(scope: int, blocks: int = 1) -> None:

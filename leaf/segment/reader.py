@@ -178,7 +178,7 @@ class Segment(SegmentSummary):
     def raw_column(self, name: str) -> RawColumn:
         """Opens any column for the compiled loops. Raises AlderError(CORRUPT)."""
         opened = self._opened
-        found = RawColumn(self.blocks, name, opened.stored)
+        found = RawColumn.of(self.blocks, name, opened.stored)
         if name == DOCUMENTS or (found.meta is None and name in opened.columns):
             found.facts = b""  # Its values are made from other columns.
         self.raw_columns = {**self.raw_columns, name: found}

@@ -14,8 +14,7 @@ from alder.catalog.field_types import column_name, split_column_name
 from alder.common_errors import corrupt
 from alder_common.arrays.buffers import converted, numbers_of, single_array
 from alder_common.records.sparse_columns import path_ranges, spread
-from leaf.format.page_lookup import Value
-from leaf.format.pages import PAGE_ROWS, is_integral, is_text
+from leaf.format.pages import PAGE_ROWS
 from leaf.format.segment_meta import ColumnMeta, SegmentMeta, column_meta, sparse_names
 from leaf.format.zonemap import Zone, Zones, zone_of
 from leaf.segment.blocks import SegmentBlocks
@@ -130,18 +129,11 @@ class SparsePages(ListPages):
             return super().compact(name, rows)
         return [converted(self._spread(name, rows), self._compact_type(name))]
 
-    def values(self, wanted: Sequence[tuple[str, Rows]]) -> list[list[Value]]:
-        """For each (column, ascending rows) pair, the values of these rows as Python objects."""
-        stored = iter(super().values([one for one in wanted if not self._sparse.is_sparse(one[0])]))
-        return [
-            _python(self._spread(name, rows)) if self._sparse.is_sparse(name) else next(stored)
-            for name, rows in wanted
-        ]
-
-    def _looked_up(self, names: Sequence[str], rows: Rows) -> list[pa.Array]:
-        is_sparse = self._sparse.is_sparse
-        stored = iter(super()._looked_up([name for name in names if not is_sparse(name)], rows))
-        return [self._spread(name, rows) if is_sparse(name) else next(stored) for name in names]
+    def _looked_up(self, names: Sequence[str], rows: Rows, as_codes: bool) -> dict[str, pa.Array]:
+        sparse = {name: self._spread(name, rows) for name in names if self._sparse.is_sparse(name)}
+        return (
+            super()._looked_up([one for one in names if one not in sparse], rows, as_codes) | sparse
+        )
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         if not self._sparse.is_sparse(name):
@@ -157,13 +149,3 @@ class SparsePages(ListPages):
             return spread(own[begin:end] - rows.start, values[begin:end], len(rows))
         places = own.searchsorted(rows).clip(max=len(own) - 1)
         return take_rows(values, pa.array(places, mask=own[places] != rows))
-
-
-def _python(values: pa.Array) -> list[Value]:
-    """Values as a point lookup gives them: strings as bytes, and times as integers."""
-    if is_text(kind := values.type):
-        values = values.view(pa.binary())
-    elif is_integral(kind):
-        values = values.view(pa.int32() if kind.bit_width == 32 else pa.int64())
-    found: list[Value] = values.to_pylist()
-    return found

@@ -29,7 +29,7 @@ PACKAGES = [
 def main(name: str, folder: str, *flags: str) -> None:
     # libFuzzer checks its memory limit only once a second.
     resource.setrlimit(resource.RLIMIT_DATA, (3 << 30, 3 << 30))
-    sys.path.append(str(Path(__file__).parents[1] / "models" / "tailer"))
+    sys.path += [str(Path(__file__).parents[1] / "models" / one) for one in ("tailer", "leaf")]
     with atheris.instrument_imports(include=PACKAGES):
         target = importlib.import_module(f"fuzz_{name}")
     corpus = Path(folder, name)

@@ -1,8 +1,15 @@
 """Runs the loops over pages as plain Python, where an index outside an array raises an error."""
 
+from types import SimpleNamespace
+from unittest.mock import patch
+
 import numpy as np
+import pyarrow as pa
 
 from leaf.compiled import page_loops, source
+from leaf.format.pages import PAGE_ROWS
+from leaf.segment import page_reader
+from leaf.segment.raw_blocks import FORMS
 
 
 def in_python(loop, *arguments):
@@ -24,3 +31,12 @@ def in_python(loop, *arguments):
     if result < 0:
         raise page_loops.Malformed
     return result
+
+
+def picked(payload, kind, rows):
+    """Some rows of one page; None for a type that the loops lack. Raises Malformed."""
+    form = FORMS.get(kind.value_type if pa.types.is_list(kind) else kind)
+    facts = form and page_loops.integers([form, PAGE_ROWS, PAGE_ROWS, 0]).tobytes()
+    column = SimpleNamespace(name="it", kind=kind, facts=facts)
+    with patch.multiple(page_reader, run=in_python, fetch=lambda _, at: [payload] * len(at)):
+        return page_reader.read_values([[column]], np.array(rows, np.int64)).get("it")

@@ -52,7 +52,7 @@ def places(asked, statements, limit_s=60, shape_id=1):
 
 def test_a_kind_moves_to_the_loop_and_back_when_it_has_many_rows(asked):
     words = ["w4", "w8", "common", "common", "w4", "w8"]
-    assert places(asked, [f"select n from c where word = '{one}'" for one in words]) == [
+    assert places(asked, [f"select n, word from c where word = '{one}'" for one in words]) == [
         (10, "thread"),
         (10, "loop"),
         (3_000, "loop", "thread"),

@@ -5,13 +5,14 @@ from random import Random
 
 import pyarrow as pa
 import pytest
+from checked_loops import picked
 from volume import size
 
 from alder.errors import AlderError, Reason
+from leaf.compiled.page_loops import Malformed
 from leaf.format.frame import framed, payload_bytes, unframed
-from leaf.format.page_lookup import PageLookup
 from leaf.format.page_runs import decode_pages
-from leaf.format.pages import UNDECODABLE, decode_page, encode_page, encode_values
+from leaf.format.pages import decode_page, encode_page, encode_values
 
 FLOAT = pa.float64()
 PRICES = [n * 737 % 9973 / 100 for n in range(200)]
@@ -26,10 +27,8 @@ def check(groups):
     together = decode_pages(pages, list(map(len, groups)), FLOAT, "pages")
     assert bits(together) == bits([value for values in groups for value in values])
     for page, values in zip(pages, groups, strict=True):
-        lookup, rows = PageLookup(unframed(page, "page"), FLOAT), range(len(values))
         assert bits(decode_page(page, FLOAT, "page")) == bits(values)
-        assert bits(lookup.values(rows)) == bits(values)
-        assert bits(list(map(lookup.value, rows))) == bits(values)
+        assert bits(picked(unframed(page, "page"), FLOAT, range(len(values)))) == bits(values)
     return pages
 
 
@@ -61,8 +60,8 @@ def test_a_damaged_page_is_refused_or_has_all_its_rows():
     for _ in range(500):
         payload = bytearray(whole[: random.choice([5, 6, 20, 300, None, None, None])])
         payload[random.randrange(min(len(payload), 26))] = random.randrange(256)
-        with suppress(*UNDECODABLE):
-            PageLookup(bytes(payload), FLOAT).values([0, 199])
+        with suppress(Malformed):
+            picked(bytes(payload), FLOAT, [0, 199])
         try:
             outcomes.add(len(decode_pages([framed(bytes(payload))], [200], FLOAT, "page")))
         except AlderError as error:

@@ -3,6 +3,7 @@
 import datetime
 import random
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from unittest.mock import patch
 
@@ -11,21 +12,21 @@ import orjson
 import pyarrow as pa
 import pytest
 import volume
+from checked_loops import picked
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from alder.errors import AlderError, Reason
 from alder_common.arrays.buffers import short_decimal
+from leaf.compiled.page_loops import Malformed
 from leaf.format import dictionary, postings
 from leaf.format.document_templates import Template
 from leaf.format.frame import FRAME_FORMAT, framed, unframed
 from leaf.format.hashing import hash_strings
 from leaf.format.meta_block import decode_meta, encode_meta
-from leaf.format.page_lookup import PageLookup, Value
 from leaf.format.page_runs import decode_pages
 from leaf.format.pages import (
     decode_page,
-    decoding,
     encode_page,
     encode_values,
 )
@@ -57,6 +58,7 @@ VALUES = {
     pa.list_(pa.string()): st.lists(st.none() | TEXT, max_size=3),
     pa.list_(pa.bool_()): st.lists(st.none() | st.booleans(), max_size=3),
 }
+DECODED_WHOLE = pa.time64("us"), pa.month_day_nano_interval(), pa.binary(), pa.decimal128(10, 2)
 fast = settings(max_examples=volume.cases(60))
 
 
@@ -71,15 +73,13 @@ def test_a_page_round_trips(data: st.DataObject) -> None:
     assert decode_page(encode_page(cut), kind, "it").equals(cut)
     places = data.draw(st.lists(st.integers(0, len(array) - 1), unique=True, min_size=1))
     chosen = np.sort(np.asarray(places, dtype=np.int64))
-    check_picked(PageLookup(encode_values(array), kind), array, chosen.tolist())
+    check_picked(array, chosen.tolist())
 
 
-def check_picked(lookup: PageLookup, array: pa.Array, rows: Sequence[int]) -> None:
-    """Checks that rows read one by one or as an array match the fully decoded page."""
-    wanted = array.take(pa.array(rows))
-    assert lookup.array(rows).equals(wanted)
-    assert pa.array(lookup.values(rows), array.type).equals(wanted)
-    assert pa.array([lookup.value(row) for row in rows], array.type).equals(wanted)
+def check_picked(array: pa.Array, rows: Sequence[int]) -> None:
+    """Checks that rows which are read one by one match the fully decoded page."""
+    found = picked(encode_values(array), array.type, rows)
+    assert found == (None if array.type in DECODED_WHOLE else array.take(pa.array(rows)))
 
 
 @settings(max_examples=volume.cases(150))
@@ -117,7 +117,7 @@ def test_integers_are_decoded_into_any_type_that_fits_them(kind: pa.DataType) ->
 
 LARGE: dict[pa.DataType, Callable[[random.Random], object]] = {
     pa.string(): lambda chance: f"at://{chance.getrandbits(64):016x}/post",
-    pa.binary(): lambda chance: chance.randbytes(chance.randrange(9)),
+    pa.list_(pa.string()): lambda chance: [chance.randbytes(chance.randrange(9)).hex()],
     pa.int64(): lambda chance: chance.randrange(-5, 10**12),
     pa.timestamp("us"): lambda chance: chance.randrange(10**15),
     pa.float64(): lambda chance: chance.random(),
@@ -134,9 +134,8 @@ def test_few_rows_of_a_large_page_are_read_without_decoding_it(
     chance = random.Random(3)
     values = [None if nulls and n % 7 == 3 else LARGE[kind](chance) for n in range(900)]
     array = pa.array(values, kind)
-    lookup = PageLookup(encode_values(array), kind)
     for rows in ([0], [3], [899], [3, 10, 500, 899], list(range(0, 900, 2))):
-        check_picked(lookup, array, rows)
+        check_picked(array, rows)
 
 
 @settings(max_examples=volume.cases(300))
@@ -151,7 +150,6 @@ def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataOb
     stored = bytes(payload[: data.draw(st.integers(0, len(payload)))])
     reads: list[Callable[[], object]] = [
         lambda: decode_page(framed(stored), kind, "the page"),
-        lambda: picked(stored, kind),
         lambda: decode_pages([framed(stored)] * 2, [len(values)] * 2, kind, "the page"),
         lambda: dictionary.decode_terms(framed(b"s" + stored), "the page"),
         lambda: postings.term_offsets(framed(stored), "the page"),
@@ -165,13 +163,8 @@ def test_malformed_blocks_are_rejected_or_decode_to_valid_values(data: st.DataOb
         assert told is None or (told.reason is Reason.CORRUPT and "the page" in told.message)
         if isinstance(found, pa.Array):
             found.validate(full=True)
-
-
-def picked(payload: bytes, kind: pa.DataType) -> Sequence[Value]:
-    with decoding("the page"):
-        lookup = PageLookup(payload, kind)
-        assert [lookup.value(0)] == list(lookup.values([0]))
-        return lookup.values([0, 3])
+    with suppress(Malformed):
+        picked(stored, kind, [0, 3])
 
 
 def outcome(read: Callable[[], object]) -> tuple[AlderError | None, object]:
@@ -408,4 +401,4 @@ def test_many_integers_of_a_page_are_read_at_once(step: int, spread: int) -> Non
     values = [None if n % 7 == 3 else n * step - chance.randrange(spread) for n in range(900)]
     array = pa.array(values, pa.int64())
     for rows in (range(40), range(860, 900), range(5, 900, 20), range(3, 300, 7)):
-        check_picked(PageLookup(encode_values(array), pa.int64()), array, list(rows))
+        check_picked(array, list(rows))

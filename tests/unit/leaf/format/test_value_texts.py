@@ -2,14 +2,14 @@
 
 import random
 from datetime import date
+from functools import partial
 
 import pyarrow as pa
 import pytest
 import volume
 
-from leaf.format import mixed_templates
 from leaf.format.document_templates import Slot, Style, Template
-from leaf.format.mixed_templates import MixedTemplates, SlotTexts
+from leaf.format.mixed_templates import MixedTemplates
 from leaf.format.value_texts import common_texts, slot_texts
 
 EDGES = [0.0, -0.0, 1e-4, 9.999e-5, 1e-7, 999_999_999.9999999, 1e9, 1e10, 1e16, 5e-324, 17.0]
@@ -58,19 +58,19 @@ def test_texts_equal_those_of_arrow_also_in_slices(style, kind, make):
         values = pa.array([None if rng.random() < nulls else make(rng) for _ in range(size)], kind)
         begin = rng.choice([0, 0, rng.randrange(size)])
         values = values[begin : rng.choice([size, size, begin + 1])]
-        expected = slot.texts(values).cast(pa.binary()).to_pylist()
+        expected, texts = slot.texts(values), common_texts(style, values)
         assert slot_texts(slot, values) == expected, values
-        in_python += common_texts(style, values) is not None
+        for text, wanted in zip(texts or (), expected.to_pylist(), strict=False):
+            assert wanted in (None, text.decode()), values
+        in_python += texts is not None
     assert in_python > count // 4 or style is Style.TIME
 
 
-@pytest.mark.parametrize("rows_max", [0, 9])
-def test_templates_are_filled_in_or_report_a_missing_value(monkeypatch, rows_max):
-    monkeypatch.setattr(mixed_templates, "PYTHON_ROWS_MAX", rows_max)
+def test_templates_are_filled_in_or_report_a_missing_value():
     slot = Slot("int:n", Style.NUMBER)
     parts = [('{"%b":', slot, ',"%":', slot, "}"), (), ("{}",), ("[", slot, "]")]
-    filler = MixedTemplates(tuple(map(Template, parts)))
-    texts = SlotTexts([slot], {"int:n": pa.array([1, None, None, 4])}, 4)
-    assert filler.fill([0, 1, 2, 3], texts).to_pylist() == ['{"%b":1,"%":1}', None, "{}", "[4]"]
+    templates, texts = [*map(Template, parts)], {slot: pa.array(["1", None, None, "4"])}
+    fill = partial(MixedTemplates(frozenset(templates)).fill, templates, texts=texts)
+    assert fill([0, 1, 2, 3]).to_pylist() == ['{"%b":1,"%":1}', None, "{}", "[4]"]
     with pytest.raises(ValueError, match="no value"):
-        filler.fill([0, 3, 2, 3], texts)
+        fill([0, 3, 2, 3])

@@ -21,7 +21,7 @@ from leaf.query import executor, selective
 from leaf.query.scan import Scan
 from leaf.scan import row_fetch, row_values
 from leaf.scan.threads import ScanThreads
-from leaf.segment import equalities, segment_rows
+from leaf.segment import equalities, page_reader, segment_rows
 from leaf.segment.page_cache import PageCache
 from leaf.segment.raw_blocks import fetch
 
@@ -149,7 +149,8 @@ def test_a_sorted_index_gives_the_candidates_too(tmp_path, monkeypatch):
 
 
 def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, monkeypatch):
-    rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "in_order")
+    rng, batches = random.Random(4), calls_of(monkeypatch, ScanThreads, "shared")
+    monkeypatch.setattr(row_values, "SHARED_BLOCKS_MIN", 1)
     monkeypatch.setattr(row_values, "PARALLEL_ROWS_MIN", 1)
     monkeypatch.setattr(row_fetch, "BRIEF_VALUES", 0)
     with closing(ScanThreads(2)) as threads:
@@ -211,7 +212,7 @@ def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
         return blocks
 
     monkeypatch.setattr(segment_rows.SegmentRows, "zones", lambda *_: None)
-    for module in (equalities, segment_rows):
+    for module in (equalities, page_reader):
         monkeypatch.setattr(module, "run", in_python)
         monkeypatch.setattr(module, "fetch", damaged)
     segments = asked.shard.view.segments[:4]
@@ -221,12 +222,12 @@ def test_loops_stay_inside_malformed_blocks(asked, monkeypatch):
         names += ["list<string>:tags"] * 2
         segment_rows.SegmentRows.of(rows).values(rng.sample(names, 2))
         name, value = rng.choice(
-            [("string:word", "é7é7"), ("string:kind", "rare7"), ("int:few", 9)]
+            [("string:word", "é7é7"), ("string:kind", "rare7"), ("int:few", 9), ("int:big", 9)]
         )
         columns = segment_rows.raw_columns(segments[:2], [name])
         with suppress(page_loops.Malformed):
             found = equalities.Equality(columns, [value])
-            if max(found.counts) < 1_000 and found._begins[0] + found._begins[1] < 5_000:
+            if max(found.counts) < 1_000 and sum(getattr(found, "_begins", ())) < 5_000:
                 found.positions([0, 1])
     assert len(refused) > volume.cases(20)
 

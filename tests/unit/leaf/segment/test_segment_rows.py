@@ -11,7 +11,7 @@ from asked_shard import asked_shard, calls_of
 from checked_loops import in_python
 
 from leaf.compiled import page_loops
-from leaf.segment import segment_rows
+from leaf.segment import page_reader
 from leaf.segment.raw_blocks import fetch
 from leaf.segment.segment_rows import SegmentRows
 
@@ -60,7 +60,7 @@ def test_json_equals_that_of_each_segment_in_any_order(segments, count, monkeypa
 
 
 def test_one_row_reads_one_page_of_each_column(segments, monkeypatch):
-    fetches = calls_of(monkeypatch, segment_rows, "fetch")
+    fetches = calls_of(monkeypatch, page_reader, "fetch")
     rows = SegmentRows.of([(segments[2], np.array([7]))])
     assert rows.values([NAME])[NAME].null_count == 0
     # The text, the lengths, three members, and the dictionaries of two of them.
@@ -94,8 +94,8 @@ def test_loops_stay_inside_malformed_blocks(segments, monkeypatch):
             blocks[at] = bytes(data[: rng.choice([None, None, 1, len(data) // 2])])
         return blocks
 
-    monkeypatch.setattr(segment_rows, "run", in_python)
-    monkeypatch.setattr(segment_rows, "fetch", damaged)
+    monkeypatch.setattr(page_reader, "run", in_python)
+    monkeypatch.setattr(page_reader, "fetch", damaged)
     for _ in range(volume.cases(60)):
         rows = SegmentRows.of(some_rows(rng, segments, 1))
         rows.values([NAME])

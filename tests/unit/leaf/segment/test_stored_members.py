@@ -312,6 +312,6 @@ def test_few_members_are_read_on_the_event_loop_and_too_many_by_a_scan(segments,
     monkeypatch.setattr("leaf.scan.row_fetch.BRIEF_VALUES", 15)
     with pytest.raises(NeedsThread):
         fetch_values(SegmentRows.of(found), ["json:f"], brief)
-    monkeypatch.setattr("leaf.segment.segment_rows._VALUES_MAX", 15)
+    monkeypatch.setattr("leaf.segment.page_reader.VALUES_MAX", 15)
     with pytest.raises(Unsupported):
         lists.read(SegmentRows.of(found), None, brief)
