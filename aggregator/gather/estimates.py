@@ -19,6 +19,9 @@ from alder_common.telemetry.metrics import Cache
 
 _DECIDED: Final = "decided"
 """See Estimate in ``leaf.proto``."""
+_JSON_TYPES: Final = frozenset({"JSON", "VARIANT"})
+_JSON_ROW_COST: Final = 64
+"""A scan puts each document together, and then parses it for an object."""
 _CACHED_MAX: Final = 1024
 _CACHED_BYTES_MAX: Final = 4096
 _GROWTH_MAX: Final = 1 / 16
@@ -33,7 +36,12 @@ def guessed(read: Read, stored: int) -> Estimate:
     if join.group_keys:
         groups_share = GUESSED_SHARE if join.kept_groups_sql else 1
     limit = inf if join.limit is None else join.limit
-    return Estimate(stored, stored, rows, {}, limit, groups_share)
+    return Estimate(stored, stored, rows, {}, limit, groups_share, row_cost(read))
+
+
+def row_cost(read: Read) -> int:
+    """What reading a row of a table costs, in rows of plain columns."""
+    return _JSON_ROW_COST if any(kind in _JSON_TYPES for _, kind in read.columns) else 1
 
 
 class Estimates:

@@ -16,7 +16,7 @@ import pyarrow as pa
 from aggregator.engine.engine import Input
 from aggregator.gather import key_filters
 from aggregator.gather.answers import Gathered
-from aggregator.gather.estimates import Estimates, guessed
+from aggregator.gather.estimates import Estimates, guessed, row_cost
 from aggregator.gather.leaf_calls import gather
 from aggregator.planning import join_order, join_strategy
 from aggregator.planning.join_order import Costs, Estimate, JoinOrder, Source
@@ -74,12 +74,9 @@ async def gathered_in_stages(
     if len(plan.reads) == 1:
         return StagedAnswers(plan, (await call(plan.reads[0], None, True),))
     large = {one.table for one in plan.reads if bounds[one.collection] > costs.stage_rows}
-    narrowed = {one.target for one in plan.reductions} & large
-    pays = any(
-        bounds[one.collection] > costs.stage_rows * costs.stages_min
-        for one in plan.reads
-        if one.table in narrowed
-    )
+    reading = {one.table: bounds[one.collection] * row_cost(one) for one in plan.reads}
+    narrowed = {one.target for one in plan.reductions if reading[one.target] > costs.stage_rows}
+    pays = any(reading[table] > costs.stage_rows * costs.stages_min for table in narrowed)
     if forced == "gather" or not (pays or (large and (plan.broadcasts or plan.colocated))):
         answers = await gather([call(read, None, True) for read in plan.reads])
         return StagedAnswers(plan, tuple(answers))
@@ -219,7 +216,8 @@ class _StagedGather:
         fragment = leaf_pb2.Fragment()
         fragment.CopyFrom(read.fragment)
         self._add_inputs(read, fragment)
-        is_small = self.estimates[read.table].stored <= min(SMALL_ROWS, self.costs.stage_rows)
+        estimate = self.estimates[read.table]
+        is_small = estimate.stored * estimate.row_cost <= min(SMALL_ROWS, self.costs.stage_rows)
         if not (is_small and unfinished):
             self._add_filters(read, fragment)
         if limit is not None:

@@ -51,7 +51,7 @@ class Estimate:
     ``stored``: the rows of its collection. ``scanned``: those that indexes leave. ``rows``: those
     that meet its conditions. ``distinct``: for some columns, a lower bound for the number of stored
     values. ``limit``: its LIMIT. ``groups_share``: for an aggregate, the share of groups that it
-    keeps; None for other tables.
+    keeps; None for other tables. ``row_cost``: what reading one row costs.
     """
 
     stored: int
@@ -60,6 +60,7 @@ class Estimate:
     distinct: Mapping[str, int] = field(default_factory=dict)
     limit: float = inf
     groups_share: float | None = None
+    row_cost: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,7 +160,8 @@ class JoinOrder:
         for table in self._waiting:
             # Rows are scattered, so a share of them lies in a larger share of the pages.
             estimate = self._estimates[table]
-            cost += sqrt(estimate.stored * estimate.scanned * prod(shares[table].values()))
+            rows = sqrt(estimate.stored * estimate.scanned * prod(shares[table].values()))
+            cost += rows * estimate.row_cost
         return cost, sources
 
     def _expected(self, table: str, shares: _Shares) -> Source:

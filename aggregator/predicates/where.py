@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from aggregator.predicates import comparisons, geo, list_members, substrings, text_times
+from aggregator.predicates import comparisons, equalities, geo, list_members, substrings, text_times
 from aggregator.predicates.model import (
     AllOf,
     AnyOf,
@@ -71,6 +71,7 @@ def analyze_where(
     columns, outermost = Columns(bindings.field_of, spellings_of), list[Expression]()
     predicates = [*map(analyze_outermost, conditions)]
     terms = in_order(AllOf([*predicates, geo.look_up_boxes(outermost, columns)]).implied())
+    terms += equalities.find_hints(outermost, terms, columns)
     # In flat rows, an exact term on a member is about the row's own element.
     is_flat = any(UNNEST in field.types for field in reference.columns)
     is_exact = all(

@@ -224,14 +224,16 @@ class ColumnBinding(_message.Message):
     def __init__(self, name: _Optional[str] = ..., path: _Optional[str] = ..., sql_type: _Optional[str] = ..., types: _Optional[_Iterable[str]] = ..., overflow: _Optional[bool] = ..., other_types: _Optional[_Iterable[str]] = ..., spellings: _Optional[_Union[Spellings, _Mapping]] = ..., members: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ...) -> None: ...
 
 class Term(_message.Message):
-    __slots__ = ("path", "operator", "values_json")
+    __slots__ = ("path", "operator", "values_json", "is_hint")
     PATH_FIELD_NUMBER: _ClassVar[int]
     OPERATOR_FIELD_NUMBER: _ClassVar[int]
     VALUES_JSON_FIELD_NUMBER: _ClassVar[int]
+    IS_HINT_FIELD_NUMBER: _ClassVar[int]
     path: str
     operator: str
     values_json: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, path: _Optional[str] = ..., operator: _Optional[str] = ..., values_json: _Optional[_Iterable[str]] = ...) -> None: ...
+    is_hint: bool
+    def __init__(self, path: _Optional[str] = ..., operator: _Optional[str] = ..., values_json: _Optional[_Iterable[str]] = ..., is_hint: _Optional[bool] = ...) -> None: ...
 
 class RowValue(_message.Message):
     __slots__ = ("columns", "sql")

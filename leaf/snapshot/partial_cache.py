@@ -72,14 +72,17 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
 
     Assumed spellings are left out. They don't change the result, and a query over an accelerated
     view may assume more of them than the view does. So are the conditions that only repeat the SQL,
-    and the terms of conditions on words, because partials on disk may be from a release that did
-    not list them.
+    hints, and the terms of conditions on words, because partials on disk may be from a release that
+    did not list them.
     """
-    described = fragment.conditions or fragment.conditions_complete or _on_words(fragment)
+    hints = [at for at, term in enumerate(fragment.terms) if term.is_hint]
+    described = hints or fragment.conditions or fragment.conditions_complete or _on_words(fragment)
     if described or any(binding.HasField("spellings") for binding in fragment.columns):
         fragment = copy.deepcopy(fragment)
         fragment.ClearField("conditions")
         fragment.ClearField("conditions_complete")
+        for at in reversed(hints):
+            del fragment.terms[at]
         for condition in _on_words(fragment):
             condition.ClearField("terms")
         for binding in fragment.columns:

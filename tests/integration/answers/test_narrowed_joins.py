@@ -126,3 +126,13 @@ def test_no_failure_reveals_the_key_of_a_hidden_row(
             except alder.Error as error:
                 outcomes.append(error.reason)
     assert outcomes[0] == outcomes[1]
+
+
+def test_a_table_is_narrowed_earlier_if_its_rows_are_costly(
+    admin: Connection, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    costs = replace(join_order.SHARED_MEMORY, stage_rows=EVENTS)
+    monkeypatch.setattr(join_order, "SHARED_MEMORY", costs)
+    sql = "SELECT e.{} FROM events e JOIN orders USING (o) WHERE customer = 0 ORDER BY 1"
+    assert "reduce:" not in analyzed(admin, sql.format("step"))
+    assert events_read(analyzed(admin, sql.format("_doc"))) == 80

@@ -7,8 +7,11 @@ tail. ``--seed`` generates other events and forms.
 import json
 import random
 from contextlib import closing
+from itertools import product
 
+import duckdb
 import psycopg
+import pyarrow as pa
 import pytest
 import volume
 from asked_shard import calls_of
@@ -25,7 +28,7 @@ from bench.harness.form_clients import PROTOCOLS, Calls, Clients, Reference
 from bench.queries import forms
 from leaf.compiled import page_loops
 from leaf.compiled.library import Library
-from leaf.format import mixed_templates
+from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
 from leaf.query.scan import Scan
 from leaf.segment import member_choice
@@ -256,7 +259,7 @@ def test_objects_lists_and_documents_are_spelled_as_by_a_scan(tmp_path, monkeypa
         load(picking, lines, 1)
         scanning.execute("SET direct_lookup = false")
         for key in range(count := int(volume.size(60, 300))):
-            monkeypatch.setattr(mixed_templates, "PYTHON_ROWS_MAX", rng.choice([0, 100, 100]))
+            monkeypatch.setattr(value_texts, "PYTHON_ROWS_MAX", rng.choice([0, 100, 100]))
             where = f"k = 'k{key}' {rng.choice(['', 'AND id % 8 = 0', 'AND id < 1500'])}"
             sql = (
                 f"SELECT {rng.choice(SELECTED)} FROM {forms.EVENTS} WHERE {where} ORDER BY id DESC"
@@ -334,3 +337,47 @@ def test_lists_of_objects_are_read_for_the_candidates_alone(tmp_path, monkeypatc
             assert not scans, sql
             assert not by_segment, sql
             assert not any(getattr(members, "stored", ()) for members, _ in offsets), sql
+
+
+EQUALITIES = {
+    "u = {a} OR u = {b}": True,
+    "u = ANY([{a}, {b}])": True,
+    "({a} IS NULL OR u = {a})": True,
+    "({a}::BIGINT IS NULL OR u = {a}) AND (NULL IS NULL OR s = 'none')": True,
+    "(u = {a} AND id % 2 = 0) OR (u IN ({b}, 7) AND s <> 's1')": True,
+    "(u, s) IN (({a}, 's1'), ({b}, 's2'), (3, 's0'))": True,
+    "(u, s) = ({a}, 's2')": True,
+    "u = {a} OR id = {b} OR request = 'r77'": True,
+    "u = {a} OR id > {b}": False,
+    "u = {a} OR u IS NULL": False,
+    "NOT (u = {a} OR u = {b})": False,
+    "TRY_CAST('x' AS BIGINT) IS NULL OR u = {a}": False,
+}
+"""Conditions, and whether indexes leave few rows for them."""
+
+
+def test_equalities_use_indexes_however_they_are_written(tmp_path):
+    rng, count = random.Random(1), 2 * SEGMENT_ROWS + TAIL_ROWS
+    rows = [
+        {"id": n, "u": rng.choice([n % 200] * 9 + [None]), "s": f"s{n % 3}", "request": f"r{n}"}
+        for n in range(count)
+    ]
+    settings = StandaloneSettings(leaf=LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0))
+    with (
+        listening(tmp_path, http=False, postgres=False, settings=settings) as server,
+        server.connect() as admin,
+        duckdb.connect() as reference,
+    ):
+        load(admin, [json.dumps(row).encode() for row in rows], 1)
+        reference.register(forms.EVENTS, pa.Table.from_pylist(rows))
+        for (where, is_narrowed), columns in product(
+            EQUALITIES.items(), ["id", "count(*), sum(id)"]
+        ):
+            sql = f"SELECT {columns} FROM {forms.EVENTS} WHERE {where} ORDER BY 1"
+            for _ in range(3):
+                values = {name: rng.randrange(200) for name in "ab" if f"{{{name}}}" in sql}
+                expected = reference.execute(sql.format(**values)).fetchall()
+                assert admin.execute(sql.format(**values)).fetchall() == expected, sql
+                assert admin.execute(sql.format(a="$a", b="$b"), values).fetchall() == expected, sql
+            report = admin.execute(f"EXPLAIN {sql.format(a='$a', b='$b')}", values).fetchall()
+            assert ("for indexes: no condition" not in str(report)) == is_narrowed, sql
