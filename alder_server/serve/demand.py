@@ -1,4 +1,4 @@
-"""Starts the second query process of a small machine only when several clients need it.
+"""Starts the second query process of a small machine only when clients may need it.
 
 Until then the server saves that process's memory and startup time. Once started, it keeps running.
 """
@@ -6,7 +6,9 @@ Until then the server saves that process's memory and startup time. Once started
 import asyncio
 import socket
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from multiprocessing.connection import wait
 from typing import Final
 
@@ -18,6 +20,9 @@ SWITCHES_MIN: Final = 10
 Two busy clients reach this at once. One client does not, however busy it is.
 """
 WINDOW_S: Final = 1.0
+PAUSE_S: Final = 0.5
+_IDLE_SHARE: Final = 0.1
+"""A process that uses less than this share of a core for PAUSE_S is idle."""
 WAIT_S_MAX: Final = 2.0
 """The longest time for which new connections wait for the second process."""
 
@@ -33,6 +38,7 @@ class Demand:
         self._caller = ""
         self._switches = 0
         self._window_end_s = 0.0
+        self._awaits_pause = False
         self._waiting: asyncio.Task[None] | None = None
 
     def close(self) -> None:
@@ -40,8 +46,10 @@ class Demand:
         self.requested.close()
         self._started.close()
 
-    def note_query(self) -> None:
+    def note_query(self, has_large_shard: Callable[[], bool]) -> None:
         """Counts a query of the current caller, and requests the second process if it is needed."""
+        if not self._awaits_pause:
+            self._request_in_pause(has_large_shard, -inf)
         if (caller := CALLER.get()) == self._caller:
             return
         if (now_s := time.monotonic()) > self._window_end_s:
@@ -49,6 +57,16 @@ class Demand:
         self._caller = caller
         self._switches += 1
         if self._switches == SWITCHES_MIN:
+            _signal(self._started, self.requested)
+
+    def _request_in_pause(self, has_large_shard: Callable[[], bool], used_s: float) -> None:
+        """Few connections can move later, so a server with much data does not wait for the load."""
+        now_s = time.process_time()
+        self._awaits_pause = now_s - used_s > PAUSE_S * _IDLE_SHARE
+        if self._awaits_pause:
+            loop = asyncio.get_running_loop()
+            loop.call_later(PAUSE_S, self._request_in_pause, has_large_shard, now_s)
+        elif has_large_shard():
             _signal(self._started, self.requested)
 
     async def start_sibling(self) -> None:

@@ -49,6 +49,7 @@ from alder_server.serve.standalone import Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
 from leaf.following.subscriber import SILENT_S
 from leaf.following.watermark import Watermark
+from leaf.node.warmup import is_large
 
 
 async def query_process(
@@ -174,7 +175,7 @@ class CaughtUp:
         If catching up failed, the result's trailer reports how stale the data is.
         """
         if self.demand:
-            self.demand.note_query()
+            self.demand.note_query(self._has_large_shard)
         await self._catch_up()
         stale_us = round(self.leaves.subscriber.stale_s * 1e6)
         async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:
@@ -214,6 +215,9 @@ class CaughtUp:
         """Catches up with the writer process, then runs :meth:`Aggregator.status`."""
         await self._catch_up()
         return await self.aggregator.status(request, timeout_s)
+
+    def _has_large_shard(self) -> bool:
+        return any(is_large(shard.view) for shard in self.leaves.shards.all().values())
 
     async def _catch_up(self) -> None:
         subscriber = self.leaves.subscriber

@@ -48,7 +48,8 @@ class _Server:
     path: Path
     clients: Clients
     calls: Calls
-    cpu_s: dict[int, float]
+    root: psutil.Process
+    cpu_s: dict[int, float] = field(default_factory=dict)
     """The last reading of each process's CPU time, by process id."""
     results: list[tuple[Call, Result]] = field(default_factory=list)
     costs: dict[tuple[str, str], list[_Cost]] = field(default_factory=lambda: defaultdict(list))
@@ -63,6 +64,11 @@ class _Server:
     def cost(self, protocol: str, form: Form) -> _Cost:
         """The medians of a form's timed runs."""
         return _median(self.costs[protocol, form.name])
+
+    def find_processes(self) -> None:
+        """Notes the server's processes, one of which may start on demand."""
+        every = (self.root, *self.root.children(recursive=True))
+        self.cpu_s = {process.pid: 0.0 for process in every} | self.cpu_s
 
     def _cpu_ms(self) -> float:
         for pid in self.cpu_s:
@@ -127,6 +133,7 @@ def _run_forms(
         turns += [forms.base_form(), *generated[first : first + _FORMS_PER_BASE_RUN]]
     for run in range(-_WARM_UP_RUNS, runs):
         for server in servers:
+            server.find_processes()
             for index, protocol in enumerate(PROTOCOLS):
                 for number, form in enumerate(turns):
                     cost = server.run(protocol, form, (2 * number + index) % tenants)
@@ -238,6 +245,5 @@ def _loaded(world: World, size: visits.Size, generated: Sequence[Form]) -> Itera
         alder.await_idle()
         clients = Clients(alder.plain, partial(connect, alder.target), pg_port)
         stack.callback(clients.close)
-        root = psutil.Process(alder.pid)
-        cpu_s = {process.pid: 0.0 for process in (root, *root.children(recursive=True))}
-        yield _Server(path, clients, Calls(size, world.options.form_seed), cpu_s)
+        calls = Calls(size, world.options.form_seed)
+        yield _Server(path, clients, calls, psutil.Process(alder.pid))

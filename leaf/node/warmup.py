@@ -75,9 +75,14 @@ def warm_up(tools: FragmentTools) -> list[FragmentResult]:
     ]
 
 
+def is_large(view: ShardView) -> bool:
+    """True if a shard has so many rows that a process should spend memory to read it faster."""
+    return view.rows_stored >= LARGE_ROWS_MIN
+
+
 def load_loops_for(views: Iterable[ShardView]) -> None:
     """Starts to load the compiled loops if a shard is large enough to need them."""
-    if any(view.rows_stored >= LARGE_ROWS_MIN for view in views):
+    if any(map(is_large, views)):
         LIBRARY.load_in_background()
 
 

@@ -30,6 +30,8 @@ from alder.cli.main import main
 from alder_server.guard import service
 from alder_server.nodes import budget
 from alder_server.serve import demand, shares
+from leaf.node import warmup
+warmup.LARGE_ROWS_MIN = 100
 budget.usable_cores = shares.usable_cores = lambda: 2
 service._SPREAD_S_MAX = demand.WAIT_S_MAX = demand.WINDOW_S = 1e6
 main()
@@ -101,6 +103,14 @@ def test_one_client_needs_no_second_process(server):
             connection.cancel("none")
         assert not connection.status().unreachable
     assert server.started("query-2") == []
+
+
+def test_a_query_of_one_client_starts_it_if_a_shard_is_large(server):
+    with server.deployment.connect() as connection:
+        connection.create_collection("large", shards=1)
+        token = connection.append("large", [{"n": n} for n in range(100)])
+        connection.execute("SELECT count(*) FROM large", min_positions=token).fetchall()
+        assert server.process("query-2").is_running()
 
 
 def test_a_revocation_does_not_wait_for_the_absent_process_and_holds_there(server):
