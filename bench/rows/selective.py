@@ -50,7 +50,7 @@ def selective_queries(world: World) -> Row:
         ms = _six_queries(row, systems, {name: sizes.get(name, events) for name in systems})
         means = {name: figures.geometric_mean(own) for name, own in ms.items()}
         ours, larger = means.pop(OURS), means.pop(LARGER)
-        verdict = at_most(f"<= 6 x {Postgres.name}", ours, means.get(Postgres.name), 6)
+        verdict = at_most(f"<= 5 x {Postgres.name}", ours, means.get(Postgres.name), 5)
         row.compare("geometric mean", "ms", ours, means, [verdict])
         verdict = at_most("<= 2 x", larger, ours, 2)
         row.compare(f"the same at {LARGER}", "ms", larger, {"a tenth": ours}, [verdict])
