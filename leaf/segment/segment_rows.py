@@ -27,7 +27,7 @@ from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 
 Announce = Callable[[int], None]
-"""Is told how many values of members are going to be read. It may raise to prevent that."""
+"""A callback that gets the number of member values before they are read. It may raise."""
 
 _JSON_ROWS_MAX: Final = 1 << 10
 _PICKED_MIN: Final = 128
