@@ -41,6 +41,8 @@ _PRESENCE: Final[Mapping[str, str]] = {
     "IS NOT NULL": "not null",
 }
 _LIST: Final = "[]"
+_EXCLUDED_MAX: Final = 6
+"""Each value of a NOT IN is a comparison of its own, so a longer list is left to DuckDB."""
 _PREFIX_PATTERN: Final = re.compile(r"[^%_]+%\Z", re.DOTALL)
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _DIGITS_IN_DOUBLE: Final = 15
@@ -73,6 +75,35 @@ def look_up(node: Expression, columns: Columns) -> Lookup | None:
     terms = [term for test in tests if (term := _build_term(*test, columns))]
     is_exact = len(terms) == len(tests) and (len(tests) == 1 or isinstance(node, Between))
     return Lookup(terms, is_exact) if terms else None
+
+
+def look_up_rewritten(node: Expression, columns: Columns) -> Lookup | None:
+    """Returns the terms of a test that is another way to write ``=`` or ``<>``; else None."""
+    operator, values = "=", list[Expression]()
+    match node:
+        case ColumnRef() as column:
+            values = [tree.TRUE]
+        case Operator("NOT", [ColumnRef() as column]):
+            values = [tree.FALSE]
+        case Operator("NOT", [Operator("IN", [ColumnRef() as column, *values])]):
+            operator = "<>"
+        case Comparison("IS NOT DISTINCT FROM", ColumnRef() as column, value):
+            values = [value]
+        case Comparison(  # IS TRUE and IS FALSE
+            "IS NOT DISTINCT FROM",
+            Cast(ColumnRef() as column, TypeName("BOOLEAN", ()), False),
+            (tree.TRUE | tree.FALSE) as value,
+        ):
+            values = [value]
+    if not 0 < len(values) <= _EXCLUDED_MAX:
+        return None
+    if (listed := _build_term(column, "in", values, columns)) is None:
+        return None
+    terms = [
+        Term(path=listed.path, operator=operator, values_json=[text], is_hint=True)
+        for text in listed.values_json
+    ]
+    return Lookup(terms, is_exact=True)
 
 
 def _read_call(name: str, value: Expression) -> list[tuple[str, Sequence[Expression]]]:

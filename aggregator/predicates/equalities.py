@@ -42,7 +42,7 @@ def find_hints(
     conditions: Sequence[Expression], known: Sequence[Term], columns: Columns
 ) -> list[Term]:
     """Terms that follow from the AND of some conditions, for paths without a ``known`` equality."""
-    paths = {term.path for term in known if term.operator in _EQUAL}
+    paths = {term.path for term in known if term.operator in _EQUAL and not term.is_hint}
     every = [_branches(one, columns) for one in conditions]
     found: _Values = dict(chain(*[_common(one).items() for one in every]))
     terms = _terms({path: values for path, values in found.items() if path not in paths})

@@ -31,6 +31,7 @@ from alder_common.syntax.nodes import And, Expression, Operator, Or
 
 RULES: Final[Sequence[Callable[[Expression, Columns], Lookup | None]]] = (
     comparisons.look_up,
+    comparisons.look_up_rewritten,
     substrings.look_up,
     text_times.look_up,
 )
@@ -92,7 +93,8 @@ def analyze(node: Expression, columns: Columns) -> Predicate:
             parts = [analyze(operand, columns) for operand in operands]
             return AnyOf(parts, has_lookups=isinstance(node, Alternatives))
         case Operator("NOT", [operand]):
-            return Negation([analyze(operand, columns)])
+            found = comparisons.look_up_rewritten(node, columns)
+            return found or Negation([analyze(operand, columns)])
         case Operator("COALESCE", [operand, tree.FALSE]):
             return OrFalse([analyze(operand, columns)])
     return next(filter(None, (rule(node, columns) for rule in RULES)), Predicate())

@@ -206,7 +206,7 @@ def _top_n(run: _Run, _: Step) -> None:
 
 def _lookup(run: _Run, step: Step) -> FragmentResult:
     lookup = run.lookup or PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards, run.mode.hands_over_few))
+    return FragmentResult(lookup.result(run.shards, run.mode))
 
 
 def _stored_partials(run: _Run, _: Step) -> FragmentResult:

@@ -62,6 +62,7 @@ class RowColumns:
         self._lists = [*map(StructLists, plan.needs.members)]
         paths = [one for one in self._readers if isinstance(one, str)]
         self._parts = DocumentParts(paths) if paths else None
+        self.has_objects: Final = bool(paths)
         stored = (name for one in self._readers if not isinstance(one, str) for name in one.needed)
         self.stored: Final = [*dict.fromkeys([*self._inputs, *stored]), *[TEMPLATES] * bool(paths)]
         self.needed: Final = [*self.stored, *[DOCUMENTS] * bool(paths)]

@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array, single_array, true_mask
-from alder_common.fragments.physical_plan import FEW_ROWS_MAX, accepts_any_rows
+from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode, accepts_any_rows
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.index_filter import CandidateRows
 from leaf.query.lookup_result import (
@@ -135,12 +135,11 @@ class PointLookup:
         column = (binding and plain_column(binding)) or ""
         return column if column.startswith(_NUMBERS) else ""
 
-    def result(self, shards: Sequence[ShardAtCut], hands_over: bool) -> pa.Table:
-        """The selected rows, or their count. ``hands_over``: the caller can run DuckDB."""
+    def result(self, shards: Sequence[ShardAtCut], mode: FragmentMode) -> pa.Table:
+        """The selected rows, or their count."""
         for shard in shards:
             shard.engine = leaf_pb2.FRAGMENT_ENGINE_DIRECT
-        is_simple = self._prepared.values_decide or self._prepared.term_checks is not None
-        if hands_over and self._searches and self.estimate <= _HANDED_ROWS_MAX and not is_simple:
+        if self._searches and self._is_better_handed_over(mode):
             raise Unsupported(NEEDS_ENGINE)
         fragment, undecided = self._fragment, self.undecided
         if undecided and not self._searches:
@@ -155,6 +154,18 @@ class PointLookup:
             found = take_rows(found, self._evaluated(found, undecided)[:limit])
         is_sorted = self._is_sorted and len(found) == 1 and isinstance(found[0].rows, SegmentRows)
         return columns.table(found, is_sorted, self._reader)
+
+    def _is_better_handed_over(self, mode: FragmentMode) -> bool:
+        """True if the caller's statement should evaluate the conditions that need DuckDB."""
+        is_simple = self._prepared.values_decide or self._prepared.term_checks is not None
+        if is_simple or not mode.hands_over_few or self.estimate > _HANDED_ROWS_MAX:
+            return False
+        # Without `hands_over`, the caller runs no statement. So one here is the only one, and
+        # spares the objects of all rows beyond the limit.
+        has_objects = self._result is not None and self._result.selected.has_objects
+        return mode.hands_over or not (
+            has_objects and 0 < 2 * self._fragment.selection.limit < self.estimate
+        )
 
     def rows(self, shards: Sequence[ShardAtCut], left: int | None = None) -> list[Matched]:
         """The rows that meet all but the ``undecided`` conditions: all, or the first ``left``."""

@@ -76,14 +76,15 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
     did not list them.
     """
     hints = [at for at, term in enumerate(fragment.terms) if term.is_hint]
-    described = hints or fragment.conditions or fragment.conditions_complete or _on_words(fragment)
+    described = hints or fragment.conditions or fragment.conditions_complete or _with_new(fragment)
     if described or any(binding.HasField("spellings") for binding in fragment.columns):
         fragment = copy.deepcopy(fragment)
         fragment.ClearField("conditions")
         fragment.ClearField("conditions_complete")
         for at in reversed(hints):
             del fragment.terms[at]
-        for condition in _on_words(fragment):
+            fragment.terms_exact = False
+        for condition in _with_new(fragment):
             condition.ClearField("terms")
         for binding in fragment.columns:
             binding.ClearField("spellings")
@@ -91,10 +92,12 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
     return hashlib.blake2b(data + bytes([keyed]), digest_size=_DIGEST_BYTES).digest()
 
 
-def _on_words(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
+def _with_new(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
+    """The conditions of an aggregation whose terms an earlier release did not list."""
     aggregation = fragment.aggregation
     every = [*aggregation.conditions, *(one.filter for one in aggregation.aggregates)]
-    return [one for one in every if one.terms and one.terms[0].operator == alternatives.ANY]
+    listed = ((one, one.terms[0]) for one in every if one.terms)
+    return [one for one, term in listed if term.is_hint or term.operator == alternatives.ANY]
 
 
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:

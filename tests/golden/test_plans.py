@@ -35,6 +35,7 @@ def planning():
             "ev": EVENTS,
             "pe": PEOPLE,
             "logs": LOGS,
+            "flags": [{"on": True, "n": 1, "s": "a"}],
         }
     )
     yield planning

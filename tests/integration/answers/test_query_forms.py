@@ -31,6 +31,7 @@ from leaf.compiled.library import Library
 from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
 from leaf.query.scan import Scan
+from leaf.scan.document_objects import DocumentParts
 from leaf.segment import member_choice
 from leaf.segment.list_pages import ListPages
 from leaf.segment.members import Members
@@ -352,14 +353,28 @@ EQUALITIES = {
     "u = {a} OR u IS NULL": False,
     "NOT (u = {a} OR u = {b})": False,
     "TRY_CAST('x' AS BIGINT) IS NULL OR u = {a}": False,
+    "flag AND id % 200 > {a}": True,
+    "NOT flag": True,
+    "flag IS TRUE": True,
+    "flag IS FALSE AND u IN ({a}, {b})": True,
+    "flag AND (u = {a} OR id = {b})": True,
+    "u IS NOT DISTINCT FROM {a}": True,
+    "u NOT IN ({a}, {b}, 7)": True,
+    "u = {a} AND s NOT IN ('s1', 'none')": True,
+    "flag IS NOT TRUE": False,
+    "NOT (flag IS FALSE)": False,
+    "u IS TRUE": False,
+    "u IS NOT DISTINCT FROM NULL": False,
+    "u NOT IN ({a}, NULL)": False,
 }
-"""Conditions, and whether indexes leave few rows for them."""
+"""Conditions, and whether indexes are used for them."""
 
 
 def test_equalities_use_indexes_however_they_are_written(tmp_path):
     rng, count = random.Random(1), 2 * SEGMENT_ROWS + TAIL_ROWS
     rows = [
         {"id": n, "u": rng.choice([n % 200] * 9 + [None]), "s": f"s{n % 3}", "request": f"r{n}"}
+        | {"flag": rng.choice([True, False, False, None])}
         for n in range(count)
     ]
     settings = StandaloneSettings(leaf=LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0))
@@ -371,7 +386,7 @@ def test_equalities_use_indexes_however_they_are_written(tmp_path):
         load(admin, [json.dumps(row).encode() for row in rows], 1)
         reference.register(forms.EVENTS, pa.Table.from_pylist(rows))
         for (where, is_narrowed), columns in product(
-            EQUALITIES.items(), ["id", "count(*), sum(id)"]
+            EQUALITIES.items(), ["id", "count(*)", "count(*), sum(id)"]
         ):
             sql = f"SELECT {columns} FROM {forms.EVENTS} WHERE {where} ORDER BY 1"
             for _ in range(3):
@@ -381,3 +396,23 @@ def test_equalities_use_indexes_however_they_are_written(tmp_path):
                 assert admin.execute(sql.format(a="$a", b="$b"), values).fetchall() == expected, sql
             report = admin.execute(f"EXPLAIN {sql.format(a='$a', b='$b')}", values).fetchall()
             assert ("for indexes: no condition" not in str(report)) == is_narrowed, sql
+
+
+@pytest.mark.parametrize("condition", ["n % 2 = 0", "flag", "n NOT IN (1, 2)"])
+def test_top_n_builds_only_the_objects_that_it_returns(tmp_path, monkeypatch, condition):
+    count = 2 * SEGMENT_ROWS + TAIL_ROWS
+    rows = [
+        {"id": n, "u": n % 50, "n": n // 50, "flag": n % 100 < 50, "page": {"ms": n}}
+        for n in range(count)
+    ]
+    settings = StandaloneSettings(leaf=LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0))
+    with (
+        listening(tmp_path, http=False, postgres=False, settings=settings) as server,
+        server.connect() as admin,
+    ):
+        load(admin, [json.dumps(row).encode() for row in rows], 1)
+        reads = calls_of(monkeypatch, DocumentParts, "read")
+        sql = f"SELECT page FROM {forms.EVENTS} WHERE u = 7 AND {condition} ORDER BY n, id LIMIT 3"
+        found = [json.loads(page)["ms"] for (page,) in admin.execute(sql).fetchall()]
+        assert found == ([7, 157, 207] if "NOT IN" in condition else [7, 107, 207])
+        assert sum(read.rows_count for _, read, *_ in reads) == 3
