@@ -160,12 +160,10 @@ class PointLookup:
         is_simple = self._prepared.values_decide or self._prepared.term_checks is not None
         if is_simple or not mode.hands_over_few or self.estimate > _HANDED_ROWS_MAX:
             return False
-        # Without `hands_over`, the caller runs no statement. So one here is the only one, and
-        # spares the objects of all rows beyond the limit.
-        has_objects = self._result is not None and self._result.selected.has_objects
-        return mode.hands_over or not (
-            has_objects and 0 < 2 * self._fragment.selection.limit < self.estimate
-        )
+        if mode.hands_over or not (self._result and self._result.selected.has_objects):
+            return True
+        # The caller needs no statement of its own, and one here saves the objects beyond the limit.
+        return not 0 < 2 * self._fragment.selection.limit < self.estimate
 
     def rows(self, shards: Sequence[ShardAtCut], left: int | None = None) -> list[Matched]:
         """The rows that meet all but the ``undecided`` conditions: all, or the first ``left``."""
