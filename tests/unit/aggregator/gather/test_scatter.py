@@ -225,6 +225,9 @@ def test_leaves_send_only_the_needed_rows(cluster: Cluster) -> None:
         ("n", "<=", ["9"]),
     ]
     moved("select n from ev where n = 4 or type = 'a'")
+    fragment = leaves[0].requests[-1].fragment
+    assert ([t.operator for t in fragment.terms], fragment.terms_exact) == (["or"], False)
+    moved("select n from ev where n = 4 or type > 'a'")
     assert not leaves[0].requests[-1].fragment.terms
 
 

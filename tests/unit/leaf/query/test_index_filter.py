@@ -173,7 +173,7 @@ def test_ids_and_times_narrow(sealed: ShardView) -> None:
         ("162e0, 66", True),
         ("CAST('162.0' AS DOUBLE), -3.00", True),
         ("162.5, 66", False),
-        ("9007199254740992e0, 66", False),
+        ("9007199254740992e0, 66", True),
     ],
 )
 def test_whole_floats_in_a_list_of_integers_use_the_index(tmp_path, values, is_indexed):
