@@ -32,7 +32,11 @@ from leaf.kernels.tail_partials import ScanTask, later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
 from leaf.query.estimate import estimated
-from leaf.query.few_rows import engine_over_few_rows, kernels_over_few_rows
+from leaf.query.few_rows import (
+    engine_over_few_rows,
+    kernels_over_cached_rows,
+    kernels_over_few_rows,
+)
 from leaf.query.kernel_choice import Choice, choose
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
@@ -187,13 +191,19 @@ def _estimate(run: _Run, _: Step) -> FragmentResult:
     return estimated(run.shards, run.prepared.fragment)
 
 
-def _search(run: _Run, step: Step) -> None:
+def _search(run: _Run, step: Step) -> FragmentResult | None:
     lookup = PointLookup(run.prepared, run.reader, step.rows_max)
+    if run.prepared.fragment.HasField("aggregation") and (
+        job := kernels_over_cached_rows(run.shards, lookup, run.prepared, run.tools, run.mode)
+    ):
+        run.notes[-1] = f"{Operator.KERNELS}: the rows of an earlier index search are cached"
+        return _kernel_result(run, job.run(run.requested))
     if lookup.search(run.shards):
         run.lookup = lookup
         run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
     else:
         run.notes.pop()  # There is nothing for it to search, as in most small collections.
+    return None
 
 
 def _top_n(run: _Run, _: Step) -> None:
@@ -262,10 +272,12 @@ def _name_rollup(run: _Run) -> None:
 def _kernels(run: _Run, _: Step) -> FragmentResult:
     if run.lookup:
         job = kernels_over_few_rows(run.shards, run.lookup, run.prepared, run.tools, run.mode)
-        found = job.run(run.requested)
-    else:
-        with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
-            found = _over_whole_columns(run)
+        return _kernel_result(run, job.run(run.requested))
+    with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
+        return _kernel_result(run, _over_whole_columns(run))
+
+
+def _kernel_result(run: _Run, found: Aggregated) -> FragmentResult:
     for shard in run.shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
     return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)

@@ -1,6 +1,6 @@
 """Finishes a fragment over copies of the few rows that the index search has found."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import chain
 from typing import Final, cast
@@ -18,7 +18,7 @@ from leaf.query.point_lookup import NEEDS_ENGINE, PointLookup
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import BATCH_BYTES_MAX, row_bytes
-from leaf.scan.row_fetch import Values, fetch_values, selections
+from leaf.scan.row_fetch import fetch_values, selections
 from leaf.scan.row_values import ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.segment_rows import SegmentRows
@@ -86,40 +86,78 @@ def kernels_over_few_rows(
 
     Raises Unsupported, and AlderError: CORRUPT, DEADLINE.
     """
-    reader = shards[0].reader
-    shape, tables = _shape_of(prepared, reader), list[pa.Table]()
-    if (names := shape.columns) is None:
+    shape = _shape_of(prepared, shards[0].reader)
+    if shape.columns is None:
         raise Unsupported("indexes leave few rows")
-    # One statement over the rows costs less than the kernels and a statement after them.
+    key = _cache_key(shards, prepared, mode)
+    # One statement over the rows costs less than the kernels and a statement after them, but its
+    # result is not cached.
     needs_engine = shape.has_expressions or (mode.hands_over_few and shape.is_finished_by_engine)
-    if needs_engine and lookup.estimate <= FEW_ROWS_MAX:
+    if needs_engine and lookup.estimate <= FEW_ROWS_MAX and not key:
         raise Unsupported("DuckDB is needed anyway")
     if lookup.undecided:
         raise Unsupported(NEEDS_ENGINE)
-    sealed = {id(one.found): one for one in shards if one.partly_visible.isdisjoint(one.places)}
-    for rows, _ in lookup.rows(shards):
-        # A statement that is repeated, as by a dashboard, reuses the rows of whole segments.
-        shard = sealed.get(id(rows)) if mode.memoise and prepared.runs > 1 else None
-        key = shard and (prepared.name, shard.view.segments.scopes[shard.places].tobytes())
-        if not key or (table := tools.partials.get(key)) is None:
-            table = _table(fetch_values(rows, names, reader), names, rows.rows_count)
-            if shard and key:
-                owner = shard.view.segments[shard.places[-1]]
-                tools.partials.put(key, table, table.nbytes, owner=owner)
-        tables.append(table)
-    tasks, view = [], shards[0].view
+    found = [one.rows for one in lookup.rows(shards)]
+    tables = [_table(rows, shape, shards[0].reader) for rows in found]
+    if key:
+        pairs = zip(found, tables, strict=True)
+        sealed = [table for rows, table in pairs if isinstance(rows, SegmentRows)]
+        owner = next(one.view.segments[one.places[-1]] for one in shards if one.places)
+        tools.partials.put(key, sealed, sum([one.nbytes for one in sealed]), owner=owner)
+    return _job(tables, shape, shards[0], prepared, tools)
+
+
+def kernels_over_cached_rows(
+    shards: Sequence[ShardAtCut],
+    lookup: PointLookup,
+    prepared: PreparedFragment,
+    tools: FragmentTools,
+    mode: FragmentMode,
+) -> KernelJob | None:
+    """The same without a search, if an earlier run has cached the rows of the segments."""
+    key = _cache_key(shards, prepared, mode)
+    if not key or (sealed := tools.partials.get(key)) is None:
+        return None
+    shape = _shape_of(prepared, reader := shards[0].reader)
+    tail = (rows for one in shards for rows in lookup.matching(one, one.tail_tasks))
+    tables = [_table(rows, shape, reader) for rows in tail if rows.rows_count]
+    return _job([*cast("list[pa.Table]", sealed), *tables], shape, shards[0], prepared, tools)
+
+
+def _cache_key(
+    shards: Sequence[ShardAtCut], prepared: PreparedFragment, mode: FragmentMode
+) -> tuple[bytes, ...]:
+    """Empty unless the fragment is repeated, as by a dashboard, and reads only whole segments."""
+    if not (prepared.runs > 1 and mode.memoise and mode.kernels and prepared.values_decide):
+        return ()
+    if not all(one.partly_visible.isdisjoint(one.places) for one in shards):
+        return ()
+    scopes = [one.view.segments.scopes[one.places].tobytes() for one in shards if one.places]
+    return (prepared.name, *scopes) if scopes else ()
+
+
+def _table(rows: SegmentRows | SelectedRows, shape: _Shape, reader: ValueReader) -> pa.Table:
+    """A chunk of the live tail must have row ids, although no aggregate here reads them."""
+    names = shape.columns or ()
+    columns = map(fetch_values(rows, names, reader).__getitem__, names)
+    row_ids = integer_array(bytes(8 * rows.rows_count))
+    return pa.Table.from_arrays([row_ids, *columns], [_ROW_IDS, *names])
+
+
+def _job(
+    tables: Sequence[pa.Table],
+    shape: _Shape,
+    shard: ShardAtCut,
+    prepared: PreparedFragment,
+    tools: FragmentTools,
+) -> KernelJob:
+    tasks, view, reader = [], shard.view, shard.reader
     if tables:
         chunk = MemtableChunk(0, tables[0] if len(tables) == 1 else pa.concat_tables(tables))
         part = ShardPart(chunk, view.streams, view.replica, temporary=True)
         tasks.append(ScanTask(part, SelectedRows(chunk, None)))
     projection = prepared.columns.projection
     return KernelJob(tools.kernels, shape.fragment, shape.name, projection, tasks, reader, False)
-
-
-def _table(values: Mapping[str, Values], names: Sequence[str], rows: int) -> pa.Table:
-    """A chunk of the live tail must have row ids, although no aggregate here reads them."""
-    columns = map(values.__getitem__, names)
-    return pa.Table.from_arrays([integer_array(bytes(8 * rows)), *columns], [_ROW_IDS, *names])
 
 
 def _shape_of(prepared: PreparedFragment, reader: ValueReader) -> _Shape:

@@ -30,6 +30,7 @@ from leaf.compiled import page_loops
 from leaf.compiled.library import Library
 from leaf.format import value_texts
 from leaf.format.mixed_templates import MixedTemplates
+from leaf.query.point_lookup import PointLookup
 from leaf.query.scan import Scan
 from leaf.scan.document_objects import DocumentParts
 from leaf.segment import member_choice
@@ -416,3 +417,37 @@ def test_top_n_builds_only_the_objects_that_it_returns(tmp_path, monkeypatch, co
         found = [json.loads(page)["ms"] for (page,) in admin.execute(sql).fetchall()]
         assert found == ([7, 157, 207] if "NOT IN" in condition else [7, 107, 207])
         assert sum(read.rows_count for _, read, *_ in reads) == 3
+
+
+@pytest.mark.parametrize("shards", [1, 2])
+def test_a_repeated_aggregate_is_not_searched_again_and_sees_changes(tmp_path, monkeypatch, shards):
+    rows = {n: {"id": n, "u": n % 100, "n": n % 7, "odd": n % 2} for n in range(4 * SEGMENT_ROWS)}
+    statements = {
+        "SELECT n % 2, sum(id) FROM events WHERE u = 7 GROUP BY 1 ORDER BY 1",
+        "SELECT count(*), max(id) FROM events WHERE u = 7 AND n > 2",
+        "SELECT count(*), max(id) FROM events WHERE u = 7 AND odd = 0",
+    }
+    settings = StandaloneSettings(leaf=LeafSettings(seal_rows=SEGMENT_ROWS, merge_factor=0))
+    with (
+        listening(tmp_path, http=False, postgres=False, settings=settings) as server,
+        server.connect() as admin,
+        duckdb.connect() as reference,
+    ):
+        admin.execute(f"CREATE TABLE events (id bigint) WITH (key = 'id', shards = {shards})")
+        searches = calls_of(monkeypatch, PointLookup, "search")
+
+        def append_and_compare(changed):
+            rows.update({row["id"]: row for row in changed})
+            token = admin.append("events", changed)
+            admin.execute("SELECT count(*) FROM events", min_positions=token).fetchall()
+            eventually(lambda: max(tail_rows(admin)) < SEGMENT_ROWS, "sealed segments")
+            reference.register("events", pa.Table.from_pylist([*rows.values()]))
+            searches.clear()
+            for sql in [*statements] * 3:
+                assert admin.execute(sql).fetchall() == reference.execute(sql).fetchall(), sql
+
+        append_and_compare([*rows.values()])
+        assert len(searches) == 2 * len(statements)
+        append_and_compare([{"id": 10_000 + n, "u": 7, "n": n} for n in range(5)])
+        assert not searches
+        append_and_compare([{"id": 107, "u": 8, "n": 5}, {"id": 8, "u": 7, "n": 6, "odd": 0}])
