@@ -23,7 +23,7 @@ from alder_common.host.machine import machine_if
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.health import LOG_PART, problem_of
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
-from alder_common.records.change_events import SNAPSHOT_RULES_MIN, precedes_commit
+from alder_common.records.change_events import precedes_commit
 from alder_common.rpc.caller import IDENTITY
 
 Described = (
@@ -214,7 +214,7 @@ def _snapshot_warning(collection: Collection) -> str:
             "unless all events of a key are in one file or partition, load them in order with "
             "`alder ingest` into a collection with one log partition"
         )
-    elif collection.rules < SNAPSHOT_RULES_MIN:
+    elif not collection.capabilities.marks_snapshots:
         advice = f"run `alder rebuild {name}`"
     else:
         return ""

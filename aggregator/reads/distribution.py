@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import Final
 
 from aggregator.statement.names import Field
+from alder.catalog.capabilities import capabilities_of
 from alder.catalog.model import Collection
 from alder.v1 import leaf_pb2
 from alder_common.syntax import tree
@@ -107,8 +108,7 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        # Rules 4 to 8 changed nothing about slots.
-        same_hash = self.rules == other.rules or {self.rules, other.rules} <= {3, 4, 5, 6, 7, 8}
+        same_hash = capabilities_of(self.rules).slot_hash == capabilities_of(other.rules).slot_hash
         alike = same_hash and self.keyed == other.keyed
         return alike or own.types != ("string",)
 

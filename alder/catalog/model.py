@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from alder.auth.access_list import AccessList
+from alder.catalog.capabilities import Capabilities, capabilities_of
 from alder.catalog.definitions import Definition
 from alder.catalog.erasures import Erasure
 from alder.catalog.identity import ServerIdentity
@@ -268,17 +269,22 @@ class Collection:
         """True if a key's new document is computed from its previous document and the new record.
 
         This applies to merge patches. It also applies to database change events, because they omit
-        large unchanged values. As an exception, a collection with ``rules == 0`` stores change
+        large unchanged values. As an exception, a collection with the first rules stores change
         events as they arrive.
         """
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
-        return settings.merge or (of_database and self.rules > 0)
+        return settings.merge or (of_database and self.capabilities.logical_types)
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """What the collection's version of the rules can do."""
+        return capabilities_of(self.rules)
 
     @property
     def exact_changes(self) -> bool:
-        """True if database changes are read by rules 3 or later, which keep decimals exact."""
-        return self.rules >= 3
+        """True if database changes are read by rules that keep decimals exact."""
+        return self.capabilities.exact_changes
 
     @property
     def log_topic(self) -> str:

@@ -6,12 +6,14 @@ Rows depend on these names and their order, so a change needs a new version of t
 from collections.abc import Iterable
 from typing import Final
 
+from alder.catalog.capabilities import USUAL_TIMES_RULES, capabilities_of
+
 AUTO: Final = "auto"
 """Each document's time is in the first of the usual fields that has a plausible time."""
 LOG_TIME: Final = "_log_time"
 """Asks for the time of arrival, which is stored as an empty path. No field has this path."""
-AUTO_RULES_MIN: Final = 7
-"""The first rules version that has ``AUTO`` and a time zone."""
+AUTO_RULES_MIN: Final = USUAL_TIMES_RULES
+"""Kept for programs that import it; use :attr:`Capabilities.finds_time`."""
 _USUAL_NAMES: Final = (
     AUTO,  # Before this word had a meaning, a user could give it as the name of a field.
     "@timestamp", "timestamp", "time", "ts", "time_ns", "eventtime", "event_time", "@t", "datetime",
@@ -28,7 +30,7 @@ def stored_time_path(requested: str) -> str:
 
 def is_auto(time_path: str, rules: int) -> bool:
     """True if a collection with this time path and rules version searches each document."""
-    return time_path == AUTO and rules >= AUTO_RULES_MIN
+    return time_path == AUTO and capabilities_of(rules).finds_time
 
 
 def is_usual(path: str) -> bool:

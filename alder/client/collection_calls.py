@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder import dbapi_errors as errors
+from alder.catalog.capabilities import capabilities_of
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import Collection, CollectionSettings, Snapshot
-from alder.catalog.time_paths import AUTO_RULES_MIN
 from alder.client.calls import Calls, checked_count
 from alder.client.model import (
     CollectionDescription,
@@ -68,7 +68,7 @@ class CollectionCalls(Calls):
                 f"{name} was created with only one replica, because the server is too old for "
                 "replication; upgrade the server",
             )
-        if request.settings.time_zone and response.collection.rules < AUTO_RULES_MIN:
+        if request.settings.time_zone and not capabilities_of(response.collection.rules).finds_time:
             raise errors.NotSupportedError(
                 Reason.UNSUPPORTED,
                 f"{name} was created without its time zone, because the server is too old for "
@@ -125,7 +125,9 @@ class CollectionCalls(Calls):
         if step == catalog_pb2.REBUILD_STEP_BEGIN and not (
             retain_us in (None, made.settings.retain_us)
             and history_us in (None, made.settings.history_us)
-            and (made.rules >= AUTO_RULES_MIN or (time_path is None and time_zone is None))
+            and (
+                capabilities_of(made.rules).finds_time or (time_path is None and time_zone is None)
+            )
             and set(indexes) <= set(made.settings.indexes)
             and not made.with_found(remove_sources)
         ):

@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog.capabilities import Capabilities
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.v1 import (
@@ -56,23 +57,8 @@ class DocumentColumns(Protocol):
         ...
 
     @property
-    def distinct_paths(self) -> bool:
-        """True if keys with the same path count once towards ``fields_max``."""
-        ...
-
-    @property
-    def has_patch_modes(self) -> bool:
-        """True if the collection's rules include :mod:`alder_common.records.patch_modes`."""
-        ...
-
-    @property
-    def typed_changes(self) -> bool:
-        """True if change events keep the types that their log records declare."""
-        ...
-
-    @property
-    def exact_changes(self) -> bool:
-        """See :attr:`alder.catalog.model.Collection.exact_changes`."""
+    def can(self) -> Capabilities:
+        """The capabilities of the collection's rules."""
         ...
 
     def columns(

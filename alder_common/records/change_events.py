@@ -23,7 +23,6 @@ CHANGE: Final = "_change"
 - :data:`SNAPSHOT`: the row's version is the position of a snapshot, not that of its last change.
 """
 SNAPSHOT: Final = '{"snapshot":true}'
-SNAPSHOT_RULES_MIN: Final = 8
 TRUNCATE: Final = '{"truncate":true}'
 BEFORE: Final = '{"before":'
 UPDATE: Final = '{"update":'

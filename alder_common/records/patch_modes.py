@@ -7,8 +7,6 @@ patches and deletions.
 
 from typing import Final
 
-RULES_MIN: Final = 6
-"""Under earlier rules, the member is an ordinary field."""
 MEMBER: Final = "$patch"
 REPLACE: Final = '{"$patch":"replace",'
 """The record is the key's whole new document."""

@@ -146,7 +146,7 @@ class TimeCheck:
         )
 
     def _columns(self, documents: Sequence[Document]) -> pa.Table:
-        return _decode_sample(documents, self._decoder, self._rules.repairs_json)
+        return _decode_sample(documents, self._decoder, self._rules.can.repairs_json)
 
     def _has_time(self, columns: pa.Table) -> bool:
         missing = np.full(len(columns), _NO_TIME)

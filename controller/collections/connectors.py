@@ -20,7 +20,6 @@ from alder_common.cluster.connectors import connector_id, slot_name
 from alder_common.interfaces.tiers import SourceReach
 
 _RECORD_KEY: Final = "_key"
-_RULES_MIN: Final = 6
 _RELEASE_S_MAX: Final = 20.0
 _OWN_COLLECTION: Final = (
     "a PostgreSQL table needs a collection of its own; create one with `alder collection "
@@ -54,7 +53,7 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
         return
     kept = collection.settings
     fits = (collection.key_path, kept.envelope, kept.version_path) == (_RECORD_KEY, DEBEZIUM, "")
-    fits &= collection.rules >= _RULES_MIN and collection.source(LOG_SOURCE).is_sole(0)
+    fits &= collection.capabilities.typed_changes and collection.source(LOG_SOURCE).is_sole(0)
     if not fits or len(collection.sources) > 2:
         raise invalid(_OWN_COLLECTION)
     for source in (one for one in collection.sources if one.url in urls):

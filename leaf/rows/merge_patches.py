@@ -123,7 +123,7 @@ class Patches:
 
     def _replaces(self, patches: pa.Array) -> Mask:
         """The rows that replace or delete their key's document, whatever it is."""
-        if self.versioned or not self.documents.has_patch_modes:
+        if self.versioned or not self.documents.can.patch_modes:
             return np.zeros(len(patches), np.bool_)
         return np.asarray(pc.starts_with(patches, REPLACE).fill_null(True))
 
@@ -262,7 +262,7 @@ class KeyDocument:
         if patch is None:
             self.number, self.text, self._document = number, None, None
             return None
-        if patch.startswith(MODES) and limits.has_patch_modes:
+        if patch.startswith(MODES) and limits.can.patch_modes:
             mode = next(filter(patch.startswith, MODES))
             patch = "{" + patch.removeprefix(mode)
             if mode == (UPDATE if self.text is None else CREATE):
@@ -335,7 +335,7 @@ def document_text(document: Json, limits: DocumentColumns) -> bytes:
     # The count is an upper bound, because strings may contain the same characters.
     if text.count(_FIELD) <= limits.fields_max:
         return text
-    if (found := key_count(document, distinct_paths=limits.distinct_paths)) > limits.fields_max:
+    if (found := key_count(document, distinct_paths=limits.can.distinct_paths)) > limits.fields_max:
         raise _RefusedError(
             f"{_TOO_LARGE} {found} fields, which exceeds the limit of "
             f"{limits.fields_max}; remove some first"

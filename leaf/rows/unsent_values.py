@@ -91,7 +91,7 @@ class UnsentValues:
         """
         rows = with_numbered_keys(rows, lambda keys: self.read(stored_names(stream, keys)))
         documents = rows.table.column("_doc").combine_chunks()
-        forms = PLACEHOLDERS if self.documents.exact_changes else FIRST_PLACEHOLDERS
+        forms = PLACEHOLDERS if self.documents.can.exact_changes else FIRST_PLACEHOLDERS
         lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
         keys, owners = distinct_keys(rows.table.column("_key").combine_chunks())
         names = stored_names(stream, keys)
@@ -180,8 +180,10 @@ class UnsentValues:
         own = [name for name in rows.table.column_names if _is_of_record(name)]
         changed = rows.taken(places)
         types = None
-        if self.documents.exact_changes:
-            types = _declared_types(changed.table, _TAGS if self.documents.typed_changes else ())
+        if self.documents.can.exact_changes:
+            types = _declared_types(
+                changed.table, _TAGS if self.documents.can.typed_changes else ()
+            )
         if (
             changed.changes is not None
             and (is_own := pc.starts_with(changed.changes, _OWN)).true_count

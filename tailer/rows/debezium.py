@@ -87,17 +87,17 @@ def unwrapped(
     (op, after, before, update, *version), schemas = _fields(raw.records, fields, copy, engine)
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
-    if rules.meanings:
+    if rules.can.logical_types:
         after, before = (
-            convert_by_schemas(rows, schemas, row_schema, engine, rules.exact_changes)
+            convert_by_schemas(rows, schemas, row_schema, engine, rules.can.exact_changes)
             for rows in (after, before)
         )
     changes, types = pa.nulls(len(op), pa.string()), None
-    if rules.exact_changes:
+    if rules.can.exact_changes:
         after, before = documents_in(after, engine), documents_in(before, engine)
         after, changes = _changes(raw, op, after, before, update, rules, engine)
         types = decimal_types(schemas, row_schema)
-        if rules.typed_changes and raw.types is not None:
+        if rules.can.typed_changes and raw.types is not None:
             types = raw.types if types is None else pc.coalesce(types, raw.types)
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
@@ -108,12 +108,12 @@ def unwrapped(
     has_number = np.ones(len(op), dtype=bool)
     if numbers is not None:
         has_number = _flags(numbers.is_valid()) | is_tombstone
-        if rules.exact_changes:
+        if rules.can.exact_changes:
             # An incremental snapshot reads rows from the table, so they have no log position.
             has_number |= _is_in(op, "r") & ~_flags(pc.not_equal(version[0], "null"))
-        if rules.marks_snapshots and precedes_commit(version_path):
+        if rules.can.marks_snapshots and precedes_commit(version_path):
             changes = pc.if_else(_is_in(op, "r") & _flags(numbers.is_valid()), SNAPSHOT, changes)
-    is_truncate = _is_in(op, "t") & rules.exact_changes
+    is_truncate = _is_in(op, "t") & rules.can.exact_changes
     truncates = is_truncate & has_number & (is_sole or numbers is not None)
     has_key = _flags(keys.is_valid())
     is_document = has_row & has_object & has_number
@@ -121,7 +121,7 @@ def unwrapped(
     reasons = np.full(len(op), NO_ENVELOPE, dtype=object)
     others = _flags(pc.is_valid(op)) & ~has_row & ~is_deletion
     reasons[others] = "the envelope's op is none of c, r, u, d; keep such records out of the topic"
-    reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE if rules.exact_changes else TRUNCATED
+    reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE if rules.can.exact_changes else TRUNCATED
     reasons[has_row & ~has_object] = NO_DOCUMENT
     reasons[(is_deletion | is_tombstone) & ~has_key] = (
         f"the deletion has no value at key path '{key_path}' in before, nor in the record's key; "
@@ -245,7 +245,7 @@ def _keys(
     keys = own if own.null_count == len(own) else rules.text_at(split(key_path), own, engine)
     if raw.keys is not None:
         keys = pc.coalesce(keys, document_keys(key_path, raw.keys, rules, engine))
-        if rules.exact_changes and split(key_path)[0] == "_id" and keys.null_count:
+        if rules.can.exact_changes and split(key_path)[0] == "_id" and keys.null_count:
             ids = id_documents(raw.keys, rules, engine)
             keys = pc.coalesce(keys, rules.text_at(split(key_path), ids, engine))
     return rules.same_keys(keys)

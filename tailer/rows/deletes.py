@@ -57,7 +57,7 @@ def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) ->
     reason = "the key of a delete is not valid UTF-8"
     if raw.columns is not None and key_path not in RECORD_FIELDS:
         named = document_keys(key_path, own, rules, engine)
-        if rules.strict_record_keys:
+        if rules.can.strict_record_keys:
             keys, reason = named, _no_key(key_path)
         else:
             keys = pc.coalesce(named, keys)

@@ -46,12 +46,12 @@ def event_times(
     if not time_path:
         return log_times_us
     fields = [(*split_column_name(name), name) for name in columns.column_names]
-    searches = time_path == AUTO and rules.finds_time
+    searches = time_path == AUTO and rules.can.finds_time
     times, is_missing = log_times_us.copy(), np.ones(len(log_times_us), np.bool_)
     for wanted in usual_paths(path for _, path, _ in fields) if searches else [time_path]:
         is_open = is_missing.copy()
         own = [one for one in fields if one[1] == wanted]
-        if rules.finds_time and "." in wanted:  # As in SQL, a key with a dot is found too.
+        if rules.can.finds_time and "." in wanted:  # As in SQL, a key with a dot is found too.
             own[:0] = sorted(
                 one for one in fields if one[1].replace("\\.", ".") == wanted != one[1]
             )

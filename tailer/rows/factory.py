@@ -46,7 +46,7 @@ def builder_of(
         kept.time_zone,
         collection.copy_begin,
     )
-    rules = rules_of(collection.rules)
+    can = rules_of(collection.rules).can
     transformation = None
     if kept.transform_sql:
         transformation = Transformation(
@@ -59,14 +59,14 @@ def builder_of(
 
     def make_builder(known_paths: Iterable[str]) -> Builder:
         known = sorted(set(known_paths).difference(RECORD_FIELDS))
-        decoder = JsonDecoder(settings.decode, known, distinct_paths=rules.distinct_paths)
+        decoder = JsonDecoder(settings.decode, known, distinct_paths=can.distinct_paths)
         rows = RowBuilder(spec, settings, decoder)
         if transformation is None:
             return rows
         numbered = kept.ordinal_bits > 0
-        checker = JsonDecoder(settings.decode, distinct_paths=rules.distinct_paths)
+        checker = JsonDecoder(settings.decode, distinct_paths=can.distinct_paths)
         return TransformingBuilder(
-            source, partition, transformation, settings, checker, rows, numbered, rules.repairs_json
+            source, partition, transformation, settings, checker, rows, numbered, can.repairs_json
         )
 
     name = f"{collection.name}/{source}/{partition}"

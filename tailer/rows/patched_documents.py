@@ -18,7 +18,6 @@ from numpy.typing import NDArray
 from alder.arrow_take import take_table_rows
 from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
-from alder_common.records import patch_modes
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.failures import is_temporary
@@ -41,17 +40,14 @@ class MergedDocuments:
     ) -> None:
         self.size_bytes_max: Final = limits.document_size_bytes_max
         self.fields_max: Final = limits.document_fields_max
-        self.exact_changes: Final = collection.exact_changes
+        self.can: Final = collection.capabilities
         self._time_path = collection.time_path
         self._key_path = collection.key_path
         self._shard_by_path = collection.shard_by_path
         settings = collection.settings
         self._rules = rules_of(collection.rules, settings.envelope, settings.time_zone)
-        self.distinct_paths: Final = self._rules.distinct_paths
-        self.typed_changes: Final = self._rules.typed_changes
-        self.has_patch_modes: Final = collection.rules >= patch_modes.RULES_MIN
         known = set(known_paths).difference(RECORD_FIELDS)
-        self._decoder = JsonDecoder(limits, known, distinct_paths=self.distinct_paths)
+        self._decoder = JsonDecoder(limits, known, distinct_paths=self.can.distinct_paths)
         self._engine = Engine()
 
     def columns(

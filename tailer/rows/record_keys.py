@@ -54,7 +54,7 @@ def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa
     """
     if path in RECORD_FIELDS:
         return bare_keys(keys, engine)
-    if rules.strict_record_keys:
+    if rules.can.strict_record_keys:
         keys = engine.map(_UNWRAPPED_TEXT, keys)
     is_object = f"coalesce(json_type({_JSON}) = 'OBJECT', false)"
     texts, objects = engine.project(

@@ -178,7 +178,7 @@ class RowBuilder:
         spec = self._spec
         # A leaf reads the columns of a change event, to restore the values that it omits.
         decoded = self._decoder.decode(
-            raw.records, repairs=self._rules.repairs_json, packs=not spec.envelope
+            raw.records, repairs=self._rules.can.repairs_json, packs=not spec.envelope
         )
         decoded = replace(decoded, batch=unpack(decoded.batch, spec.is_special))
         docs = decoded.texts(raw.records)
@@ -207,7 +207,7 @@ class RowBuilder:
     def _layouts(self, records: pa.Table, decoded: Decoded) -> pa.DictionaryArray | None:
         spec = self._spec
         reads_texts = spec.merge or spec.version_path or spec.deleted_path or spec.time_zone
-        if reads_texts or not self._rules.row_layouts or has_json_columns(records):
+        if reads_texts or not self._rules.can.row_layouts or has_json_columns(records):
             return None
         wanted = np.ones(len(decoded.kept), np.bool_)
         if path := spec.key_path or spec.shard_by_path:
@@ -315,7 +315,7 @@ class RowBuilder:
             return {}
         rows = np.asarray([one.row for one in decoded.first_seen], dtype=np.int64)
         stored = np.isin(raw.offsets[rows], table.column("_offset").to_numpy())
-        has_modes = self._spec.merge and self._spec.rules >= patch_modes.RULES_MIN
+        has_modes = self._spec.merge and self._rules.can.patch_modes
         origin = self._spec.source, self._spec.partition
         return {
             one.path: FirstSeen(

@@ -9,11 +9,12 @@ under their key.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.capabilities import Capabilities, capabilities_of
+from alder.catalog.model import RULES_NEWEST
 from alder.catalog.paths import json_pointer
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine, sql_text
@@ -39,18 +40,8 @@ class Rules:
     ``number_times`` parses numbers as event times. The set ``deleting`` has the lowercase JSON
     texts that mark a deletion.
 
-    If the flag ``meanings`` is set, Debezium values are converted to the logical types of their
-    schema. If ``strict_record_keys`` is set, a Kafka tombstone that does not contain a document's
-    key goes to quarantine. If ``exact_changes`` is set, Debezium's decimals stay exact, its
-    infinite times become times, and truncate events, MongoDB's events and snapshots without a
-    version are read. If ``distinct_paths`` is set, the limit on a document's keys counts each path
-    once, however often it repeats in a list. If ``row_layouts`` is set, typed rows are sent without
-    their text, which changes their digests. If ``repairs_json`` is set, NaN and infinities become
-    null and the last value of a repeated key wins; otherwise such documents go to quarantine. If
-    ``typed_changes`` is set, change events keep the types that their log record declares. If
-    ``finds_time`` is set, the time path ``auto`` stands for the usual names of time fields. If
-    ``marks_snapshots`` is set, streamed changes win over the rows of an earlier snapshot.
-    ``time_zone`` is the zone of event times that have none; empty for UTC.
+    ``can`` has the version's named capabilities. ``time_zone`` is the zone of event times that have
+    none; empty for UTC.
     """
 
     text_at: Read
@@ -59,16 +50,8 @@ class Rules:
     text_times: Callable[[pa.Array, Engine], pa.Array]
     text_versions: Callable[[pa.Array, Engine], pa.Array]
     deleting: frozenset[str]
+    can: Capabilities
     number_times: Callable[[pa.Array], Times] = epoch_times
-    meanings: bool = False
-    strict_record_keys: bool = False
-    exact_changes: bool = False
-    distinct_paths: bool = False
-    row_layouts: bool = False
-    repairs_json: bool = False
-    typed_changes: bool = False
-    finds_time: bool = False
-    marks_snapshots: bool = False
     time_zone: str = ""
 
 
@@ -77,17 +60,27 @@ def rules_of(version: int, envelope: str = "", time_zone: str = "") -> Rules:
 
     Raises AlderError(UNSUPPORTED) for a version from a newer release.
     """
-    if not 0 <= version < len(_VERSIONS):
+    if not 0 <= version <= RULES_NEWEST:
         raise AlderError(
             Reason.UNSUPPORTED,
             f"the collection was created by a newer version of Alder (rules version {version}; "
-            f"this node supports up to {len(_VERSIONS) - 1}); upgrade this node",
+            f"this node supports up to {RULES_NEWEST}); upgrade this node",
         )
-    rules = _VERSIONS[version]
+    can = capabilities_of(version)
+    if can.canonical_keys:
+        versions = ordered_versions if can.ordered_versions else _integers_or_times
+        deleting = frozenset({"true", '"true"', "1", '"1"'})
+        rules = Rules(text_at, value_at, canonical_nested, times_in_texts, versions, deleting, can)
+    else:
+        as_written = _text_as_written, _value_as_written, _unchanged
+        rules = Rules(*as_written, _engine_times, _engine_times, frozenset({"true"}), can)
     if time_zone:
-        text_times = partial(times_in_zone, zone=time_zone)
-        rules = replace(rules, text_times=text_times, time_zone=time_zone)
-    return replace(rules, number_times=database_times) if envelope and rules.meanings else rules
+        rules = replace(rules, text_times=partial(times_in_zone, zone=time_zone))
+    elif can.finds_time:
+        rules = replace(rules, text_times=times_in_zone)
+    if envelope and can.logical_types:
+        rules = replace(rules, number_times=database_times)
+    return replace(rules, time_zone=time_zone)
 
 
 def _text_as_written(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
@@ -112,32 +105,3 @@ def _integers_or_times(texts: pa.Array, engine: Engine) -> pa.Array:
     integers = pc.if_else(is_integer, texts, None).cast(pa.int64())
     times = times_in_texts(pc.if_else(is_integer, None, texts), engine, with_epochs=False)
     return pc.coalesce(integers, times)
-
-
-_RULES_0: Final = Rules(
-    text_at=_text_as_written,
-    value_at=_value_as_written,
-    same_keys=_unchanged,
-    text_times=_engine_times,
-    text_versions=_engine_times,
-    deleting=frozenset({"true"}),
-)
-_RULES_1: Final = Rules(
-    text_at=text_at,
-    value_at=value_at,
-    same_keys=canonical_nested,
-    text_times=times_in_texts,
-    text_versions=_integers_or_times,
-    deleting=frozenset({"true", '"true"', "1", '"1"'}),
-    meanings=True,
-)
-_RULES_2: Final = replace(_RULES_1, strict_record_keys=True)
-_RULES_3: Final = replace(_RULES_2, text_versions=ordered_versions, exact_changes=True)
-_RULES_4: Final = replace(_RULES_3, distinct_paths=True)
-_RULES_5: Final = replace(_RULES_4, row_layouts=True)
-_RULES_6: Final = replace(_RULES_5, repairs_json=True, typed_changes=True)
-_RULES_7: Final = replace(_RULES_6, text_times=times_in_zone, finds_time=True)
-_RULES_8: Final = replace(_RULES_7, marks_snapshots=True)
-_VERSIONS: Final = (
-    _RULES_0, _RULES_1, _RULES_2, _RULES_3, _RULES_4, _RULES_5, _RULES_6, _RULES_7, _RULES_8,
-)  # fmt: skip

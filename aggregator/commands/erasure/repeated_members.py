@@ -26,8 +26,6 @@ from alder_common.records.erasures import RecordSet, text_matches
 
 TIME_SHARE: Final = 0.1
 """How much of its remaining time a statement searches, so that a large log can't make it fail."""
-_RULES_MIN: Final = 6
-"""Earlier rules put such records into quarantine, which ERASE searches anyway."""
 _PARSED_RECORDS: Final = 256
 
 
@@ -40,8 +38,8 @@ async def report_repeated_members(
     request: EraseRequest,
 ) -> None:
     """Adds to the request what its records leave behind in repeated members."""
-    if collection.rules < _RULES_MIN:
-        return
+    if not collection.capabilities.repairs_json:
+        return  # Such records are in quarantine, which ERASE searches anyway.
     erased, matches, others = RecordSet.from_proto(request.records), [], []
     until_s = time.monotonic() + server.queries.left_s(run) * TIME_SHARE
     # Files and topics are not searched. If they have erased records, the receipt names them.

@@ -18,8 +18,6 @@ DOCUMENT_BYTES_MAX: Final = 64 << 10
 KEYS_MAX: Final = 1_000
 DEPTH_MAX: Final = 64
 _NAME_CHARACTERS_MAX: Final = 100
-_RULES_MIN: Final = 6
-"""Earlier rules put an object with a repeated key into quarantine."""
 _SHOWN_BY_JSON: Final = ("null", "bool", "int", "float", "string", "list<")
 
 
@@ -122,7 +120,7 @@ class RowFormat:
             len(document) > DOCUMENT_BYTES_MAX
             or len(row) + nested.count(":") > KEYS_MAX
             or nested.count("{") + nested.count("[") > DEPTH_MAX
-            or (nested and collection.rules < _RULES_MIN)
+            or (nested and not collection.capabilities.repairs_json)
         ):
             raise NotPlain
         return document

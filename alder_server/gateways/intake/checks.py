@@ -26,7 +26,6 @@ _NARROW_BYTES: Final = 4 * LIMITS.document_fields_max
 """A document of this size can't have too many fields."""
 _BRACES: Final = bytes.maketrans(b"[", b"{"), bytes(set(range(256)) - set(b"{[\0"))
 """Makes ``translate`` leave only NULs, and a brace for each opening bracket."""
-_NAN_RULES_MIN: Final = 6
 Object = dict[str, Any]
 
 
@@ -37,7 +36,7 @@ class Checks:
         settings = collection.settings
         wanted = () if settings.converts_records else (collection.key_path, settings.version_path)
         self.required: Final = {path: paths.split(path) for path in wanted if path}
-        self.allows_nan: Final = collection.rules >= _NAN_RULES_MIN
+        self.allows_nan: Final = collection.capabilities.repairs_json
 
     def problems(self, texts: Sequence[bytes]) -> dict[int, str]:
         """The reason for each record that would go to quarantine, by its index."""

@@ -43,7 +43,7 @@ class JsonDecoder:
     The number of columns is limited. ``known_paths`` are the dotted paths that already have
     columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
     fewer than ``fast_rows_min`` rows are parsed row by row. ``distinct_paths`` is the rule of that
-    name in :class:`tailer.rows.rules.Rules`.
+    name in :class:`alder.catalog.capabilities.Capabilities`.
     """
 
     def __init__(

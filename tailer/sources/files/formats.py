@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, Protocol
 
+from alder.catalog.capabilities import FileCapabilities
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
@@ -38,33 +39,8 @@ from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
 RULES: Final = 5
-"""The version of the reading rules for newly registered files.
-
-Version 0 reads all JSON line by line, and only plain machine-written CSV. Before version 2, ORC and
-Avro reading stops at a time that is out of range, and NaN in an Avro union becomes null. Before
-version 3, the JSON columns of Parquet and Arrow files are strings. Before version 4, logs and plain
-text are not detected. Before version 5, all lines of a log have one format, fewer formats are
-known, and rows don't name their file.
-"""
-_JSON_COLUMNS_SINCE: Final = 3
-_LOGS_SINCE: Final = 4
-_MIXED_LOGS_SINCE: Final = 5
+"""The version of the reading rules for newly registered files; see :class:`FileCapabilities`."""
 _HEAD_BYTES: Final = 1 << 16
-_RUNS: Final[dict[str, Runs]] = {
-    "parquet": parquet_runs,
-    "arrow": arrow_runs,
-    "orc": orc_runs,
-    "avro": avro_runs,
-}
-_EARLIER_RUNS: Final[dict[str, tuple[int, Runs]]] = {
-    "parquet": (1, partial(parquet_runs, far_times=False)),
-    "orc": (2, partial(orc_runs, far_times=False)),
-    "avro": (2, partial(avro_runs, all_values=False)),
-}
-"""The old readers for files that were registered under earlier reading rules.
-
-Maps each format to the rules version that changed its reader, and to the reader used before that.
-"""
 _SUFFIXES: Final = {
     ".csv": "csv",
     ".tsv": "csv",
@@ -136,7 +112,10 @@ def choose_format(
     is_log = options.pattern or options.format in LOG_FORMATS
     chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
     head, chosen = b"", "json" if options.records else chosen
-    if rules and (not chosen or options.records or format_suffix(file.name) == ".zip"):
+    can = FileCapabilities(rules)
+    if can.detects_formats and (
+        not chosen or options.records or format_suffix(file.name) == ".zip"
+    ):
         head = _head(file, options.encoding)
         if head.startswith(ZIP) and is_spreadsheet(file):
             chosen = "xlsx"
@@ -145,19 +124,26 @@ def choose_format(
                 return choose_format(only_file(file), log_time_us, limits, options, rules)
             except ArchiveError as error:
                 return Unreadable(f"{file.name} can't be read: {error}")
-        may_be_log = is_log or (rules >= _LOGS_SINCE and not chosen)
+        may_be_log = is_log or (can.detects_logs and not chosen)
         if may_be_log and (log := _log_reader(file, log_time_us, limits, options, head, rules)):
             return log
         chosen = chosen or _found_format(head)
-    if chosen in _RUNS:
-        since, earlier = _EARLIER_RUNS.get(chosen, (0, _RUNS[chosen]))
-        runs = earlier if rules < since else _RUNS[chosen]
-        return TableRows(runs, file, log_time_us, limits, rules >= _JSON_COLUMNS_SINCE)
-    if chosen == "xlsx" and rules:
+    if runs := _typed_readers(can).get(chosen):
+        return TableRows(runs, file, log_time_us, limits, can.json_columns)
+    if chosen == "xlsx" and can.detects_formats:
         return SpreadsheetRows(file, log_time_us, limits, options)
     if chosen == "csv":
         return CsvRows(file, log_time_us, limits, options, rules)
     return json_reader(file, log_time_us, limits, options, head, chosen == "json")
+
+
+def _typed_readers(can: FileCapabilities) -> dict[str, Runs]:
+    return {
+        "parquet": partial(parquet_runs, far_times=can.far_parquet_times),
+        "arrow": arrow_runs,
+        "orc": partial(orc_runs, far_times=can.all_orc_and_avro_values),
+        "avro": partial(avro_runs, all_values=can.all_orc_and_avro_values),
+    }
 
 
 def adds_origin(reader: object, options: ReadOptions) -> bool:
@@ -227,7 +213,8 @@ def _found_log(
     found = _found_format(head)
     if not (found in _LINE_FORMATS or options.format or options.pattern):
         return None
-    return detect(head, options, written_us, name, found == "csv", rules < _MIXED_LOGS_SINCE)
+    has_one_format = not FileCapabilities(rules).mixed_logs
+    return detect(head, options, written_us, name, found == "csv", has_one_format)
 
 
 def _ends_lines_with_cr(head: bytes) -> bool:

@@ -115,7 +115,7 @@ class Records:
             )
         if action.kind == "delete":
             return [b""]
-        if merges and self._collection.rules < patch_modes.RULES_MIN:
+        if merges and not self._collection.capabilities.patch_modes:
             raise ValueError(f"{name} can only apply plain patches; run `alder rebuild {name}`")
         if not merges:
             if action.kind == "update" or (action.kind == "create" and action.id is not None):

@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.catalog.capabilities import FileCapabilities
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.damage import damaged_rest
 from tailer.sources.files.storage import StoredFile
@@ -59,7 +60,7 @@ class CsvRows:
             if self.surveyed is None:
                 self.surveyed = (
                     survey(self.file, self.limits, self.options, self.texts)
-                    if self.rules
+                    if FileCapabilities(self.rules).detects_formats
                     else survey_by_first_rules(self.file, self.limits)
                 )
             found = self.surveyed

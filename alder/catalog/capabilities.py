@@ -1,0 +1,72 @@
+"""What each version of the rules can do. Other code asks for a capability, never for a version.
+
+Rows and their digests must come out the same whenever a record is read again. So a collection keeps
+the version of the rules that it was created with, a file keeps the version that it was registered
+with, and a released version never changes.
+"""
+
+from functools import cache
+from typing import Final
+
+USUAL_TIMES_RULES: Final = 7
+
+
+class Capabilities:
+    """The capabilities of one version of a collection's rules."""
+
+    def __init__(self, rules: int) -> None:
+        self.canonical_keys: Final = rules >= 1
+        """Equal keys match however they are written, and times, versions and deletion flags are
+        read in all usual formats."""
+        self.logical_types: Final = rules >= 1
+        """Debezium's values are converted by their schema, and omitted values are filled in."""
+        self.strict_record_keys: Final = rules >= 2
+        """A Kafka tombstone that does not contain a document's key goes to quarantine."""
+        self.exact_changes: Final = rules >= 3
+        """Debezium's decimals stay exact and its infinite times become times. Truncate events,
+        MongoDB's events and snapshots without a version are read."""
+        self.ordered_versions: Final = rules >= 3
+        """Versions keep nanoseconds, and may be SQL Server's log sequence numbers."""
+        self.distinct_paths: Final = rules >= 4
+        """The limit on a document's keys counts a path once, however often it repeats in a list."""
+        self.row_layouts: Final = rules >= 5
+        """Typed rows are sent without their text, which changes their digests."""
+        self.repairs_json: Final = rules >= 6
+        """NaN and infinities become null, and the last value of a repeated key wins. Otherwise
+        such documents go to quarantine."""
+        self.typed_changes: Final = rules >= 6
+        """Change events keep the types that their log record declares."""
+        self.patch_modes: Final = rules >= 6
+        """The member ``$patch`` chooses how a patch is applied. Otherwise it is a plain field."""
+        self.finds_time: Final = rules >= USUAL_TIMES_RULES
+        """The time path ``auto`` stands for the usual time fields, and a time zone can be set."""
+        self.marks_snapshots: Final = rules >= 8
+        """Streamed changes win over the rows of an earlier snapshot."""
+        self.slot_hash: Final = min(rules, 3)
+        """Collections with the same number here give equal strings the same slot."""
+
+
+class FileCapabilities:
+    """The capabilities of one version of the rules for reading files."""
+
+    def __init__(self, rules: int) -> None:
+        self.detects_formats: Final = rules >= 1
+        """The content decides the format. Otherwise all JSON is read line by line, and only plain
+        machine-written CSV is read."""
+        self.far_parquet_times: Final = rules >= 1
+        """Reading Parquet continues after a time that is out of range."""
+        self.all_orc_and_avro_values: Final = rules >= 2
+        """The same holds for ORC and Avro, and NaN in an Avro union does not become null."""
+        self.json_columns: Final = rules >= 3
+        """The JSON columns of Parquet and Arrow files are JSON values, not strings."""
+        self.detects_logs: Final = rules >= 4
+        """Logs and plain text are detected."""
+        self.mixed_logs: Final = rules >= 5
+        """A log's lines may have several formats, more formats are known, and rows name their
+        file."""
+
+
+@cache
+def capabilities_of(rules: int) -> Capabilities:
+    """The capabilities of a collection with this version of the rules."""
+    return Capabilities(rules)
