@@ -23,6 +23,7 @@ from sqlalchemy.engine import URL, Connection, interfaces
 from sqlalchemy.engine.default import DefaultDialect
 
 import alder
+from alder.catalog.sql_types import SqlType
 from alder.errors import Reason
 from alder.sql.tokens import tokens
 
@@ -280,8 +281,9 @@ def _type_of(name: str) -> types.TypeEngine[Any]:
 
     Types without an equivalent, such as structs, get NullType, which leaves values unchanged.
     """
-    if name.endswith("[]"):
-        return types.ARRAY(_type_of(name.rstrip("[]")))
-    if decimal := re.fullmatch(r"DECIMAL\((\d+), ?(\d+)\)", name):
-        return types.DECIMAL(int(decimal[1]), int(decimal[2]))
+    sql = SqlType(name)
+    if sql.is_list:
+        return types.ARRAY(_type_of(sql.innermost))
+    if sql.precision:
+        return types.DECIMAL(sql.precision, sql.scale)
     return _TYPES.get(name, types.NullType())

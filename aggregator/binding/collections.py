@@ -15,9 +15,10 @@ from aggregator.values import coercions, followed, time_zones, types, wide_numbe
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
+from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
@@ -148,13 +149,13 @@ class CollectionTable(Table):
     def _value(self, entry: Field) -> Value:
         entry = self._avoid_rounding(entry)
         known, node = self._type(entry), self._column(entry)
-        if entry.overflow and known.sql == "VARIANT":
+        if entry.overflow and known.sql == sql_types.VARIANT:
             # Some values are only in the documents, where they can be told apart as JSON.
             return self._value(Field(entry.path, "JSON"))
-        if known.sql == "JSON" and not entry.types:
+        if known.sql == sql_types.JSON and not entry.types:
             node = self._with_exact_decimals(entry, node)
         parts = {}
-        if len(entry.types) > 1 and not entry.overflow and known.sql != "JSON":
+        if len(entry.types) > 1 and not entry.overflow and known.sql != sql_types.JSON:
             parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
         has_members = known.is_dynamic or known.kind is Kind.NULL
         found = Value(
@@ -170,6 +171,10 @@ class CollectionTable(Table):
             if column.warning:
                 self._warn(entry, column.warning)
             found = followed.typed(found, column)
+            if not column.sql_type:
+                below = (tag for own, _ in self._names.stored_tags(entry) for tag in own)
+                document = partial(self._column, Field("_doc", "JSON"))
+                found = followed.as_json_column(found, column, below, document)
             if column.default:
                 offset = self._column(Field("_offset", SYSTEM_TYPES["_offset"]))
                 found, is_whole = followed.with_default(found, column, offset), False
@@ -239,9 +244,9 @@ class CollectionTable(Table):
             self._warn(member, f"{name} has no field {member.path}, so it is NULL{hint}")
         return self._value(member)
 
-    def _parts(self, entry: Field) -> dict[str, Expression]:
+    def _parts(self, entry: Field) -> dict[SqlType, Expression]:
         """A column for each type of number, string, time and interval; one JSON for the rest."""
-        tags: dict[str, list[str]] = {}
+        tags: dict[SqlType, list[str]] = {}
         for tag in entry.types:
             sql_type = single_sql_type(tag)
             is_scalar = named_type(sql_type).kind in {
@@ -250,7 +255,7 @@ class CollectionTable(Table):
                 Kind.TIME,
                 Kind.INTERVAL,
             }
-            tags.setdefault(sql_type if is_scalar else "JSON", []).append(tag)
+            tags.setdefault(sql_type if is_scalar else sql_types.JSON, []).append(tag)
         return {
             sql_type: self._column(
                 Field(
@@ -264,7 +269,7 @@ class CollectionTable(Table):
         return tree.column(self._reference.alias, self._bindings.column(self._reference, entry))
 
     def _type(self, entry: Field) -> Type:
-        is_json = entry.sql_type == "JSON"
+        is_json = entry.sql == sql_types.JSON
         known = (
             self._json_type(entry) if is_json else _column_type(self._reference.collection, entry)
         )
@@ -302,7 +307,7 @@ class CollectionTable(Table):
             return found
 
         if not (tags or self._names.overflow):
-            return Type(Kind.OBJECT, "JSON", fields=fields)
+            return Type(Kind.OBJECT, sql_types.JSON, fields=fields)
         has_lists = any(tag.startswith("list") for tag in tags)
         return replace(types.JSON, fields=fields, element=types.JSON if has_lists else None)
 
@@ -316,13 +321,13 @@ def _column_type(collection: str, entry: Field) -> Type:
 def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
     """Adds what the stored types say about a field's numbers, and where to ask for more."""
     stored = [named_type(single_sql_type(tag)) for tag in entry.types]
-    if known.sql == "VARIANT":
+    if known.sql == sql_types.VARIANT:
         numeric = all(one.kind is Kind.NUMBER for one in stored)
         are_long = any(map(wide_numbers.has_long_fractions, stored))
         known = replace(known, numeric=numeric, decimals=are_long)
     names = {one.sql for one in stored}
     large = {one.sql for one in stored if not wide_numbers.is_short(one)}
-    has_decimals = any(one.startswith("DECIMAL") for one in large - _INTEGERS)
+    has_decimals = any(one.is_decimal for one in large - _INTEGERS)
     is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
     if not is_known or has_decimals or entry.overflow:
         return known

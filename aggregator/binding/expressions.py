@@ -22,7 +22,7 @@ from aggregator.values import casts, coercions, comparisons, nested, time_zones,
 from aggregator.values.bounds import warn_of_exclusion, warn_of_mismatch
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.sql import text_times
@@ -235,7 +235,7 @@ class Expressions:
         value, target = self.value(node.child, scope), casts.type_of(self.context, node.type)
         if isinstance(value.node, Instant) and target.sql == value.type.sql:
             return value
-        if target.sql == "JSON" and value.literal in _EMPTY_JSON:
+        if target.sql == sql_types.JSON and value.literal in _EMPTY_JSON:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         if target.kind is Kind.TEXT:
             target = replace(target, is_stated_text=True)

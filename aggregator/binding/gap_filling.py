@@ -16,6 +16,8 @@ from aggregator.statement.security import Catalog
 from aggregator.values import coercions, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.sql.size_bounds import TOO_MANY_BUCKETS, VALUES_MAX
@@ -82,8 +84,8 @@ def bucket(outputs: Outputs, call: Call, bind: Callable[[Expression], Value]) ->
     has_zone = any((one.literal or "")[:1].isalpha() for one in alignment)
     given = context.sql_type(time)
     # Dates become timestamps too, because a bucket need not begin at midnight.
-    sql_type = "TIMESTAMPTZ" if has_zone or given in types.WITH_ZONE else "TIMESTAMP"
-    known = types.TIMESTAMP if sql_type == "TIMESTAMP" else types.TIMESTAMPTZ
+    sql_type = "TIMESTAMPTZ" if has_zone or SqlType(given).has_zone else "TIMESTAMP"
+    known = types.TIMESTAMP if sql_type == sql_types.TIMESTAMP else types.TIMESTAMPTZ
     if given != known.sql:
         time = Value(tree.cast(time.node, sql_type), known)
     if width.kind is not Kind.INTERVAL:

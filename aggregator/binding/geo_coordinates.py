@@ -7,7 +7,7 @@ any other path, so a stored object is read from its columns, and their indexes a
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import NULL_TYPE
 from alder.errors import AlderError, Reason
 from alder_common.sql.geo_points import LATITUDE_PLACE, LONGITUDE_PLACE
@@ -47,7 +47,7 @@ def forms(function: str, arguments: Sequence[Expression], typed: Typed) -> list[
     whole = node, sql_type = typed(written)
     if sql_type.endswith("[]"):
         return [of_list(whole)]
-    if sql_type in {"JSON", "VARIANT"}:
+    if sql_type in {sql_types.JSON, sql_types.VARIANT}:
         objects = list(_of_object(lambda key: _member(written, key, typed)))
         first = _step("INDEX", written, tree.integer(1))
         only_objects = objects and _if_stored(first, typed) is None
@@ -66,12 +66,12 @@ def forms(function: str, arguments: Sequence[Expression], typed: Typed) -> list[
 def _number(bound: Bound) -> Expression:
     """A coordinate as a DOUBLE. A string that parses as a number counts; other values are NULL."""
     node, sql_type = bound
-    if sql_type == "DOUBLE":
+    if sql_type == sql_types.DOUBLE:
         return node
     # A direct cast would read true as 1.
-    if sql_type == "JSON":
+    if sql_type == sql_types.JSON:
         node = tree.function("json_extract_string", node, tree.string("$"))
-    elif sql_type in {"VARIANT", "BOOLEAN"}:
+    elif sql_type in {sql_types.VARIANT, sql_types.BOOLEAN}:
         node = tree.cast(node, "VARCHAR")
     return tree.cast(node, "DOUBLE", attempt=True)
 

@@ -13,6 +13,8 @@ from aggregator.statement.names import Field
 from aggregator.statement.scope import EMPTY_STRUCT, Bindings, Reference
 from aggregator.values import coercions, types
 from aggregator.values.value import Elements, Value
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder_common.catalog import members
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
@@ -68,9 +70,9 @@ class StoredLists:
             return Value(node, known, member=member, elements=elements, present=present)
         columns = {sql: column(tag, sql) for tag, sql in members.SCALARS.items() if tag in tags}
         texts = {sql: tree.function("to_json", one) for sql, one in columns.items()}
-        parts = {sql: one for sql, one in columns.items() if sql != "BOOLEAN"}
+        parts = {SqlType(sql): one for sql, one in columns.items() if sql != sql_types.BOOLEAN}
         if "BOOLEAN" in texts:
-            parts["JSON"] = texts["BOOLEAN"]
+            parts[sql_types.JSON] = texts["BOOLEAN"]
         node, typed = tree.first_of(list(texts.values())), columns.get(known.scalar)
         if known.scalar and len(columns) > 1:
             typed = coercions.number(Value(node, types.JSON, parts))

@@ -1,8 +1,6 @@
 """Compares a DECIMAL with a number in a `search`, exactly, however many digits either has."""
 
 import decimal
-import re
-from typing import Final
 
 from aggregator.functions.text_query import CHARACTERS_MAX
 from aggregator.values import coercions
@@ -10,8 +8,6 @@ from aggregator.values.context import Context
 from aggregator.values.value import Value
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Cast, Expression, TypeName
-
-_DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
 
 
 def compare(context: Context, value: Value, operator: str, text: str) -> Expression | None:
@@ -21,15 +17,15 @@ def compare(context: Context, value: Value, operator: str, text: str) -> Express
     by the nearest value of the type, and the operator makes up for the difference.
     """
     number = coercions.spelled_number(text)
-    if not (number and (found := _DECIMAL.fullmatch(context.sql_type(value)))):
+    if not (number and (sql := context.sql_type(value)).precision):
         return None
     with decimal.localcontext(decimal.Context(CHARACTERS_MAX, traps=[])) as digits:
-        wanted, step = digits.create_decimal(number), decimal.Decimal(f"1e-{found[2]}")
-        largest = (10 ** int(found[1]) - 1) * step
+        wanted, step = digits.create_decimal(number), decimal.Decimal(f"1e-{sql.scale}")
+        largest = (10**sql.precision - 1) * step
         nearest = max(-largest, min(largest, wanted)).quantize(step)
     if nearest != wanted:
         if operator == "=":
             return tree.FALSE
         operator = operator[0] + "=" * ((nearest > wanted) == (operator[0] == ">"))
-    own = TypeName("DECIMAL", tuple(tree.integer(int(one)) for one in found.groups()))
+    own = TypeName("DECIMAL", (tree.integer(sql.precision), tree.integer(sql.scale)))
     return tree.comparison(operator, value.node, Cast(tree.string(f"{nearest:f}"), own))

@@ -67,7 +67,7 @@ def compare(context: Context, value: Value, operator: str, time: DateMath) -> Ex
             node = _plus(_plus(node, 1, step.unit), -1, "microsecond")
     if rounds_up:
         node, operator = _plus(node, 1, "microsecond"), ">=" if operator == ">" else "<"
-    if value.type.sql.endswith("_NS") and (time.anchor or time.years > _NANOSECONDS_YEARS):
+    if value.type.sql.has_nanoseconds and (time.anchor or time.years > _NANOSECONDS_YEARS):
         value = Value(tree.cast(value.node, _time_type(context).sql), _time_type(context))
     return comparisons.compare_values(context, operator, value, Value(node, _time_type(context)))
 

@@ -27,7 +27,7 @@ from aggregator.values import coercions, comparisons, nested, ordering, types
 from aggregator.values.context import Context, element_example
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder_common.catalog import members
 from alder_common.sql import text_search, text_times
 from alder_common.syntax import tree
@@ -89,7 +89,7 @@ def inside(context: Context, targets: Sequence[Target]) -> Iterator[Target | Poo
         context.spend(4)
         value, keys = target
         known = value.type
-        if known.sql.startswith(("MAP", "UNION")) or (not keys and _is_wide_json(known)):
+        if known.sql.base in {"MAP", "UNION"} or (not keys and _is_wide_json(known)):
             yield Value(coercions.json(value), types.JSON), keys
         elif (found := _members(value, keys)) is not None:
             yield from inside(context, [(nested.member(context, value, k), r) for k, r in found])
@@ -105,7 +105,7 @@ def inside(context: Context, targets: Sequence[Target]) -> Iterator[Target | Poo
 
 def _is_wide_json(known: Type) -> bool:
     """True for an object with many members, all of which have types that JSON can tell apart."""
-    found = [known] if known.sql == "JSON" else []
+    found = [known] if known.sql == sql_types.JSON else []
     for one in found:
         found += one.fields().values()
     return len(found) > COLUMNS_MAX and all(_JSON_TYPE.fullmatch(one.sql) for one in found)

@@ -24,6 +24,7 @@ from aggregator.statement.words import Form, WordTest
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.catalog.field_types import NULL_TYPE
 from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError, Reason
@@ -52,7 +53,7 @@ def bind_match(call: Expression, typed: Typed, bindings: Bindings) -> Expression
             f"match searches text and JSON, not {sql_type}; cast the value to VARCHAR",
         )
     bindings.has_word_tests = True
-    form: Form = "text" if sql_type == "VARCHAR" else "value"
+    form: Form = "text" if sql_type == sql_types.VARCHAR else "value"
     return _condition(query, partial(WordTest, (value,), (form,)))
 
 
@@ -127,7 +128,7 @@ def _score_match(call: Expression, typed: Typed, bindings: Bindings) -> Expressi
     found = bindings.field_at(text)
     if found is not None and found[1].sql_type == NULL_TYPE:
         return tree.cast(tree.integer(0), "DOUBLE")
-    if found is None or sql_type != "VARCHAR":
+    if found is None or sql_type != sql_types.VARCHAR:
         raise unsupported(
             "score() counts words over a collection, so each match(...) in the WHERE must be "
             "over a field that holds text"

@@ -69,8 +69,8 @@ def check_pivots(statement: Query) -> None:
     """
     if any(map(open_pivots.first_open, tree.find_all(Barrier, statement))):
         raise forbidden(
-            "a view that hides data from you has a PIVOT without IN, so you can read it only in "
-            "UTC; run RESET TimeZone, or ask its publisher to list the values"
+            "a view that hides data from you has a PIVOT that queries its values, so you can read "
+            "it only in UTC; run RESET TimeZone, or ask its publisher to list the values"
         )
 
 

@@ -12,12 +12,15 @@ from math import ceil, floor, isfinite
 from typing import Final
 
 from aggregator.planning.clock_times import ClockTime, read_clock_time
+from aggregator.reads.distribution import INTEGERS
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import Instant, TextTime
 from aggregator.statement.names import Field
 from aggregator.statement.parameters import timestamp_literal
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
@@ -51,7 +54,7 @@ _ROUNDING: Final[dict[str, tuple[_Rounding, _Rounding]]] = {
 _MICROSECONDS: Final = {"TIMESTAMP": 1, "DATE": 86_400_000_000}
 _NUMBERS: Final = frozenset({"BIGINT", "INTEGER", "DOUBLE"})
 _TIME_TYPE: Final = re.compile(r"DATE|TIMESTAMP(_S|_MS| WITH TIME ZONE)?")
-_NUMBER_TYPE: Final = re.compile(r"(TINY|SMALL|BIG)INT|INTEGER|DOUBLE|DECIMAL\(\d+,1?\d\)")
+_SCALE_MAX: Final = 19
 _EXACT_IN_DOUBLE: Final = 1 << 53
 _TYPED_TIME: Final = "typeof(a0) || ':' || epoch_us(a0)"
 _TYPED_LOCAL_DAY: Final = (
@@ -128,7 +131,7 @@ class Folding:
                 self._values[key] = None  # It stays so if the evaluation fails.
                 self._values[key] = self._value(node, sql_type)
             value = self._values.get(key)
-            is_exact = rounded is round or sql_type == "DOUBLE"
+            is_exact = rounded is round or sql_type == sql_types.DOUBLE
             if value is None or (is_exact and value.denominator > 1):
                 return node
             if sql_type in _NUMBERS:
@@ -156,7 +159,11 @@ class Folding:
         if is_time:
             unit = _MICROSECONDS[sql_type]
             return Fraction(int(text), unit) if _TIME_TYPE.fullmatch(kind) else None
-        if not _NUMBER_TYPE.fullmatch(kind) or not isfinite(float(text)):
+        sql = SqlType(kind)
+        is_number = sql in INTEGERS or sql == sql_types.DOUBLE
+        if not (is_number or (sql.precision and sql.scale <= _SCALE_MAX)) or not isfinite(
+            float(text)
+        ):
             return None
         value = Fraction(float(text) if kind == "DOUBLE" else text)
         return value if abs(value) < _EXACT_IN_DOUBLE else None

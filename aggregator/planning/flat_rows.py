@@ -19,7 +19,7 @@ from aggregator.statement.access import MemberRead
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.security import is_scan, is_volatile
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import ROW_COLUMN
 from alder_common.catalog import members
 from alder_common.fragments.flat_rows import ORDINALITY, UNNEST
@@ -157,7 +157,7 @@ def _fields(reference: Reference) -> dict[str, Field]:
 
 def _is_large(entry: Field) -> bool:
     """True for lists and JSON, and for values that are read from the whole document."""
-    if entry.overflow or entry.sql_type == "JSON" or entry.sql_type.endswith("[]"):
+    if entry.overflow or entry.sql == sql_types.JSON or entry.sql.is_list:
         return True
     if not entry.types:
         return entry.path not in paths.SYSTEM_FIELDS

@@ -20,6 +20,7 @@ from aggregator.reads.plan import PartialsMerge
 from aggregator.statement import barriers
 from aggregator.statement.security import is_scan, is_volatile
 from alder.catalog.field_types import quote
+from alder.catalog.sql_types import SqlType
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import BaseTable, DerivedTable, Query, Select, Subquery
 
@@ -113,7 +114,7 @@ def _subtract_rows(
     if aggregate.function in {"count", "count_star"}:
         return f"coalesce({_net(column)}, 0)"
     kinds = [types[one] for one in aggregate.types_of]
-    if not all(one in INTEGERS | {"HUGEINT"} or one.startswith("DECIMAL") for one in kinds):
+    if not all(one in INTEGERS | {"HUGEINT"} or SqlType(one).is_decimal for one in kinds):
         return ""
     if aggregate.function == "sum":
         return f"CASE WHEN {counts[aggregate.column]} > 0 THEN {_net(column)} END"

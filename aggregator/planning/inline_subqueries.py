@@ -251,7 +251,7 @@ class _Inliner:
         if lookup is None or not lookup.is_exact:
             return False
         fields = [self.bindings.field_of(name) for name in tree.last_names(condition)]
-        if not any(field and field.sql_type.startswith("TIMESTAMP") for field in fields):
+        if not any(field and field.sql.innermost.is_timestamp for field in fields):
             return True
         # An invalid timestamp string raises an error only when a row reaches this condition.
         texts = [literal.text for literal in tree.find_all(Constant, condition)]

@@ -138,7 +138,7 @@ class PlanCache:
         """
         if parsed.open_pivot is not None:
             raise unsupported(
-                "PIVOT without IN is not supported in DIFF; list the values with ON … IN (…)"
+                "a PIVOT in DIFF can't query its values; list them as literals with ON … IN (…)"
             )
         zone = checked_zone(request.time_zone)
         given = parameters.literals(parsed.parameters, request.parameters, bool(zone))

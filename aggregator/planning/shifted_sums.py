@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple
 
 from aggregator.statement.scope import Reference
+from alder.catalog import sql_types
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Function
 
@@ -37,7 +38,7 @@ def shifted_sums(items: Sequence[Expression], reference: Reference) -> dict[Expr
     integers = {
         (reference.alias, name)
         for entry, name in reference.columns.items()
-        if entry.sql_type == "BIGINT"
+        if entry.sql == sql_types.BIGINT
     }
     found = {
         tree.identity(call): shift

@@ -11,6 +11,8 @@ from aggregator.values import casts, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder.common_errors import unsupported
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Cast, ColumnRef, Comparison, Conjunction, Expression
@@ -25,7 +27,8 @@ _BY_KIND: Final = {
 _BY_SQL: Final = {
     "TINYINT": "int2", "UTINYINT": "int2", "SMALLINT": "int2", "USMALLINT": "int4",
     "INTEGER": "int4", "UINTEGER": "int8", "BIGINT": "int8", "FLOAT": "float4", "DOUBLE": "float8",
-    "DATE": "date", "BLOB": "bytea", **dict.fromkeys(types.WITH_ZONE, "timestamptz"),
+    "DATE": "date", "BLOB": "bytea",
+    sql_types.TIMESTAMPTZ: "timestamptz", sql_types.TIMESTAMPTZ_NS: "timestamptz",
 }  # fmt: skip
 
 
@@ -76,7 +79,7 @@ class Call:
             raise unsupported(f"the {what} of {self.name} must be a literal or a parameter")
         return text
 
-    def sql_type(self, value: Value) -> str:
+    def sql_type(self, value: Value) -> SqlType:
         """The name of a value's type in DuckDB."""
         if isinstance(value.node, Placeholder) and value.node.kind == "INTEGER":
             return "BIGINT"

@@ -8,6 +8,7 @@ from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
 from aggregator.values import casts, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.common_errors import invalid, unsupported
 from alder_common.sql.postgres_dialect import array_elements
 from alder_common.syntax import tree
@@ -49,9 +50,13 @@ def _convert_value(call: Call, value: Value, written: TypeName) -> Value | None:
         return call.cast(text, target.sql)
     if given == "jsonb" and target.kind is Kind.BOOLEAN:
         return call.cast(call.sql(_JSON_SCALAR.format("'BOOLEAN'"), value), target.sql)
-    if target.sql == value.type.sql == "JSON" and given == "jsonb":
+    if target.sql == value.type.sql == sql_types.JSON and given == "jsonb":
         return value
-    if given == "timestamptz" and target.sql in {"DATE", "TIMESTAMP", "TIME"}:
+    if given == "timestamptz" and target.sql in {
+        sql_types.DATE,
+        sql_types.TIMESTAMP,
+        sql_types.TIME,
+    }:
         return call.cast(times.local(call, value), target.sql)
     if value.kind is Kind.TEXT:
         return _parse_text(call, value, target)
@@ -61,14 +66,16 @@ def _convert_value(call: Call, value: Value, written: TypeName) -> Value | None:
 def _parse_text(call: Call, text: Value, target: types.Type) -> Value | None:
     if target.kind is Kind.NUMBER:
         number = _number_in(text)
-        is_exact = number and (number.type.sql == "BIGINT" or target.sql == "DOUBLE")
+        is_exact = number and (
+            number.type.sql == sql_types.BIGINT or target.sql == sql_types.DOUBLE
+        )
         if number and is_exact:
-            source = number if target.sql in types.INTEGERS else None
+            source = number if target.sql.is_integer else None
             return replace(call.cast(number, target.sql), source=source)
         return numbers.parse_number(call, text, target.sql)
     if target.kind is Kind.BOOLEAN:
         return call.sql(_BOOLEAN, call.sql("lower(trim(a0))", text))
-    if target.sql == "BLOB" and (constant_of(text) or "").startswith("\\x"):
+    if target.sql == sql_types.BLOB and (constant_of(text) or "").startswith("\\x"):
         return call.sql("unhex(a0[3:])", text)
     return None
 
@@ -84,7 +91,7 @@ def _json_number(call: Call, value: Value) -> Value:
 
 def _numeric(call: Call, value: Value) -> Value:
     number = _number_in(value)
-    if number and number.type.sql == "BIGINT":
+    if number and number.type.sql == sql_types.BIGINT:
         return numbers.of_integer(call, number)
     if value.kind is Kind.NUMBER:
         return numbers.as_numeric(call, value)
@@ -103,7 +110,7 @@ def _array(call: Call, value: Value, written: TypeName, element: types.Type) -> 
     if not elements:
         return call.sql(f"[]::{element.sql}[]")
     nodes = [convert(one).node for one in elements]
-    is_decimal = element.sql.startswith("DECIMAL")
+    is_decimal = element.sql.is_decimal
     known = types.list_of(types.NUMBER if is_decimal else element)
     return Value(tree.function("list_value", *nodes), known)
 
@@ -124,7 +131,7 @@ def elements_of(array: Value) -> list[Value] | None:
         nodes = node.operands
     else:
         return None
-    if element.sql in types.INTEGERS:
+    if element.sql.is_integer:
         nodes = tuple(map(_plain_integer, nodes))
     kinds = {(tree.literal(one) or ("",))[0] for one in nodes}
     if kinds <= {"STRING"}:

@@ -12,6 +12,8 @@ from typing import Final
 from aggregator.postgres.calls import Call, Rules, constant_of, unless
 from aggregator.values import types
 from aggregator.values.value import Value
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder_common.syntax import tree
 
 WHOLE_DIGITS: Final = 20
@@ -52,15 +54,13 @@ _BUCKET: Final = unless(
 def decimal(scale: int) -> str:
     """The type of a computed number with this scale."""
     scale = min(max(scale, 0), SCALE_MAX)
-    return f"DECIMAL({WHOLE_DIGITS + scale},{scale})"
+    return sql_types.decimal(WHOLE_DIGITS + scale, scale)
 
 
 def _digits(call: Call, value: Value) -> tuple[int, int]:
     """The digits that an exact number can have before the point, and its scale."""
     sql = call.sql_type(value)
-    if found := re.fullmatch(r"DECIMAL\((\d+),(\d+)\)", sql):
-        return int(found[1]) - int(found[2]), int(found[2])
-    return _DIGITS.get(sql, 38), 0
+    return sql.whole_digits if sql.precision else _DIGITS.get(sql, 38), sql.scale
 
 
 def as_numeric(call: Call, value: Value) -> Value:
@@ -82,7 +82,7 @@ def parse_number(call: Call, text: Value, sql_type: str) -> Value:
     known = constant_of(text) or ""
     if sql_type == NUMERIC and (found := re.fullmatch(r"[+-]?\d*\.?(\d*)", known)) and known:
         return call.cast(text, decimal(len(found[1])))
-    if sql_type not in types.INTEGERS or re.fullmatch(_INTEGER, known):
+    if not SqlType(sql_type).is_integer or re.fullmatch(_INTEGER, known):
         return call.cast(text, sql_type)
     checked = unless("regexp_matches(a0, '[._eExXbB]')", "a string is not a valid integer", "a0")
     return call.sql(f"({checked})::{sql_type}", text)
@@ -124,7 +124,7 @@ def _of_decimals(call: Call, sign: str, left: Value, right: Value) -> Value:
     if sign == "//":
         ratio = (left.ratio[0], left.ratio[1] * factor) if left.ratio and factor else None
         return replace(quotient(call, left, right), ratio=ratio)
-    if left.source and left.source.type.sql == "BIGINT" and factor:
+    if left.source and left.source.type.sql == sql_types.BIGINT and factor:
         return of_integer(call, call.sql(f"a0 {sign} a1", left.source, right))
     (whole, scale), (other_whole, other_scale) = _digits(call, left), _digits(call, right)
     if sign == "*":

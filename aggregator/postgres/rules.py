@@ -25,6 +25,7 @@ from aggregator.statement.security import Catalog
 from aggregator.values import coercions, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.errors import AlderError, Reason
 from alder_common.syntax import nodes
 
@@ -97,7 +98,7 @@ def _pass_argument(call: Call, parameter: str, value: Value) -> Value:
             return call.cast(value, "DOUBLE")
         case "NUMBER":
             return coercions.to(call.context, value, types.NUMBER)
-        case "DATETIME" if is_untyped or value.type.sql == "TIMESTAMPTZ_NS":
+        case "DATETIME" if is_untyped or value.type.sql == sql_types.TIMESTAMPTZ_NS:
             return call.cast(value, types.TIMESTAMPTZ.sql)
         case "DATETIME":
             return coercions.time(call.context, value)

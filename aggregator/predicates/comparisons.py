@@ -12,6 +12,7 @@ from typing import Final
 from aggregator.predicates.model import Columns, Lookup
 from aggregator.statement import memberships
 from aggregator.statement.placeholders import COLUMN_TYPES, Placeholder
+from alder.catalog import sql_types
 from alder.v1.leaf_pb2 import Term
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
@@ -40,7 +41,6 @@ _PRESENCE: Final[Mapping[str, str]] = {
     "IS NULL": "null",
     "IS NOT NULL": "not null",
 }
-_LIST: Final = "[]"
 _EXCLUDED_MAX: Final = 6
 """Each value of a NOT IN is a comparison of its own, so a longer list is left to DuckDB."""
 _PREFIX_PATTERN: Final = re.compile(r"[^%_]+%\Z", re.DOTALL)
@@ -127,11 +127,11 @@ def _build_term(
     column: Expression, operator: str, values: Sequence[Expression], columns: Columns
 ) -> Term | None:
     field, on_elements = columns.stored(column), operator in _ELEMENTS.values()
-    if field is None or (operator == "prefix" and field.sql_type != "VARCHAR"):
+    if field is None or (operator == "prefix" and field.sql != sql_types.VARCHAR):
         return None
-    if on_elements and not field.sql_type.endswith(_LIST):
+    if on_elements and not field.sql.is_list:
         return None
-    sql_type = field.sql_type.removesuffix(_LIST) if on_elements else field.sql_type
+    sql_type = (on_elements and field.sql.element) or field.sql
     texts = [text for value in values if (text := _json_value(value, sql_type)) is not None]
     return (
         Term(path=field.path, operator=operator, values_json=texts)
@@ -154,7 +154,11 @@ def _json_value(node: Expression, sql_type: str) -> str | None:
             Cast(Constant("STRING", text), TypeName("DOUBLE"), False) | Constant("NUMERIC", text),
         ):
             return str(int(whole[1])) if (whole := _WHOLE.match(text)) else None
-    found = time_literal(node) if sql_type in {"TIMESTAMP", "DATE"} else tree.literal(node)
+    found = (
+        time_literal(node)
+        if sql_type in {sql_types.TIMESTAMP, sql_types.DATE}
+        else tree.literal(node)
+    )
     if found is None:
         return None
     match sql_type, *found:

@@ -8,6 +8,7 @@ import orjson
 
 from aggregator.predicates.comparisons import PREFIX
 from aggregator.predicates.model import Columns, Lookup
+from alder.catalog import sql_types
 from alder.v1.leaf_pb2 import Term
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Function
@@ -28,7 +29,7 @@ def look_up(node: Expression, columns: Columns) -> Lookup | None:
     if tree.function_name(column) in _LOWER and len(tree.arguments(column)) == 1:
         [column] = tree.arguments(column)
     field, texts = columns.stored(column), [*map(tree.string_value, others)]
-    if field is None or field.sql_type != "VARCHAR" or None in texts:
+    if field is None or field.sql != sql_types.VARCHAR or None in texts:
         return None
     substrings = filter(None, _substrings(node.name, [*map(str, texts)]))
     values = [orjson.dumps(substring).decode() for substring in substrings]

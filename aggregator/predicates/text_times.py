@@ -12,6 +12,7 @@ from aggregator.predicates.comparisons import MIRRORED, time_literal
 from aggregator.predicates.model import Columns, Lookup, Rank
 from aggregator.statement.instants import TextTime
 from aggregator.statement.placeholders import Placeholder, TextBound
+from alder.catalog import sql_types
 from alder.v1 import leaf_pb2
 from alder_common.sql.spellings import Spellings, begins_with_date, layout_of
 from alder_common.syntax.nodes import Comparison, Expression
@@ -33,7 +34,7 @@ def look_up(node: Expression, columns: Columns) -> Lookup | None:
         case _:
             return None
     field, write = columns.stored(column), _bound_writer(value)
-    if not (field and write) or field.sql_type != "VARCHAR":
+    if not (field and write) or field.sql != sql_types.VARCHAR:
         return None
     terms = [
         leaf_pb2.Term(path=field.path, operator=sign, values_json=[write(bound)])

@@ -13,9 +13,10 @@ from copy import copy
 from dataclasses import dataclass, field, replace
 from typing import Final
 
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.definitions import BoundTable
 from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, declared_tags, sql_type
+from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
 from alder_common.catalog.schema import Schema
 from alder_common.sql.integer_widths import LONG
@@ -65,14 +66,19 @@ class Field:
     members: tuple[tuple[str, "Field"], ...] = ()
 
     @property
+    def sql(self) -> SqlType:
+        """The SQL type as a structured value."""
+        return SqlType(self.sql_type)
+
+    @property
     def may_round(self) -> bool:
         """True if the SQL type would round some integers that the stored types can hold."""
         is_double = self.sql_type in _UNROUNDED and len({*self.types} - {EMPTY_LIST}) > 1
-        return is_double or (self.sql_type == "VARIANT" and "json" in self.types)
+        return is_double or (self.sql == sql_types.VARIANT and "json" in self.types)
 
     def unrounded(self, widths: Spellings | None) -> "Field":
         """A field that :attr:`may_round`, in a type that keeps the digits of these integers."""
-        if self.sql_type == "VARIANT":
+        if self.sql == sql_types.VARIANT:
             return Field(self.path, "JSON") if widths and widths >= LONG else self
         return replace(self, sql_type=_UNROUNDED[self.sql_type]) if widths else self
 
@@ -130,9 +136,16 @@ class Names:
             key.types = key.types | schema.declared.get(path, schema.fields[path])
         self._derived = derived
         self._bound: BoundTable | None = None
+        # In a followed table, the table's columns win over the system columns.
+        self._own = {
+            _user_key(key).lower(): key
+            for key in self._root.inside
+            if _user_key(key).lower() in _RESERVED and paths.join([_user_key(key)]) in self.followed
+            if key not in paths.RECORD_FIELDS
+        }
         self.shadowed = {
             name
-            for name in SYSTEM_TYPES
+            for name in SYSTEM_TYPES.keys() - self._own
             if name not in derived and self._root.folded.keys() & {name, f"\\{name}"}
         }
 
@@ -256,6 +269,8 @@ class Names:
             return None
         if keys[0] is not parts[0]:
             return self._known(keys)
+        if own := self._own.get(parts[0].lower()):
+            return self._known([own, *parts[1:]])
         system = self._system(parts)
         if system is not None:
             return system

@@ -16,6 +16,7 @@ from aggregator.values import coercions, nested
 from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
@@ -85,7 +86,7 @@ def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
         readable = {Kind.NUMBER}
     if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
         return False
-    if value.type.sql == "DOUBLE" and bound.literal in {"Infinity", "-Infinity"}:
+    if value.type.sql == sql_types.DOUBLE and bound.literal in {"Infinity", "-Infinity"}:
         return False
     kinds = _known_kinds(context, value)
     if (
@@ -114,7 +115,11 @@ def warn_of_exclusion(context: Context, value: Value, excluded: Iterable[Value])
     if not (value.type.typed.kind is Kind.NUMBER or value.type.numeric):
         return
     for one in excluded:
-        is_float = value.type.sql == "DOUBLE" and one.literal in {"NaN", "Infinity", "-Infinity"}
+        is_float = value.type.sql == sql_types.DOUBLE and one.literal in {
+            "NaN",
+            "Infinity",
+            "-Infinity",
+        }
         if one.literal is not None and not (is_float or _readable_as(one)):
             name = context.label(value) or UNNAMED
             context.warn(

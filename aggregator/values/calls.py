@@ -16,6 +16,7 @@ from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.catalog.field_types import NULL_TYPE
 from alder.errors import AlderError, Reason
 from alder_common.sql import text_times
@@ -185,8 +186,8 @@ def _number_or_time(
     unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
     contents = []
     for value in unclear:
-        origins = value.type.origins or types.UNKNOWN_ORIGIN
-        has_strings = not value.parts or "VARCHAR" in value.parts
+        origins = value.type.origins or value.type.text_origins or types.UNKNOWN_ORIGIN
+        has_strings = not value.parts or sql_types.VARCHAR in value.parts
         spellings = context.spellings(origins) if has_strings else frozenset()
         times = text_times.has_times(spellings) or coercions.parts_of(value, Kind.TIME)
         numbers = text_times.has_numbers(spellings) or coercions.parts_of(value, Kind.NUMBER)

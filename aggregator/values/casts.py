@@ -5,6 +5,7 @@ from aggregator.values import coercions, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Cast, Expression, TypeName
@@ -13,7 +14,7 @@ from alder_common.syntax.nodes import Cast, Expression, TypeName
 def type_of(context: Context, written: TypeName) -> Type:
     """The type that a CAST names."""
     known = types.named_type(written.name.upper())
-    is_complete = not written.parameters and known.sql != "DECIMAL"
+    is_complete = not written.parameters and known.sql != sql_types.DECIMAL
     if is_complete and known.kind not in {Kind.OTHER, Kind.STRUCT}:
         return known
     return context.engine_type(Cast(tree.NULL, written))
@@ -45,7 +46,7 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
         )
     elif value.type.is_dynamic:
         # DuckDB casts JSON well to containers and integers, but keeps the quotes in other casts.
-        is_json = target.sql in types.INTEGERS or not is_scalar or value.type.explicit
+        is_json = target.sql.is_integer or not is_scalar or value.type.explicit
         is_json = is_json or (value.type.made and target.kind is Kind.TEXT)
         node = coercions.json(value) if is_json else coercions.text(value)
         if target.kind is Kind.TEXT and not is_json:
@@ -58,6 +59,6 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
         return plain
     # DuckDB's cast ignores an offset, and knows fewer formats.
     with context.guarding(None):
-        time = coercions.time(context, value, exact=target.sql.endswith("_NS"))
+        time = coercions.time(context, value, exact=target.sql.has_nanoseconds)
     time = time_zones.castable(context, time, target)
     return tree.first_of([templates.cast(time.node, target.sql, attempt), plain])

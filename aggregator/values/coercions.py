@@ -19,7 +19,9 @@ from aggregator.values import time_zones, types
 from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.catalog.paths import matching
+from alder.catalog.sql_types import SqlType
 from alder_common.catalog.members import LIST
 from alder_common.fragments.derived_columns import Derivation, DerivedColumn
 from alder_common.sql import text_times
@@ -81,7 +83,7 @@ def coerce_for_order(value: Value) -> Value:
 
 def from_typed(node: Expression, known: Type) -> Value:
     """The inverse of :func:`narrow_type`, for a value of the type ``known``."""
-    whole = _to_json(node) if known.sql == "JSON" else tree.cast(node, known.sql)
+    whole = _to_json(node) if known.sql == sql_types.JSON else tree.cast(node, known.sql)
     return Value(whole, known, typed=node if can_repeat(node) else None)
 
 
@@ -115,28 +117,28 @@ def sent_string(value: Value) -> Value | None:
 
 def sent_rest(value: Value) -> Expression | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
-    if interval := value.parts.get("INTERVAL"):
-        return tree.first_of([*filter(None, [value.parts.get("JSON")]), _to_json(interval)])
-    if value.parts or value.type.scalar not in {"", "BOOLEAN"}:
-        return value.parts.get("JSON")
+    if interval := value.parts.get(sql_types.INTERVAL):
+        return tree.first_of([*filter(None, [value.parts.get(sql_types.JSON)]), _to_json(interval)])
+    if value.parts or value.type.scalar not in {sql_types.UNKNOWN, sql_types.BOOLEAN}:
+        return value.parts.get(sql_types.JSON)
     return fill_template(_JSON_REST, json(value))
 
 
-def parts_of(value: Value, kind: Kind) -> dict[str, Expression]:
+def parts_of(value: Value, kind: Kind) -> dict[SqlType, Expression]:
     """The stored columns of a value that are of one kind, by SQL type."""
     return {sql: part for sql, part in value.parts.items() if named_type(sql).kind is kind}
 
 
 def json(value: Value) -> Expression:
     """The value as JSON."""
-    if value.type.sql == "JSON":
+    if value.type.sql == sql_types.JSON:
         return value.node
     if value.parts:
         parts = value.parts.items()
-        nodes = [one if sql == "JSON" else _to_json(one) for sql, one in parts]
+        nodes = [one if sql == sql_types.JSON else _to_json(one) for sql, one in parts]
         if value.type.decimals:
             pairs = zip(value.parts, nodes, strict=True)
-            nodes = [without_zeros(one) if "DECIMAL" in sql else one for sql, one in pairs]
+            nodes = [without_zeros(one) if sql.is_decimal else one for sql, one in pairs]
         return tree.first_of(nodes)
     if value.type.decimals:
         return fill_template(_JSON_OF_DECIMALS, value.node)
@@ -156,7 +158,7 @@ def text(value: Value) -> Expression:
     """The value as a string. A JSON string loses its quotes."""
     if value.kind is Kind.TEXT:
         return value.node
-    if value.typed and value.type.scalar != "DOUBLE":
+    if value.typed and value.type.scalar != sql_types.DOUBLE:
         return text(narrow_type(value))
     if value.parts:
         parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
@@ -178,7 +180,7 @@ def _parse_parts(
     if not is_flexible(value):
         return value.node
     origins = value.type.origins or types.UNKNOWN_ORIGIN
-    if value.type.scalar == "VARCHAR":
+    if value.type.scalar == sql_types.VARCHAR:
         value = narrow_type(value)
     elif value.type.typed.kind is kind:
         node = narrow_type(value).node
@@ -206,7 +208,7 @@ def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
     """The value as an integer of this type, if it is a whole number."""
     if not (is_flexible(value) or value.type.coerced):
         return value.node
-    if value.type.scalar == "BIGINT":
+    if value.type.scalar == sql_types.BIGINT:
         return tree.cast(narrow_type(value).node, sql_type, attempt=True)
     whole = fill_template(_WHOLE.format(sql_type), number(value))
     if value.type.coerced:
@@ -221,13 +223,13 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
     """
     if not is_flexible(value):
         return value
-    value = narrow_type(value) if value.type.scalar == "VARCHAR" else value
+    value = narrow_type(value) if value.type.scalar == sql_types.VARCHAR else value
     is_zoned = bool(context.zone) and time_zones.has_instants(context, value)
     sql_type = "TIMESTAMP_NS" if exact else "TIMESTAMP"
     local = time_zones.local_condition(context, value.type.origins) if is_zoned else ""
-    if is_zoned and "DATE" in value.parts:
-        midnight = time_zones.in_utc(value.parts["DATE"])
-        value = replace(value, parts={**value.parts, "DATE": midnight})
+    if is_zoned and sql_types.DATE in value.parts:
+        midnight = time_zones.in_utc(value.parts[sql_types.DATE])
+        value = replace(value, parts={**value.parts, sql_types.DATE: midnight})
 
     def template(origins: frozenset[types.Origin]) -> str:
         spellings = context.spellings(origins)
@@ -252,7 +254,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
 
 def boolean(value: Value) -> Expression:
     """A dynamic value as a BOOLEAN, if it is one or parses as one."""
-    if not value.type.is_dynamic or value.type.scalar == "BOOLEAN":
+    if not value.type.is_dynamic or value.type.scalar == sql_types.BOOLEAN:
         return narrow_type(value).node
     return tree.cast(fill_template(_UNQUOTED, json(value)), "BOOLEAN", attempt=True)
 
@@ -312,7 +314,7 @@ def to(context: Context, value: Value, target: Type) -> Value:
         if not listed.type.has_dynamic:
             return listed
         return context.mapped(listed, lambda one: to(context, one, element))
-    if target.sql in types.INTEGERS:
+    if target.sql.is_integer:
         node = integer(value, target.sql)
         return value if node is value.node else _guard(context, value, Value(node, target))
     if target.kind is Kind.TEXT and value.kind not in {Kind.TEXT, Kind.NULL}:
@@ -325,11 +327,11 @@ def to(context: Context, value: Value, target: Type) -> Value:
         case Kind.NUMBER if value.type.wide and value.type.scalar:
             return narrow_type(value)
         case Kind.NUMBER:
-            coerced = "DOUBLE" not in value.parts or value.type.schema is not None
-            known = Type(Kind.NUMBER, "DOUBLE", coerced=coerced)
+            coerced = sql_types.DOUBLE not in value.parts or value.type.schema is not None
+            known = Type(Kind.NUMBER, sql_types.DOUBLE, coerced=coerced)
             return _guard(context, value, Value(number(value), known))
         case Kind.TIME:
-            return time(context, value, exact=target.sql.endswith("_NS"))
+            return time(context, value, exact=target.sql.has_nanoseconds)
         case Kind.BOOLEAN if value.type.is_dynamic:
             return _guard(context, value, Value(boolean(value), target))
     return value

@@ -20,6 +20,7 @@ from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Between, Expression, Operator
@@ -104,8 +105,8 @@ def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
 
 def _special_float(value: Value, operand: Value) -> Value:
     """Beside a float, the literals for NaN and the infinities are floats too."""
-    if value.type.sql == "DOUBLE" and operand.literal in {"NaN", "Infinity", "-Infinity"}:
-        return Value(tree.cast(operand.node, "DOUBLE"), types.named_type("DOUBLE"))
+    if value.type.sql == sql_types.DOUBLE and operand.literal in {"NaN", "Infinity", "-Infinity"}:
+        return Value(tree.cast(operand.node, "DOUBLE"), types.DOUBLE)
     return operand
 
 
@@ -333,7 +334,7 @@ def _among_literals(
         return among(context, value, numbers)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
         return tree.one_of(value.node, options)
-    if value.type.explicit or "INTERVAL" in value.parts:
+    if value.type.explicit or sql_types.INTERVAL in value.parts:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
     warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
@@ -351,7 +352,8 @@ def _among_literals(
 
 def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     """The template for the value's time key; "" if its bytes can be compared with these times."""
-    if value.kind not in {Kind.TEXT, Kind.MIXED}:
+    is_text_column = value.type.text_origins and not value.type.origins
+    if value.kind not in {Kind.TEXT, Kind.MIXED} or is_text_column:
         return ""
     origins = value.type.string_origins
     spellings = context.spellings(origins)
@@ -372,9 +374,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if (value.kind is Kind.NUMBER or value.type.numeric) and number is not None:
         return compare_values(context, operator, value, _number(number))
     if value.kind is Kind.TIME and moment is not None:
-        if context.zone and (
-            text_times.has_offset(text) or context.sql_type(value) in types.WITH_ZONE
-        ):
+        if context.zone and (text_times.has_offset(text) or context.sql_type(value).has_zone):
             return by_keys(context, operator, value, time_zones.instant_literal(text, moment))
         return tree.comparison(operator, value.node, instants.time_literal(text, moment))
     if value.type.explicit and _is_json(text):
@@ -384,7 +384,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if value.type.explicit:
         value = Value(value.node, types.JSON)
     found: list[Expression] = []
-    if number is None and (interval := value.parts.get("INTERVAL")):
+    if number is None and (interval := value.parts.get(sql_types.INTERVAL)):
         length = tree.cast(literal, "INTERVAL", attempt=True)
         found.append(tree.comparison(operator, interval, length))
     if number is not None and value.kind is Kind.MIXED:
@@ -433,9 +433,7 @@ def _sent_numbers(value: Value, literals: Sequence[Value]) -> list[Value]:
         parts = coercions.parts_of(value, Kind.NUMBER).items()
         return [Value(node, types.named_type(sql)) for sql, node in parts]
     if all(wide_numbers.is_small(one.node) for one in literals):
-        return [
-            Value(fill_template(_JSON_DOUBLE, coercions.json(value)), types.named_type("DOUBLE"))
-        ]
+        return [Value(fill_template(_JSON_DOUBLE, coercions.json(value)), types.DOUBLE)]
     return [Value(fill_template(_JSON_NUMBER, coercions.json(value)), types.WIDE_NUMBERS)]
 
 

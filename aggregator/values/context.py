@@ -14,6 +14,7 @@ from aggregator.statement.scope import Bindings
 from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
 from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
+from alder.catalog.sql_types import SqlType
 from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
@@ -104,7 +105,7 @@ class Context:
     def reads_nanoseconds(self) -> bool:
         """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""
         fields = (one for reference in self._bindings.references for one in reference.columns)
-        return any(one.sql_type.startswith("TIMESTAMP_NS") for one in fields)
+        return any(one.sql.innermost.has_nanoseconds for one in fields)
 
     def warn(self, message: str) -> None:
         """Adds a warning to the statement's result."""
@@ -211,8 +212,8 @@ class Context:
         found = self.evaluator.type_of(f"SELECT {sql}")
         return OTHER if found is None else engine_type(found)
 
-    def sql_type(self, value: Value) -> str:
-        """The name of a value's type in DuckDB; "" if DuckDB rejects the expression."""
+    def sql_type(self, value: Value) -> SqlType:
+        """A value's type in DuckDB; unknown if DuckDB rejects the expression."""
         return value.type.sql or self.engine_type(value.node).sql
 
     def _defined_type(self, name: str) -> str:

@@ -28,6 +28,7 @@ from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
+from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
@@ -87,7 +88,7 @@ def _shifts(context: Context, call: Call) -> Value:
         value, others[1] = (Value(one, result) for one in nodes)
     elif len(others) == 2:
         # DuckDB casts the default to the type of the value.
-        others[1] = coercions.to(context, others[1], replace(result, sql=""))
+        others[1] = coercions.to(context, others[1], replace(result, sql=sql_types.UNKNOWN))
         if result.origins or result.may_hold_times:
             result = types.common_type([result, others[1].type])
     result = result.holding(None) if len(others) == 2 else result
@@ -162,7 +163,9 @@ def _quantile(context: Context, call: Call) -> Value:
         node = _unless_only_strings(call, node, call.build([lengths, *call.arguments[1:]]))
     if any(one.kind is Kind.LIST for one in call.arguments[1:]):
         return context.mapped(Value(node, types.list_of(key.type)), unpack)
-    found = unpack(Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql="")))
+    found = unpack(
+        Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql=sql_types.UNKNOWN))
+    )
     if call.name == "median" and value.kind is Kind.TEXT:
         return _median_time(context, call, found)
     return found
@@ -220,7 +223,7 @@ def _sums(context: Context, call: Call) -> Value:
     if rest is None:
         return by_signature(context, call)
     number = coercions.to(context, value, types.NUMBER)
-    json = value.parts.get("JSON") or coercions.json(value)
+    json = value.parts.get(sql_types.JSON) or coercions.json(value)
     truth = fill_template("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
     return by_signature(
         context, call.having(Value(tree.first_of([number.node, truth]), number.type))
@@ -335,7 +338,7 @@ def _divides(context: Context, call: Call) -> Value:
     if not found.type.coerced:
         return found
     numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
-    if not all(one.type.coerced or context.sql_type(one) in types.INTEGERS for one in numbers):
+    if not all(one.type.coerced or context.sql_type(one).is_integer for one in numbers):
         return found
     context.measure(found.node)
     whole = "CASE WHEN a0 = trunc(a0) AND a1 = trunc(a1) THEN trunc(a0 // a1) ELSE a0 // a1 END"

@@ -4,7 +4,6 @@ Stored objects and lists give their members from their own columns. Any other ob
 from which a member is extracted. Indexes count from 1, as in a list of structs.
 """
 
-import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial, reduce
@@ -16,7 +15,7 @@ from aggregator.values import coercions, number_columns, time_zones, types, wide
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, position_of
 from aggregator.values.value import Elements, Value
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import NULL_TYPE
 from alder.catalog.paths import matching
 from alder.common_errors import invalid
@@ -66,7 +65,7 @@ def member(context: Context, value: Value, key: str) -> Value:
     if position := position_of(key):
         node = tree.operation("INDEX", value.node, tree.integer(position))
     else:
-        step: OperatorKind = "MEMBER" if value.type.sql.startswith("UNION") else "INDEX"
+        step: OperatorKind = "MEMBER" if value.type.sql.base == "UNION" else "INDEX"
         node = tree.operation(step, value.node, tree.string(key))
     if value.kind is Kind.STRUCT and name is not None:
         return Value(node, fields[name])
@@ -78,7 +77,7 @@ def _extract_member(value: Value, key: str, known: Type | None) -> Value:
     document = coercions.json(value)
     if known is None or known.kind is Kind.OBJECT:
         return Value(fill_template(_MEMBER, document, pointer), known or types.JSON)
-    if known.has_dynamic or "BLOB" in known.sql or known.kind is Kind.NULL:
+    if known.has_dynamic or known.sql.innermost == sql_types.BLOB or known.kind is Kind.NULL:
         extracted = replace(types.JSON, element=known.element and types.JSON, schema=known.schema)
         return Value(fill_template(_MEMBER, document, pointer), extracted)
     # Leaves check the spellings of a path only if they read its column.
@@ -144,13 +143,13 @@ def element(context: Context, value: Value, index: Value) -> Value:
 
 def is_map_of_members(value: Value) -> bool:
     """True for a map whose keys or values come from stored lists."""
-    return value.kind is Kind.OTHER and value.type.sql.startswith("MAP") and value.type.has_members
+    return value.kind is Kind.OTHER and value.type.sql.base == "MAP" and value.type.has_members
 
 
 def map_key(context: Context, value: Value, key: Value) -> Value:
     """``key`` in the type of the keys of the map ``value``."""
     known = value.type.fields()["key"]
-    if known.sql == "JSON" and known.schema and key.kind is Kind.TEXT:
+    if known.sql == sql_types.JSON and known.schema and key.kind is Kind.TEXT:
         context.measure(value.node)
         return Value(fill_template(_STRING_KEY, key.node, value.node), known)
     is_numeric = known.kind is Kind.NUMBER and key.literal is None
@@ -175,7 +174,8 @@ def slice_list(context: Context, value: Value, bounds: Sequence[Value]) -> Value
         return Value(tree.operation("SLICE", coercions.text(value), *nodes), types.TEXT)
     if _may_be_string(value):
         value = Value(
-            fill_template(_NO_STRING, coercions.json(value)), replace(value.type, sql="JSON")
+            fill_template(_NO_STRING, coercions.json(value)),
+            replace(value.type, sql=sql_types.JSON),
         )
     elements = Elements.of(coercions.as_list(context, value), coercions.can_repeat(*nodes))
     return context.listed(elements.over(tree.operation("SLICE", elements.source.node, *nodes)))
@@ -266,9 +266,9 @@ def _widening(value: Value) -> Value:
     DuckDB would narrow a literal to SMALLINT, and round other decimals to fit a very wide one.
     """
     sql = ""
-    if found := re.fullmatch(r"DECIMAL\((\d+),(\d+)\)", value.type.sql):
-        sql = f"DECIMAL({20 + int(found[2])},{found[2]})" * (int(found[1]) - int(found[2]) > 20)
-    elif value.type.sql == "SMALLINT":
+    if value.type.sql.whole_digits > 20:
+        sql = sql_types.decimal(20 + value.type.sql.scale, value.type.sql.scale)
+    elif value.type.sql == sql_types.SMALLINT:
         sql = "INTEGER"
     return Value(templates.cast(value.node, sql), types.named_type(sql)) if sql else value
 
@@ -290,16 +290,18 @@ def size_numbers(context: Context, value: Value) -> Value:
     """A number, or a list of numbers, with the type that it would have in a stored list."""
     if value.type.innermost.kind is not Kind.NUMBER:
         return value
-    sql = re.sub(r"^INTEGER\b", "BIGINT", context.sql_type(value))
-    if tree.literal(value.node) and sql.startswith("DECIMAL"):
-        sql = "DOUBLE"
+    sql = context.sql_type(value)
+    if sql.innermost == sql_types.INTEGER:
+        sql = sql.with_innermost(sql_types.BIGINT)
+    elif tree.literal(value.node) and sql.is_decimal:
+        sql = sql_types.DOUBLE
     return replace(value, type=types.named_type(sql)) if sql else value
 
 
 def _as_json(known: Type) -> Type:
     """The type with JSON in place of VARIANT."""
     if known.is_dynamic:
-        return replace(known, sql="JSON")
+        return replace(known, sql=sql_types.JSON)
     if known.element is not None:
         return types.list_of(_as_json(known.element))
     if known.kind is Kind.STRUCT:

@@ -18,6 +18,7 @@ from aggregator.values.calls import Call, Rules, by_signature, finish_call, refu
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
+from alder.catalog import sql_types
 from alder.catalog.paths import matching
 from alder_common.catalog import members
 from alder_common.syntax import tree
@@ -28,9 +29,9 @@ RULES: Final = Rules()
 @RULES.register("list_value array_value")
 def _makes_list(context: Context, call: Call) -> Value:
     nodes, common = nested.unify_values(context, call.arguments)
-    if any(one.type.sql == "VARIANT" for one in call.arguments):
+    if any(one.type.sql == sql_types.VARIANT for one in call.arguments):
         nodes = [tree.cast(one, "VARIANT") for one in nodes]
-        common = replace(common, sql="VARIANT") if common.schema else types.VARIANT
+        common = replace(common, sql=sql_types.VARIANT) if common.schema else types.VARIANT
     listed = Type(Kind.LIST, element=common)
     return Value(call.build([Value(one, common) for one in nodes]), listed)
 
@@ -124,7 +125,7 @@ def _string_or_list(context: Context, call: Call) -> Value:
     if value.kind is not Kind.MIXED:
         return by_signature(context, call)
     as_text = by_signature(context, call.having(coercions.to(context, value, types.TEXT)))
-    if value.type.made or value.type.scalar or (value.parts and "JSON" not in value.parts):
+    if value.type.made or value.type.scalar or (value.parts and sql_types.JSON not in value.parts):
         return as_text
     listed = _string_or_list(context, call.having(coercions.as_list(context, value)))
     either = "CASE json_type(a0) WHEN 'ARRAY' THEN a1 ELSE a2 END"

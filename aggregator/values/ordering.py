@@ -14,6 +14,8 @@ from aggregator.values import coercions, followed, nested, time_zones, types, wi
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import text_times
 from alder_common.syntax import tree
@@ -83,11 +85,11 @@ def text_key(context: Context, string: Expression, origins: frozenset[Origin]) -
     return fill_template(f"coalesce({key}, a0)", string) if key else string
 
 
-def number_text(sql_type: str, node: Expression) -> Expression | None:
+def number_text(sql_type: SqlType, node: Expression) -> Expression | None:
     """The text of a float or decimal, which is the same for equal numbers; None for other types."""
-    if sql_type == "DOUBLE":
+    if sql_type == sql_types.DOUBLE:
         return fill_template(EQUAL_DOUBLE, node)
-    if not sql_type.startswith("DECIMAL"):
+    if not sql_type.is_decimal:
         return None
     return tree.cast(coercions.without_zeros(tree.function("to_json", node)), "VARCHAR")
 
@@ -104,7 +106,7 @@ def tokens(json: Expression) -> Expression:
 
 def rest_key(value: Value, rest: Expression) -> Expression:
     """The sort key of ``rest``, which is the value's :func:`coercions.sent_rest`."""
-    if interval := value.parts.get("INTERVAL"):
+    if interval := value.parts.get(sql_types.INTERVAL):
         rest = tree.first_of([fill_template(f"{_INTERVAL_US}::VARCHAR::JSON", interval), rest])
     return tokens(rest)
 
@@ -198,7 +200,9 @@ def pack_sort_key(
         node = fill_template("a0['v']", one.node)
         if value.type.is_dynamic:
             node = tree.cast(node, "JSON")
-        return Value(tree.cast(node, "VARIANT") if result.sql == "VARIANT" else node, result)
+        return Value(
+            tree.cast(node, "VARIANT") if result.sql == sql_types.VARIANT else node, result
+        )
 
     return Value(tree.when(_is_present(value), pair), types.OTHER), unpack
 
@@ -212,7 +216,9 @@ def extreme(
     """
     if not value.type.ordered.is_dynamic:
         key, unpack = pack_sort_key(context, coercions.narrow_type(value))
-        return coercions.from_typed(unpack(aggregate(key)).node, replace(value.type, sql="VARIANT"))
+        return coercions.from_typed(
+            unpack(aggregate(key)).node, replace(value.type, sql=sql_types.VARIANT)
+        )
     found = [wide_numbers.extreme(context, value, aggregate, greatest)]
     if string := coercions.sent_string(value):
         key, unpack = pack_sort_key(context, string)
@@ -227,7 +233,7 @@ def extreme(
 def _variant(value: Value) -> types.Type:
     """The type of the least or greatest value. A string may have become a number."""
     if value.type.tags and value.type.tags <= {OBJECT, LIST}:
-        return replace(value.type, sql="VARIANT")
+        return replace(value.type, sql=sql_types.VARIANT)
     known = value.type
     return replace(
         types.VARIANT, origins=known.origins, numeric=known.numeric, decimals=known.decimals
@@ -242,9 +248,9 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     """
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
-        if keep_type and value.type.sql == "VARIANT" and not value.type.decimals:
+        if keep_type and value.type.sql == sql_types.VARIANT and not value.type.decimals:
             return Value(fill_template(_TO_VARIANT, node), value.type)
-        return Value(node, replace(value.type, sql="JSON"), typed=value.typed)
+        return Value(node, replace(value.type, sql=sql_types.JSON), typed=value.typed)
     if value.kind is Kind.LIST and value.type.has_dynamic:
         return context.mapped(value, lambda one: group_key(context, one, True))
     if value.kind is Kind.STRUCT and value.type.has_dynamic:
@@ -273,8 +279,8 @@ def _canonical(value: Value) -> Expression:
         tree.cast(text, "JSON")
         if (text := number_text(sql, one))
         else tree.function("json_extract", one, tree.string("$"))
-        if sql == "JSON"
-        else tree.function("to_json", interval_text(one) if sql == "INTERVAL" else one)
+        if sql == sql_types.JSON
+        else tree.function("to_json", interval_text(one) if sql == sql_types.INTERVAL else one)
         for sql, one in parts.items()
     ]
     return tree.first_of(found)

@@ -15,6 +15,7 @@ from aggregator.values import types
 from aggregator.values.coercions import spelled_number
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 
 _GENERIC: Final = re.compile(r"\b(ANY|[TKV]|LIST|STRUCT|TUPLE|MAP|UNION|ARRAY|INVALID)\b(?!\])")
 _ANY: Final = frozenset({"ANY", "T", "K", "V", "LAMBDA"})
@@ -44,7 +45,7 @@ class Argument(NamedTuple):
             is_time = not is_number and known.may_hold_times
             return cls(Kind.TEXT, Kind.NUMBER if is_number else Kind.TIME if is_time else Kind.TEXT)
         if known.kind is Kind.TIME:
-            return cls(Kind.TIME, is_date=known.sql == "DATE" if known.sql else None)
+            return cls(Kind.TIME, is_date=known.sql == sql_types.DATE if known.sql else None)
         if known.is_dynamic:
             also = Kind.LIST if known.element else Kind.STRUCT if known.fields() else None
             return cls(Kind.MIXED, also=also)
@@ -106,13 +107,13 @@ def _cost(argument: Argument, parameter: Type, prefer: Kind | None) -> int:
             return int(wanted is not Kind.TEXT)
         return _UNLIKELY if wanted in {Kind.NUMBER, Kind.TIME, Kind.LIST} else 2
     if wanted is kind:
-        if parameter.sql == "DATE" and not argument.is_date:
+        if parameter.sql == sql_types.DATE and not argument.is_date:
             return _UNLIKELY if argument.is_date is None else _IMPOSSIBLE
         return 0
     if wanted is argument.also:
         return 0 if kind is Kind.MIXED else 3
     if kind is Kind.MIXED or (kind is Kind.TEXT and wanted in {Kind.NUMBER, Kind.TIME}):
-        if parameter.sql == "DATE":
+        if parameter.sql == sql_types.DATE:
             return _UNLIKELY
         return 1 if wanted is prefer else _COERCION_COSTS.get(wanted, _IMPOSSIBLE)
     if wanted is Kind.TEXT:
@@ -122,7 +123,7 @@ def _cost(argument: Argument, parameter: Type, prefer: Kind | None) -> int:
 
 def _parameter(candidates: Sequence[Type]) -> Type | None:
     """The type to coerce to, among those that the overloads have at one position."""
-    by_name = {one.sql: one for one in candidates}
+    by_name: dict[str, Type] = {one.sql: one for one in candidates}
     if len({one.kind for one in candidates}) > 1:
         # DuckDB can't choose among several kinds of times for a column that has only NULLs.
         kinds = {one.kind for one in candidates}
@@ -139,4 +140,10 @@ def _result(names: set[str]) -> Type | None:
     if len({one.kind for one in results}) > 1:
         return None
     common = types.common_type(results)
-    return common if "DECIMAL" not in common.sql else types.NUMBER if not common.element else None
+    return (
+        common
+        if not common.sql.innermost.is_decimal
+        else types.NUMBER
+        if not common.element
+        else None
+    )

@@ -17,6 +17,7 @@ from aggregator.values import types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin, Type, named_type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.sql.spellings import layout_of
 from alder_common.syntax import tree
@@ -47,8 +48,8 @@ def zoned_type(stored: Type) -> Type:
 def stored_type(zoned: Type) -> Type:
     """The inverse of :func:`zoned_type`."""
     for stored, sql in instants.TYPES.items():
-        if zoned.sql.removesuffix("[]") == sql:
-            return named_type(zoned.sql.replace(sql, stored))
+        if (zoned.sql.element or zoned.sql) == sql:
+            return named_type(zoned.sql.with_innermost(stored))
     return zoned
 
 
@@ -102,7 +103,7 @@ def has_nanoseconds(context: Context, value: Value) -> bool:
     DuckDB 2.0 lacks many functions for that type, and ignores the zone in some of its casts.
     """
     is_possible = context.zone and value.kind is Kind.TIME and context.reads_nanoseconds()
-    return bool(is_possible) and context.sql_type(value) == "TIMESTAMPTZ_NS"
+    return bool(is_possible) and context.sql_type(value) == sql_types.TIMESTAMPTZ_NS
 
 
 def as_timestamptz(value: Value) -> Value:
@@ -114,16 +115,16 @@ def castable(context: Context, value: Value, target: Type) -> Value:
     """The value in a type from which DuckDB casts it to ``target`` in the time zone."""
     if not context.zone or value.kind is not Kind.TIME:
         return value
-    if target.sql in _LOCAL_TYPES and context.sql_type(value) in types.WITH_ZONE:
+    if target.sql in _LOCAL_TYPES and context.sql_type(value).has_zone:
         local = _LOCAL_TYPES[target.sql]
         return Value(tree.cast(value.node, local), named_type(local))
-    is_timetz = target.sql == "TIME WITH TIME ZONE"
+    is_timetz = target.sql == sql_types.TIMETZ
     return as_timestamptz(value) if is_timetz and has_nanoseconds(context, value) else value
 
 
 def _beside_nanoseconds(context: Context, values: Sequence[Value]) -> Sequence[Value]:
     """Where nanoseconds are involved, DuckDB does not turn local times into instants by itself."""
-    has_local = bool(context.zone) and any(one.type.sql == "TIMESTAMP_NS" for one in values)
+    has_local = bool(context.zone) and any(one.type.sql == sql_types.TIMESTAMP_NS for one in values)
     if not any(
         has_nanoseconds(context, one) or (has_local and _is_instant(context, one)) for one in values
     ):
@@ -131,16 +132,16 @@ def _beside_nanoseconds(context: Context, values: Sequence[Value]) -> Sequence[V
 
     def zoned(value: Value) -> Value:
         sql = context.sql_type(value) if value.kind is Kind.TIME else None
-        if sql == "TIMESTAMP_NS":
+        if sql == sql_types.TIMESTAMP_NS:
             return Value(tree.cast(value.node, "TIMESTAMPTZ_NS"), named_type("TIMESTAMPTZ_NS"))
-        return value if sql is None or sql in types.WITH_ZONE else as_timestamptz(value)
+        return value if sql is None or sql.has_zone else as_timestamptz(value)
 
     return [zoned(one) for one in values]
 
 
 def _is_instant(context: Context, value: Value) -> bool:
     if value.kind is Kind.TIME:
-        return context.sql_type(value) in types.WITH_ZONE
+        return context.sql_type(value).has_zone
     return value.literal is None and has_instants(context, value)
 
 
@@ -170,7 +171,9 @@ def has_instants(context: Context, value: Value) -> bool:
     """True if a string or mixed value may be a time other than a date."""
     if value.parts.keys() & instants.TYPES.keys():
         return True
-    if value.kind not in {Kind.TEXT, Kind.MIXED} or (value.parts and "VARCHAR" not in value.parts):
+    if value.kind not in {Kind.TEXT, Kind.MIXED} or (
+        value.parts and sql_types.VARCHAR not in value.parts
+    ):
         return False
     return text_times.has_times(context.spellings(value.type.string_origins) - _DATES)
 
@@ -198,7 +201,7 @@ def in_one_column(context: Context, values: Sequence[Value]) -> Sequence[Value]:
         return values
 
     def with_offset(value: Value) -> Value:
-        if value.type.sql == "TIMESTAMP":
+        if value.type.sql == sql_types.TIMESTAMP:
             return as_timestamptz(value)
         if value.literal is None or len(value.literal) <= _DATE_LENGTH:
             return value

@@ -14,8 +14,9 @@ from typing import Final
 from duckdb.sqltypes import DuckDBPyType
 
 from aggregator.statement.member_schema import MemberSchema
-from alder.catalog.field_types import NULL_TYPE
+from alder.catalog import sql_types
 from alder.catalog.paths import matching
+from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import TableColumn
 from alder.common_errors import over_limit
 from alder_common.catalog import members
@@ -78,10 +79,11 @@ class Type:
 
     ``column``: the column of a database table whose own rules compare these values.
     ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
+    ``text_origins``: replaces ``origins`` for a table's text column, whose strings compare as text.
     """
 
     kind: Kind
-    sql: str = ""
+    sql: SqlType = sql_types.UNKNOWN
     element: "Type | None" = None
     fields: Callable[[], Mapping[str, "Type"]] = _no_fields
     origins: frozenset[Origin] = frozenset()
@@ -90,7 +92,7 @@ class Type:
     explicit: bool = False
     members: int = 0
     schema: MemberSchema | None = None
-    scalar: str = ""
+    scalar: SqlType = sql_types.UNKNOWN
     wide: bool = False
     alternatives: tuple["Type", ...] = ()
     integers: frozenset[tuple[str, str]] | None = None
@@ -98,6 +100,7 @@ class Type:
     decimals: bool = False
     column: TableColumn | None = None
     is_stated_text: bool = False
+    text_origins: frozenset[Origin] = frozenset()
 
     @property
     def is_dynamic(self) -> bool:
@@ -154,16 +157,16 @@ class Type:
     @property
     def typed(self) -> "Type":
         """The type that ``scalar`` names, or else this type."""
-        if self.scalar == "VARCHAR":
+        if self.scalar == sql_types.VARCHAR:
             return TEXT.with_origins(self.origins)
-        if self.scalar == "BIGINT" and not self.wide and self.tags == {"int"}:
+        if self.scalar == sql_types.BIGINT and not self.wide and self.tags == {"int"}:
             return _NARROW_BIGINT
         return named_type(self.scalar) if self.scalar else self
 
     @property
     def ordered(self) -> "Type":
         """Like ``typed``, except that a member whose strings are all numerals sorts as numbers."""
-        schema = self.schema if self.scalar == "VARCHAR" and not self.is_absent else None
+        schema = self.schema if self.scalar == sql_types.VARCHAR and not self.is_absent else None
         return self if schema and not schema.has(members.WORDS) else self.typed
 
     @property
@@ -249,26 +252,24 @@ class Type:
 MEMBERS_MAX: Final = 20_000
 _ALTERNATIVES_MAX: Final = 64
 """Each subquery of a short statement could double their number."""
-JSON: Final = Type(Kind.MIXED, "JSON", origins=UNKNOWN_ORIGIN)
-VARIANT: Final = replace(JSON, sql="VARIANT")
+JSON: Final = Type(Kind.MIXED, sql_types.JSON, origins=UNKNOWN_ORIGIN)
+VARIANT: Final = replace(JSON, sql=sql_types.VARIANT)
 _MADE_JSON: Final = replace(JSON, made=True)
 WIDE_NUMBERS: Final = replace(JSON, origins=frozenset({frozenset()}), wide=True, numeric=True)
 EXPLICIT_JSON: Final = replace(_MADE_JSON, explicit=True)
 NULL: Final = Type(Kind.NULL)
 NUMBER: Final = Type(Kind.NUMBER)
-BIGINT: Final = Type(Kind.NUMBER, "BIGINT")
+BIGINT: Final = Type(Kind.NUMBER, sql_types.BIGINT)
 _NARROW_BIGINT: Final = replace(BIGINT, integers=frozenset())
-TEXT: Final = Type(Kind.TEXT, "VARCHAR")
-TIMESTAMP: Final = Type(Kind.TIME, "TIMESTAMP")
-TIMESTAMPTZ: Final = Type(Kind.TIME, "TIMESTAMP WITH TIME ZONE")
-BOOLEAN: Final = Type(Kind.BOOLEAN, "BOOLEAN")
+DOUBLE: Final = Type(Kind.NUMBER, sql_types.DOUBLE)
+TEXT: Final = Type(Kind.TEXT, sql_types.VARCHAR)
+TIMESTAMP: Final = Type(Kind.TIME, sql_types.TIMESTAMP)
+TIMESTAMPTZ: Final = Type(Kind.TIME, sql_types.TIMESTAMPTZ)
+BOOLEAN: Final = Type(Kind.BOOLEAN, sql_types.BOOLEAN)
 OTHER: Final = Type(Kind.OTHER)
 
-WITH_ZONE: Final = frozenset({"TIMESTAMP WITH TIME ZONE", "TIMESTAMPTZ_NS"})
-_SIGNED: Final = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
-INTEGERS: Final = frozenset({*_SIGNED, *(f"U{name}" for name in _SIGNED)})
 _KINDS: Final = {
-    Kind.NUMBER: (*INTEGERS, "BIGNUM", "DECIMAL", "FLOAT", "DOUBLE"),
+    Kind.NUMBER: ("BIGNUM", "DECIMAL", "FLOAT", "DOUBLE"),
     Kind.TEXT: ("VARCHAR",),
     Kind.TIME: (
         "DATE", "TIMESTAMP", "TIMESTAMP WITH TIME ZONE", "TIMESTAMP_S", "TIMESTAMP_MS",
@@ -278,19 +279,20 @@ _KINDS: Final = {
     Kind.INTERVAL: ("INTERVAL",),
     Kind.BOOLEAN: ("BOOLEAN",),
     Kind.STRUCT: ("STRUCT", "TUPLE"),
-    Kind.NULL: (NULL_TYPE,),
+    Kind.NULL: (sql_types.NULL,),
 }  # fmt: skip
 _KIND_OF: Final = {name: kind for kind, names in _KINDS.items() for name in names}
 
 
 @lru_cache(1024)
-def named_type(sql: str) -> Type:
+def named_type(name: str) -> Type:
     """The type with this name in DuckDB. The fields of a struct or map are left out."""
-    if sql.endswith("]"):
-        return Type(Kind.LIST, sql, named_type(sql[: sql.rindex("[")]))
-    if sql in {"JSON", "VARIANT"}:
-        return _MADE_JSON if sql == "JSON" else VARIANT
-    return Type(_KIND_OF.get(sql.partition("(")[0], Kind.OTHER), sql)
+    sql = SqlType(name)
+    if sql.element is not None:
+        return Type(Kind.LIST, sql, named_type(sql.element))
+    if sql in {sql_types.JSON, sql_types.VARIANT}:
+        return _MADE_JSON if sql == sql_types.JSON else VARIANT
+    return Type(Kind.NUMBER if sql.is_integer else _KIND_OF.get(sql.base, Kind.OTHER), sql)
 
 
 def engine_type(found: DuckDBPyType) -> Type:
@@ -310,7 +312,7 @@ def engine_type(found: DuckDBPyType) -> Type:
 
 def list_of(element: Type) -> Type:
     """The type of a list."""
-    return Type(Kind.LIST, element.sql and f"{element.sql}[]", element)
+    return Type(Kind.LIST, element.sql and SqlType(f"{element.sql}[]"), element)
 
 
 def struct_of(fields: Mapping[str, Type]) -> Type:
@@ -361,10 +363,10 @@ def member_type(schema: MemberSchema) -> Type:
     )
 
 
-def _common_scalar(names: set[str], wide: bool) -> str:
+def _common_scalar(names: set[str], wide: bool) -> SqlType:
     if names == {"BIGINT", "DOUBLE"} and not wide:
-        return "DOUBLE"
-    return next((one for one in members.SCALARS.values() if names == {one}), "")
+        return sql_types.DOUBLE
+    return SqlType(next((one for one in members.SCALARS.values() if names == {one}), ""))
 
 
 def _common_mixed(known: list[Type]) -> Type:
@@ -396,7 +398,9 @@ def _integers(known: list[Type]) -> frozenset[tuple[str, str]] | None:
 def common_json(types: Iterable[Type]) -> Type:
     """Like :func:`common_type` for values that become JSON: only members keep their types."""
     common = common_type(types)
-    return replace(common, sql="JSON", made=False, explicit=False) if common.schema else JSON
+    return (
+        replace(common, sql=sql_types.JSON, made=False, explicit=False) if common.schema else JSON
+    )
 
 
 def common_type(types: Iterable[Type]) -> Type:
@@ -405,16 +409,18 @@ def common_type(types: Iterable[Type]) -> Type:
     if len(known) < 2:
         return known[0] if known else NULL
     kinds = {one.kind for one in known}
-    sql = known[0].sql if len({one.sql for one in known}) == 1 else ""
+    sql = known[0].sql if len({one.sql for one in known}) == 1 else sql_types.UNKNOWN
     origins = frozenset[Origin]().union(*(one.string_origins for one in known))
+    json_column = next((c.column for c in known if c.column and c.sql == sql_types.JSON), None)
     if kinds == {Kind.OBJECT}:
-        return Type(Kind.OBJECT, sql, fields=cache(lambda: _common_members(known)))
+        fields = cache(lambda: _common_members(known))
+        return Type(Kind.OBJECT, sql, fields=fields, column=json_column)
     if any(one.is_dynamic for one in known):
         are_lists = all(one.element for one in known)
         dynamic = [one for one in known if one.is_dynamic]
         made, explicit = all(one.made for one in dynamic), all(one.explicit for one in dynamic)
         mixed = replace(_common_mixed(known), origins=origins, made=made, explicit=explicit)
-        return replace(mixed, element=JSON) if are_lists else mixed
+        return replace(mixed, element=JSON if are_lists else mixed.element, column=json_column)
     if kinds == {Kind.LIST}:
         return Type(Kind.LIST, sql, common_type(one.element or NULL for one in known))
     if kinds == {Kind.STRUCT}:
@@ -428,7 +434,7 @@ def common_type(types: Iterable[Type]) -> Type:
         return replace(first, sql=sql, origins=origins, coerced=coerced, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
-    return replace(others[0], sql="").made_from(others) if others else OTHER
+    return replace(others[0], sql=sql_types.UNKNOWN).made_from(others) if others else OTHER
 
 
 def paired_fields(

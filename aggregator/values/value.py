@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from aggregator.statement.placeholders import Placeholder
 from aggregator.values.subtrees import Subtree
 from aggregator.values.types import NULL, Kind, Type
+from alder.catalog.sql_types import SqlType
 from alder_common.syntax.nodes import Expression
 
 
@@ -30,7 +31,7 @@ class Value:
 
     node: Expression
     type: Type
-    parts: Mapping[str, Expression] = field(default_factory=dict)
+    parts: Mapping[SqlType, Expression] = field(default_factory=dict)
     member: "Callable[[str], Value | None] | None" = None
     literal: str | None = None
     as_interval: Expression | None = None

@@ -6,7 +6,6 @@ compared by a *key*: the DOUBLE, then the whole integer if it is *wide*, which i
 magnitude. Leaves report which fields have wide integers, so other fields are compared directly.
 """
 
-import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from decimal import Decimal
@@ -19,6 +18,7 @@ from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.common_errors import over_limit
 from alder_common.catalog.members import ELEMENTS, OTHER
 from alder_common.sql import text_times
@@ -27,16 +27,13 @@ from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Cast, Expression, Or
 
 _DIGITS_IN_DOUBLE: Final = 15
-_DECIMAL: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
-_FLOATS: Final = frozenset({"DOUBLE", "FLOAT"})
-_SMALL_INTEGERS: Final = frozenset(one for one in types.INTEGERS if not re.search("BIG|HUGE", one))
 _LONGEST: Final = frozenset({"UHUGEINT", "BIGNUM"})
 _DIGITS_MAX: Final = 4_300
 """As in Python. Converting longer integers takes quadratic time."""
 _DECIMAL_END: Final = 10**38
 KINDS: Final = frozenset({Kind.NUMBER, Kind.TEXT, Kind.MIXED})
 _INTEGER_KEY: Final = Type(Kind.NUMBER, wide=True)
-_DECIMAL_KEY: Final = Type(Kind.NUMBER, "DECIMAL", wide=True)
+_DECIMAL_KEY: Final = Type(Kind.NUMBER, sql_types.DECIMAL, wide=True)
 """Its keys have a third term, for fractions with more digits than a DOUBLE has."""
 
 _IS_NARROW: Final = f"abs(a0) < {WIDE_MIN}"
@@ -120,10 +117,11 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
         return _DECIMAL_KEY
     names = {one.sql for one in both}
     if left.kind is right.kind is Kind.NUMBER:
+        has_integers = any(one.is_integer for one in names)
         # DuckDB would round these to a common type, or fail to cast them.
-        if len(names) > 1 and (names & _LONGEST or ("FLOAT" in names and names & types.INTEGERS)):
+        if len(names) > 1 and (names & _LONGEST or ("FLOAT" in names and has_integers)):
             return _INTEGER_KEY
-        if names <= _FLOATS or not names & _FLOATS:
+        if left.sql.is_float == right.sql.is_float:
             return None
     if any(map(is_short, both)) or any(is_narrow(context, one) for one in both):
         return None
@@ -132,18 +130,14 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
 
 def has_long_fractions(known: Type) -> bool:
     """True for a decimal type that has fractions, and more digits than a DOUBLE."""
-    found = _DECIMAL.fullmatch(known.sql)
-    return bool(found and int(found[1]) > _DIGITS_IN_DOUBLE and int(found[2]))
+    return known.sql.precision > _DIGITS_IN_DOUBLE and known.sql.scale > 0
 
 
 def is_short(known: Type) -> bool:
     """True for numbers that are below 2^53 whatever the documents hold."""
-    found = _DECIMAL.fullmatch(known.sql)
-    if found and int(found[1]) - int(found[2]) <= _DIGITS_IN_DOUBLE:
+    if known.sql.precision and known.sql.whole_digits <= _DIGITS_IN_DOUBLE:
         return True
-    return known.sql in _SMALL_INTEGERS or (
-        known.kind is Kind.NUMBER and known.integers == frozenset()
-    )
+    return 0 < known.sql.bits < 64 or (known.kind is Kind.NUMBER and known.integers == frozenset())
 
 
 def is_narrow(context: Context, known: Type) -> bool:
@@ -155,7 +149,7 @@ def is_narrow(context: Context, known: Type) -> bool:
 def may_be_rounded(context: Context, known: Type) -> bool:
     """False if all numbers among the values, also those in strings, are exact as DOUBLE."""
     if known.kind is Kind.NUMBER:
-        return known.sql not in _FLOATS
+        return not known.sql.is_float
     if known.kind is not Kind.MIXED:
         return known.kind is Kind.TEXT
     if known.wide or known.decimals:
@@ -203,13 +197,13 @@ def _parts(value: Value) -> list[Value]:
 
 
 def _terms(value: Value, with_fraction: bool) -> list[Expression]:
-    is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
+    is_exact = value.kind is Kind.NUMBER and not value.type.sql.is_float
     double = coercions.number(value)
     if value.kind is Kind.NUMBER:
         # Equal decimals of different scales become the same DOUBLE only by way of their text.
         is_long = value.type.sql in {"", *_LONGEST} or has_long_fractions(value.type)
         double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
-        is_decimal = is_exact and value.type.sql not in types.INTEGERS
+        is_decimal = is_exact and not value.type.sql.is_integer
         integer = fill_template(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)
     else:
         is_text = value.kind is Kind.TEXT
@@ -304,7 +298,7 @@ def among(context: Context, value: Value, options: Sequence[Value]) -> Expressio
     if len(integers) < len(wide) or not coercions.can_repeat(value.node):
         return None
     value = size_numbers(context, value)
-    is_exact = value.kind is Kind.NUMBER and value.type.sql not in _FLOATS
+    is_exact = value.kind is Kind.NUMBER and not value.type.sql.is_float
     if is_exact and all(one and abs(one) < _DECIMAL_END for one in wide):
         if not any(is_float(context, one) for one in options):
             return tree.one_of(value.node, [one.node for one in options])
@@ -328,7 +322,7 @@ def is_wide(context: Context, known: Type) -> bool:
 def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
     """Warns if arithmetic whose last digits matter reads wide integers as DOUBLE."""
     for value in values:
-        is_rounded = coercions.is_flexible(value) and value.type.scalar != "BIGINT"
+        is_rounded = coercions.is_flexible(value) and value.type.scalar != sql_types.BIGINT
         if is_rounded and is_wide(context, value.type):
             name = context.label(value) or "value"
             context.warn(
@@ -342,7 +336,7 @@ def is_float(context: Context, value: Value) -> bool:
     kind, text = tree.literal(value.node) or ("", "")
     if kind or value.kind is Kind.NULL:
         return kind == "NUMERIC" and "e" in text.lower()
-    return size_numbers(context, value).type.innermost.typed.sql in _FLOATS
+    return size_numbers(context, value).type.innermost.typed.sql.is_float
 
 
 def convert_exactly(context: Context, value: Value, target: Type) -> Value | None:

@@ -19,6 +19,9 @@ from typing import Final
 
 import pyarrow as pa
 
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
+
 _SCALARS: Final[dict[str, tuple[pa.DataType, str]]] = {
     "bool": (pa.bool_(), "BOOLEAN"),
     "int": (pa.int64(), "BIGINT"),
@@ -39,7 +42,6 @@ _STORED_AS: Final = {
     "FLOAT": "DOUBLE",
     "UUID": "VARCHAR",
 }
-_DECIMAL = re.compile(r"decimal\((\d{1,2}),(\d{1,2})\)\Z")
 _LIST = re.compile(r"list<(.+)>\Z")
 EMPTY_LIST: Final = "list<null>"
 NULL_TYPE: Final = '"NULL"'
@@ -65,23 +67,30 @@ def arrow_type(tag: str) -> pa.DataType:
         return _SCALARS[tag][0]
     if tag == EMPTY_LIST:
         return pa.string()
-    if match := _DECIMAL.match(tag):
-        return pa.decimal128(int(match[1]), int(match[2]))
+    if own := _decimal_of(tag):
+        return pa.decimal128(own.precision, own.scale)
     if match := _LIST.match(tag):
         return pa.list_(arrow_type(match[1]))
     raise ValueError(f"unknown field type {tag!r}")
 
 
-def single_sql_type(tag: str) -> str:
+def _decimal_of(tag: str) -> SqlType | None:
+    """The decimal type that a tag names, if any."""
+    own = SqlType(tag.upper())
+    is_tag = tag == sql_types.decimal(own.precision, own.scale).lower()
+    return own if own.precision and is_tag else None
+
+
+def single_sql_type(tag: str) -> SqlType:
     """The DuckDB type of a field whose values all have the stored type ``tag``."""
     if tag in _SCALARS:
-        return _SCALARS[tag][1]
+        return SqlType(_SCALARS[tag][1])
     if tag == EMPTY_LIST:
-        return "VARCHAR[]"
-    if match := _DECIMAL.match(tag):
-        return f"DECIMAL({match[1]},{match[2]})"
+        return SqlType("VARCHAR[]")
+    if own := _decimal_of(tag):
+        return own
     if match := _LIST.match(tag):
-        return single_sql_type(match[1]) + "[]"
+        return SqlType(f"{single_sql_type(match[1])}[]")
     raise ValueError(f"unknown field type {tag!r}")
 
 
@@ -117,7 +126,7 @@ def declared_tags(sql: str) -> frozenset[str]:
     """The stored type that values of a declared SQL type get; none if it depends on the values."""
     name = sql.removesuffix("[]")
     tags = {own: tag for tag, (_, own) in _SCALARS.items() if tag != "json"}
-    tag = name.lower() if _DECIMAL.match(name.lower()) else tags.get(_STORED_AS.get(name, name))
+    tag = name.lower() if _decimal_of(name.lower()) else tags.get(_STORED_AS.get(name, name))
     return frozenset([tag if name == sql else f"list<{tag}>"] if tag else [])
 
 

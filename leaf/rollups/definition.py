@@ -13,6 +13,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from alder.catalog.sql_types import SqlType
 from alder.v1 import leaf_pb2
 from alder_common.syntax.nodes import Constant, Expression, Function
 from alder_common.syntax.printing import to_sql
@@ -25,7 +26,6 @@ FIRST: Final = "__first"
 LAST: Final = "__last"
 NO_TIME: Final = "__no_time"
 INTEGER: Final = re.compile(r"U?(TINYINT|SMALLINT|INTEGER|BIGINT)")
-_EXACT: Final = re.compile(rf"{INTEGER.pattern}|DECIMAL\([\d, ]+\)")
 DEPEND_ON_ORDER: Final = frozenset(
     {"any_value", "arbitrary", "first", "last", "list", "array_agg", "approx_top_k"}
 )
@@ -81,7 +81,7 @@ class State:
     def is_subtractable(self) -> bool:
         """True if rows can be removed from the state exactly. Floats would keep rounding errors."""
         if self.call.function in {"sum", "avg"}:
-            return bool(_EXACT.fullmatch(self.types[0]))
+            return bool(INTEGER.fullmatch(self.types[0])) or SqlType(self.types[0]).is_decimal
         return self.call.function in {"count", "count_star"}
 
     def restored(self, value: str) -> str:

@@ -10,9 +10,9 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 
 from aggregator.statement.names import SYSTEM_TYPES, Names
-from aggregator.values.types import INTEGERS, Kind, named_type
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import arrow_type, declared_tags
+from alder.catalog.sql_types import SqlType
 from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder_common.catalog.schema import Schema
@@ -43,6 +43,11 @@ class Target(NamedTuple):
     sql_type: str = ""
     is_declared: bool = False
     gets_literals: bool = False
+
+    @property
+    def sql(self) -> SqlType:
+        """The type as a structured value."""
+        return SqlType(self.sql_type)
 
 
 AS_JSON: Final = Target("JSON", is_declared=True)
@@ -187,9 +192,8 @@ def parameter_types(
 
 def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa.ChunkedArray:
     """Gives exact numbers the type of a field's other decimals, if that changes none of them."""
-    element = source.removesuffix("[]")
-    is_exact = element in INTEGERS or element.startswith("DECIMAL")
-    if is_exact and target.sql_type.startswith("DECIMAL") and not target.is_declared:
+    element = SqlType(source).innermost
+    if element.is_exact and target.sql.innermost.is_decimal and not target.is_declared:
         [tag] = declared_tags(target.sql_type)
         wide = pa.decimal256(76, 38)
         with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):
@@ -202,20 +206,20 @@ def is_rounded(source: str, field: Target) -> str:
 
     A scale is often implied, as by CREATE TABLE AS. The last digits of a float are only noise.
     """
-    decimal = re.fullmatch(r"DECIMAL\(\d+,(\d+)\)(\[\])?", field.sql_type * field.is_declared)
-    if not decimal or source == field.sql_type or source in INTEGERS:
+    decimal, own = field.sql.innermost, SqlType(source)
+    if not (field.is_declared and decimal.is_decimal) or own == field.sql or own.is_integer:
         return ""
     given = f"try_cast({_JSON_TEXT if source == 'JSON' else 'a0'} AS DOUBLE)"
     differs = f"abs({given} - ({conversion(source, field)})::DOUBLE) > abs({given}) * 1e-14"
-    if source in {"DOUBLE", "FLOAT"} and not decimal[2]:
+    if own.is_float and not field.sql.is_list:
         return differs
-    has_more = rf"regexp_matches(a0::VARCHAR, '\.\d{{{decimal[1]}}}\d*[1-9]\d*([^\deE]|$)')"
-    return has_more if decimal[2] else f"({has_more} OR {differs})"
+    has_more = rf"regexp_matches(a0::VARCHAR, '\.\d{{{decimal.scale}}}\d*[1-9]\d*([^\deE]|$)')"
+    return has_more if field.sql.is_list else f"({has_more} OR {differs})"
 
 
 def lacks_offset(source: str, field: Target) -> str:
     """SQL that is true if ``a0`` may be a stored time in UTC that its conversion takes as local."""
-    is_time = field.is_declared and re.fullmatch(r"TIMESTAMP( WITH TIME ZONE)?", field.sql_type)
+    is_time = field.is_declared and field.sql in {sql_types.TIMESTAMP, sql_types.TIMESTAMPTZ}
     if not is_time or field.gets_literals or source not in {"VARCHAR", "VARIANT", "JSON"}:
         return ""
     return r"regexp_full_match(a0::VARCHAR, '[^:]*:[^-+Z]*')"
@@ -223,16 +227,18 @@ def lacks_offset(source: str, field: Target) -> str:
 
 def conversion(source: str, field: Target) -> str:
     """SQL that converts the column ``a0``, whose type is ``source``, for a field."""
-    target = field.sql_type * field.is_declared
-    is_decimal = re.fullmatch(r"U?HUGEINT|DECIMAL\(.*\)", source)
+    target = field.sql if field.is_declared else sql_types.UNKNOWN
+    is_decimal = SqlType(source).is_decimal or SqlType(source).bits == 128
     if is_decimal and not target and field.sql_type in {"BIGINT", "DOUBLE"}:
         return _PLAIN_NUMBER  # The same number, in a form that keeps the field's type.
     # A stored timestamp is an instant, so a local time is read in the connection's zone.
-    target = re.sub(r"^TIMESTAMP(?=\[|$)", "TIMESTAMP WITH TIME ZONE", target or plain_type(source))
+    target = SqlType(target or plain_type(source))
+    if target.innermost == sql_types.TIMESTAMP:
+        target = target.with_innermost(sql_types.TIMESTAMPTZ)
     if target in {"", source} or (target == "JSON" and source != "VARCHAR"):
         return "a0"
-    if source == "JSON" and named_type(target).kind is not Kind.LIST:
+    if source == "JSON" and not target.is_list:
         return f"({_JSON_TEXT})::{target}"
-    if source == "VARCHAR" and target.endswith("[]"):
+    if source == "VARCHAR" and target.is_list:
         return f"(CASE WHEN a0 LIKE '{{%}}' THEN {_ELEMENTS} ELSE a0::VARCHAR[] END)::{target}"
     return _BYTES if (source, target) == ("VARCHAR", "BLOB") else f"a0::{target}"

@@ -90,7 +90,7 @@ def _rewritten(
             return "text", tree.string(text)
         return _form(node, values), node
     # Decimals stay decimals in a field that has them, and as parameters.
-    keeps_decimals = target.sql_type.startswith("DECIMAL") or any(
+    keeps_decimals = target.sql.innermost.is_decimal or any(
         "." in one.decimal_value for one in ([given, *given.list_value.elements] if given else ())
     )
     document = _json(node, values)
@@ -199,6 +199,8 @@ def _list(texts: Sequence[str | None]) -> str | None:
 
 
 def _of_parameter(parameter: Parameter, is_nested: bool) -> str | None:
+    if parameter.HasField("json_value"):
+        return _parsed(json.dumps(parameter.json_value))
     if parameter.HasField("list_value"):
         return _list([_of_parameter(one, True) for one in parameter.list_value.elements])
     return _of_literal(*scalar_of(parameter), is_nested)

@@ -14,6 +14,8 @@ import orjson
 
 from aggregator.commands.writes import literals
 from aggregator.commands.writes.columns import Target
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder.v1.query_pb2 import Parameter
 
 INSTANT: Final = "INSTANT"
@@ -28,7 +30,6 @@ _TIMESTAMP: Final = re.compile(
     re.ASCII,
 )
 _UUID: Final = re.compile(r"[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
-_DECIMAL_TYPE: Final = re.compile(r"DECIMAL\((\d+),(\d+)\)")
 _RARE_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 """JSON writers escape these characters in different ways."""
 _INTEGER_BITS: Final = {"TINYINT": 8, "SMALLINT": 16, "INTEGER": 32, "BIGINT": 64}
@@ -97,7 +98,7 @@ def to_json(value: Value, cast: str, target: Target, zone: str) -> Json:
         _require(value.kind in _CASTS[cast] and not (cast == "TIMESTAMP" and zone))
         # This cast drops an offset, whereas a column of the type applies it.
         _require(cast != "TIMESTAMP" or value.kind == INSTANT or not _offset_of(value.text))
-    if not declared and target.sql_type.startswith("DECIMAL"):
+    if not declared and target.sql.innermost.is_decimal:
         _require(value.kind not in {"INTEGER", "NUMERIC", "DECIMAL", "LIST"})
     result = _converted(value, cast or declared, zone) if cast or declared else _as_written(value)
     return _converted(value, declared, zone) if cast and declared not in {"", cast} else result
@@ -137,10 +138,10 @@ def _converted(value: Value, sql_type: str, zone: str) -> Json:
         return rule(value, zone)
     if bits := _INTEGER_BITS.get(sql_type):
         return _integer(value, bits)
-    if decimal := _DECIMAL_TYPE.fullmatch(sql_type):
-        return _decimal(value, int(decimal[1]), int(decimal[2]))
-    element = sql_type.removesuffix("[]")
-    _require(element != sql_type and (element == "VARCHAR" or element in _INTEGER_BITS))
+    if (sql := SqlType(sql_type)).precision:
+        return _decimal(value, sql.precision, sql.scale)
+    element = sql.element or sql_types.UNKNOWN
+    _require(element == sql_types.VARCHAR or element in _INTEGER_BITS)
     kind = "STRING" if element == "VARCHAR" else "INTEGER"
     _require(value.elements and all(one.kind == kind for one in value.elements))
     return _list([_converted(one, element, zone) for one in value.elements])

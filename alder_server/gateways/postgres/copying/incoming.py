@@ -4,7 +4,6 @@ COPY data has no types. If a field already exists in the collection, its values 
 type. The type of a new field is inferred from its first values.
 """
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import Final
@@ -15,7 +14,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
-from alder.catalog import field_types, paths
+from alder.catalog import field_types, paths, sql_types
+from alder.catalog.sql_types import SqlType
 from alder.conversion import documents, tables
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
@@ -199,10 +199,11 @@ def _top_level(columns: Iterable[query_pb2.Column]) -> dict[str, pa.DataType | N
 
 def _declared(sql_type: str) -> pa.DataType | None:
     """The type of a column of CREATE TABLE; None if its values decide."""
-    if sql_type.endswith("[]"):
-        return pa.list_(_declared(sql_type[:-2]) or pa.string())
-    if found := re.fullmatch(r"DECIMAL\((3[0-8]|[12]\d|[1-9]),(\d\d?)\)", sql_type):
-        return pa.decimal128(int(found[1]), int(found[2]))
+    sql = SqlType(sql_type)
+    if sql.element is not None:
+        return pa.list_(_declared(sql.element) or pa.string())
+    if 0 < sql.precision <= sql_types.DIGITS_MAX:
+        return pa.decimal128(sql.precision, sql.scale)
     return _DECLARED.get(sql_type.partition(" ")[0])
 
 
