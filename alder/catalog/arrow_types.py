@@ -30,6 +30,13 @@ def plain(column: pa.Array) -> pa.Array:
     return column
 
 
+def map_entries(maps: pa.Array) -> pa.Array:
+    """The same data as lists of structs with a key and a value, which Arrow's functions accept."""
+    kind = pa.list_(maps.type.field(0))
+    buffers = maps.buffers()[: kind.num_buffers]
+    return pa.Array.from_buffers(kind, len(maps), buffers, -1, maps.offset, [maps.values])
+
+
 def is_string(kind: pa.DataType) -> bool:
     """True for each of Arrow's string types."""
     types = pa.types
@@ -51,6 +58,13 @@ def is_list(kind: pa.DataType) -> bool:
         or types.is_list_view(kind)
         or types.is_large_list_view(kind)
     )
+
+
+def has_maps(kind: pa.DataType) -> bool:
+    """True for a map, and for structs and lists that contain one."""
+    if pa.types.is_struct(kind) or is_list(kind):
+        return any(has_maps(kind.field(index).type) for index in range(kind.num_fields))
+    return bool(pa.types.is_map(kind))
 
 
 def scalar_tag(kind: pa.DataType) -> str | None:

@@ -42,6 +42,13 @@ class Capabilities:
         """The time path ``auto`` stands for the usual time fields, and a time zone can be set."""
         self.marks_snapshots: Final = rules >= 8
         """Streamed changes win over the rows of an earlier snapshot."""
+        self.maps_are_objects: Final = rules >= 8
+        """A map's members get columns, like those of an object. Otherwise it is one JSON value."""
+        self.schema_types: Final = rules >= 8
+        """Values get the types that their Kafka Connect or Avro schema names, and MongoDB's
+        decimals are numbers. Otherwise only Connect's decimals get their type."""
+        self.typed_patches: Final = rules >= 8
+        """Merge patches keep declared types. Otherwise patched documents have only JSON's."""
         self.slot_hash: Final = min(rules, 3)
         """Collections with the same number here give equal strings the same slot."""
 

@@ -7,8 +7,10 @@ documents can declare the real types in one JSON object that maps paths to tags 
 - ``base64``: binary data in Base64, while ``binary`` is escaped as in SQL (``\\xFF``).
 - ``float``: for NaN and infinities, which are written as strings.
 - ``interval``: a string such as ``1 year 2 months -3 days 04:05:06.5``; each part is optional.
-- ``json``: for a map, which is an object but a single value, and for an empty list where other
-  documents have lists of objects.
+- ``json``: for a map, and for an empty list where other documents have lists of objects.
+
+Below a map, the key ``*`` stands for every key: ``{"prices":"json","prices.*":"decimal(9,2)"}``.
+Collections with earlier rules store a map as one JSON value, and ignore the types of its members.
 """
 
 import re
@@ -21,11 +23,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog import paths
-from alder.catalog.arrow_types import is_json, is_list, plain, scalar_tag
+from alder.catalog.arrow_types import is_json, is_list, map_entries, plain, scalar_tag
 
 SIZE_BYTES_MAX: Final = 256 << 10
 """The maximum size of a type declaration. It is enough for all columns of a collection."""
 BASE64: Final = "base64"
+_ANY_KEY: Final = "*"
 _IN_JSON: Final = ("bool", "int", "string")
 _SCALAR: Final = re.compile(
     r"date|time|timestamp|timestamp_ns|interval|binary|base64|float|json"
@@ -33,6 +36,8 @@ _SCALAR: Final = re.compile(
 )
 _LIST: Final = re.compile(r"list<(.+)>")
 _DIGITS_MAX: Final = 38
+KeyPattern = tuple[str | None, ...]
+"""The keys of a declared path, with None for "every key"."""
 
 
 @lru_cache(maxsize=1024)
@@ -45,9 +50,25 @@ def declared_types(text: str) -> Mapping[str, str]:
     if not isinstance(told, dict):
         raise ValueError("it is not a JSON object")
     for path, tag in told.items():
-        if not isinstance(tag, str) or not _is_known(tag):
+        if not isinstance(tag, str) or not is_declarable(tag):
             raise ValueError(f"{tag!r} at {path!r} is not a type that can be declared")
     return told
+
+
+@lru_cache(maxsize=1024)
+def key_patterns(text: str) -> Mapping[str, KeyPattern]:
+    """The keys of each path in a valid type declaration. Malformed paths are left out."""
+    declared, patterns = declared_types(text), dict[str, KeyPattern]()
+    for path in declared:
+        try:
+            keys = paths.split(path)
+        except ValueError:
+            continue
+        ends = (end for end in range(1, len(keys)) if keys[end] == _ANY_KEY)
+        end = next((end for end in ends if declared.get(paths.join(keys[:end])) == "json"), None)
+        inside = () if end is None else (None if key == _ANY_KEY else key for key in keys[end:])
+        patterns[path] = (*keys[:end], *inside)
+    return patterns
 
 
 def types_of(
@@ -69,7 +90,8 @@ def types_of(
     return text.decode() if told and len(text) <= SIZE_BYTES_MAX else None
 
 
-def _is_known(tag: str) -> bool:
+def is_declarable(tag: str) -> bool:
+    """True if a declaration may have this tag."""
     if match := _LIST.fullmatch(tag):
         return match[1] in _IN_JSON or (match[1] != "json" and _is_known_scalar(match[1]))
     return _is_known_scalar(tag)
@@ -96,6 +118,12 @@ def _tags(
             yield path, _list_tag(values, binary, intervals)
         else:
             yield path, _scalar_tag(values, binary, intervals)
+            if pa.types.is_map(values.type):
+                # All writers escape the bytes in a map. Only the outermost map is declared as json,
+                # because an older server would take the key in a deeper path literally.
+                items = map_entries(values).flatten().field(1)
+                inside = _tags(path, [_ANY_KEY], [items], "binary", intervals)
+                yield from (entry for entry in inside if entry[1] != "json")
 
 
 def _scalar_tag(values: pa.Array, binary: str, intervals: bool) -> str | None:

@@ -7,10 +7,12 @@ and of query results. Only pandas columns of Python objects are converted value 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, Protocol
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import decode_dictionary
+from alder.catalog.arrow_types import has_maps, map_entries
 from alder.conversion import json_rows, json_values
 from alder.conversion.json_type import JSON
 from alder.conversion.loaded import loaded
@@ -104,7 +106,7 @@ def documents_of(
         with database.cursor() if database else duckdb_engine.client_connection() as engine:
             for batch in batches:
                 columns = [
-                    _writable(name, column)
+                    _writable(name, _without_repeated_keys(column))
                     for name, column in zip(batch.schema.names, batch.columns, strict=True)
                 ]
                 types = [column.type for column in columns]
@@ -190,6 +192,35 @@ def _written(name: str, series: Any, begin: int) -> pa.Array:
             raise DataError(error.reason, f"{place}: {error.message}") from error
     storage = pa.array(texts, pa.binary()).cast(pa.string())
     return pa.ExtensionArray.from_storage(JSON, storage)
+
+
+def _without_repeated_keys(column: pa.Array) -> pa.Array:
+    """Keeps the last value of each key in a map, as in JSON. DuckDB refuses repeated keys."""
+    kind = column.type
+    if not has_maps(kind):
+        return column
+    if pa.types.is_struct(kind):
+        members = list(map(_without_repeated_keys, column.flatten()))
+        return pa.StructArray.from_arrays(
+            members, [one.name for one in kind], mask=column.is_null()
+        )
+    lists = map_entries(column) if pa.types.is_map(kind) else column
+    items = _without_repeated_keys(lists.flatten())
+    lengths = pc.list_value_length(lists).fill_null(0).to_numpy()
+    if pa.types.is_map(kind) and not pa.types.is_nested(kind.key_type):
+        rows = np.repeat(np.arange(len(lists)), lengths)
+        row_keys = rows << 32 | items.field(0).dictionary_encode().indices.to_numpy()
+        firsts = np.unique(row_keys, return_index=True)[1]
+        if len(firsts) < len(rows):
+            lasts = len(rows) - 1 - np.unique(row_keys[::-1], return_index=True)[1]
+            lasts = lasts[np.argsort(firsts)]
+            items, lengths = items.take(lasts), np.bincount(rows[lasts], minlength=len(lists))
+    # A null offset makes the value of its row null.
+    is_null = np.append(np.asarray(column.is_null()), False)
+    offsets = pa.array(np.append(0, lengths.cumsum()), pa.int32(), mask=is_null)
+    if pa.types.is_map(kind):
+        return pa.MapArray.from_arrays(offsets, *items.flatten())
+    return pa.ListArray.from_arrays(offsets, items)
 
 
 def _writable(name: str, column: pa.Array) -> pa.Array:

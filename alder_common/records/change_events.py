@@ -22,6 +22,11 @@ CHANGE: Final = "_change"
 - ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
 - :data:`SNAPSHOT`: the row's version is the position of a snapshot, not that of its last change.
 """
+DECLARED_TYPES: Final = "_types"
+"""A pushed column (string) that is not stored: the declared types of a patch or a change event.
+
+It is null for a row from which the leaf will not build a document with such types.
+"""
 SNAPSHOT: Final = '{"snapshot":true}'
 TRUNCATE: Final = '{"truncate":true}'
 BEFORE: Final = '{"before":'

@@ -26,7 +26,6 @@ from alder.conversion.documents import (
     TruncatedDocument,
     TypedDocument,
 )
-from alder.conversion.sent_types import types_of
 from alder_common.file_identity import identity_of
 from alder_server.ingest.local_file import LocalFile, MemoryFile
 from alder_server.ingest.pipe import Pipe
@@ -219,7 +218,7 @@ def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
     """
     documents: list[Document] = []
     for batch in table.to_batches():
-        texts = decoder.documents(pa.Table.from_batches([batch])).to_pylist()
-        types = types_of(batch.schema.names, batch.columns, "binary")
+        column, types = decoder.typed_documents(pa.Table.from_batches([batch]))
+        texts = column.to_pylist()
         documents += texts if types is None else [TypedDocument(text, types) for text in texts]
     return documents

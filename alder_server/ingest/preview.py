@@ -8,12 +8,14 @@ import click
 import pyarrow as pa
 
 from alder.catalog import paths
+from alder.catalog.arrow_types import has_maps
 from alder.catalog.field_types import split_column_name, sql_type
 from alder.cli.errors import CommandError
 from alder.cli.options import print_table
 from alder.system.terminal import printable
 from alder_server.ingest.document_input import DocumentInput
 from tailer.decode.json.decoder import JsonDecoder
+from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.model import Decoded
 from tailer.decode.typed.tables import TableDecoder
 
@@ -75,7 +77,15 @@ def show(file: DocumentInput) -> None:
 
 
 def _decode(records: pa.Array | pa.Table, refused: list[str], documents_max: int) -> Sample:
-    if isinstance(records, pa.Table):
+    if isinstance(records, pa.Table) and any(map(has_maps, records.schema.types)):
+        decoder, (documents, declared) = JsonDecoder(), TableDecoder().typed_documents(records)
+        decoded = decoder.decode(documents, repairs=True)
+        documents = decoded.texts(documents).take(decoded.kept)
+        declarations = pa.repeat(pa.scalar(declared, pa.string()), len(records))
+        decoded = with_sent_types(decoded, documents, declarations, decoder.engine, True)
+        types = _types(decoded, [paths.join([name]) for name in records.column_names])
+        texts = documents[:documents_max].to_pylist()
+    elif isinstance(records, pa.Table):
         decoded = TableDecoder().decode(records)
         types = _types(decoded, [paths.join([name]) for name in records.column_names])
         texts = TableDecoder().documents(records.slice(0, documents_max)).to_pylist()

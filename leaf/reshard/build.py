@@ -82,7 +82,7 @@ def build_shard(
         _check_parents(opened, slots)
         store = stack.enter_context(closing(Store(target, keyspace.FAMILIES)))
         writer = ChildWriter(store, child.streams, kept, settings)
-        _copy(opened, collection.keyed, SlotFinder(collection, documents), writer)
+        _copy(opened, collection, SlotFinder(collection, documents), writer)
         writer.finish(_meta(opened, records, writer.log_times_us.tolist()))
     return at
 
@@ -118,15 +118,17 @@ def _check_parents(parents: Sequence[Parent], slots: range) -> None:
         raise too_far_apart("one shard can't be rolled back to the positions of the other shard")
 
 
-def _copy(parents: Sequence[Parent], keyed: bool, finder: SlotFinder, writer: ChildWriter) -> None:
+def _copy(
+    parents: Sequence[Parent], collection: Collection, finder: SlotFinder, writer: ChildWriter
+) -> None:
     # Copy the redrive marks first, so that a record which one parent has dropped stays dropped.
     for parent in parents:
         copy_redriven(parent, writer)
     for parent in parents:
         copy_quarantine(parent, finder, writer)
         rows = copy_rows(parent, finder, writer)
-        if keyed:
-            KeyCopier(parent, writer).copy(rows)
+        if collection.keyed:
+            KeyCopier(parent, writer, collection.capabilities.typed_patches).copy(rows)
         else:
             copy_tombstones(parent, writer, rows)
         copy_pending(parent, writer)

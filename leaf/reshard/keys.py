@@ -19,11 +19,15 @@ from itertools import accumulate, compress, pairwise
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.field_types import column_name
+from alder.catalog.paths import RECORD_FIELDS
+from alder.conversion.sent_types import BASE64
 from alder_common.catalog.slots import slots_of_keys
 from leaf.format import keyspace
 from leaf.reshard.parent import Parent, too_far_apart
 from leaf.reshard.writer import ChildWriter
 from leaf.rows import key_map
+from leaf.rows.document_types import SHOWN_BY_JSON, encode_types, has_base64
 from leaf.rows.duplicate_rows import pushed_key
 from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
 from leaf.rows.merge_patches import KeyDocument, name_prefix
@@ -52,7 +56,8 @@ class KeyCopier:
     It reads one of the shards that are replaced, and copies only the keys in the new shard's slots.
     """
 
-    def __init__(self, parent: Parent, writer: ChildWriter) -> None:
+    def __init__(self, parent: Parent, writer: ChildWriter, keeps_types: bool) -> None:
+        self._keeps_types = keeps_types
         self._parent = parent
         self._writer = writer
         every = parent.view.tombstones.whole()
@@ -139,7 +144,7 @@ class KeyCopier:
             values = self._inherited({name[len(old) :]: value for name, value in chunk.items()})
             changed = {key: rolled_back[key] for key in values.keys() & rolled_back.keys()}
             wanted = [one.version.row_id for one in changed.values() if one.version]
-            texts = _documents(self._parent.view, wanted) if wanted else {}
+            texts = _documents(self._parent.view, wanted, self._keeps_types) if wanted else {}
             values |= {
                 key: _document(one, texts, KeyDocument.stored(values[key]).snapshot).value()
                 for key, one in changed.items()
@@ -157,22 +162,40 @@ def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[b
     return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
 
 
-def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, bytes]:
-    """Maps the given row ids to their documents, omitting rows that are not stored."""
+def _documents(
+    view: ShardView, row_ids: Sequence[int], with_types: bool
+) -> dict[int, tuple[bytes, str]]:
+    """Maps row ids to their documents and declared types, omitting rows that are not stored."""
     wanted = np.sort(row_ids)
-    found: dict[int, bytes] = {}
+    found: dict[int, tuple[bytes, str]] = {}
     for part in parts_of(view):
         stored = part.row_ids()
         if len(rows := np.flatnonzero(is_member(stored, wanted))):
-            texts = stored_column(SelectedRows(part, rows), "_doc").cast(pa.binary())
-            found.update(zip(stored[rows].tolist(), texts.to_pylist(), strict=True))
+            selected = SelectedRows(part, rows)
+            texts = stored_column(selected, "_doc").cast(pa.binary()).to_pylist()
+            types = _stored_types(view, selected, texts) if with_types else [""] * len(texts)
+            found.update(zip(stored[rows].tolist(), zip(texts, types, strict=True), strict=True))
     return found
 
 
-def _document(earlier: _Earlier, texts: Mapping[int, bytes], snapshot: int) -> KeyDocument:
+def _stored_types(view: ShardView, selected: SelectedRows, texts: Sequence[bytes]) -> list[str]:
+    """Rebuilds each row's declaration from the columns in which the row has its values."""
+    declared: list[dict[str, str]] = [{} for _ in texts]
+    for path, tags in view.schema.fields.items():
+        for tag in tags - SHOWN_BY_JSON if path not in RECORD_FIELDS else ():
+            values = stored_column(selected, column_name(tag, path))
+            for row in np.flatnonzero(values.is_valid().to_numpy()).tolist():
+                is_base64 = "binary" in tag and has_base64(texts[row], path, values[row].as_py())
+                declared[row][path] = tag.replace("binary", BASE64) if is_base64 else tag
+    return list(map(encode_types, declared))
+
+
+def _document(
+    earlier: _Earlier, texts: Mapping[int, tuple[bytes, str]], snapshot: int
+) -> KeyDocument:
     if earlier.version is None:
         return KeyDocument()
-    text = texts.get(earlier.version.row_id)
+    text, types = texts.get(earlier.version.row_id, (None, ""))
     if text is None and earlier.may_be_removed:
         raise too_far_apart(
             "a key changed between the two checkpoints, and its old document may have expired"
@@ -180,6 +203,7 @@ def _document(earlier: _Earlier, texts: Mapping[int, bytes], snapshot: int) -> K
     number = earlier.version.number
     # After a snapshot's row, changes with lower versions must still win.
     state = KeyDocument(key_map.UNNUMBERED if number == snapshot else number, text)
+    state.types = types
     if number >= snapshot:
         state.snapshot, state.is_changed = snapshot, number > snapshot
     return state

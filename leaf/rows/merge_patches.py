@@ -8,7 +8,8 @@ that no query sees.
 
 The current document of each key and partition is stored with its version, separately from the rows.
 This copy is written in the same batch as the push. The copy stays even after its row is purged, so
-purging never affects the result of a later patch.
+purging never affects the result of a later patch. The document's declared types are stored with it
+(:mod:`leaf.rows.document_types`).
 
 The patches of a key are applied one by one in Python, because each patch needs the result of the
 previous patch. DuckDB's merge patch function would need one more statement for each repetition of a
@@ -34,6 +35,7 @@ from alder.common_errors import corrupt
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.key_count import key_count
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
+from leaf.rows.document_types import encode_types, types_after_patch, types_in
 from leaf.rows.key_map import UNNUMBERED, Mask, distinct_keys
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
 
@@ -46,6 +48,8 @@ _READ_KEYS_MAX: Final = 32
 """Reads start with one document and double up to this number, because each may have 16 MiB."""
 _SNAPSHOT: Final = struct.Struct(">?q")
 """May precede a stored document. No JSON text begins with the byte 0 or 1."""
+_TYPES_MARK: Final = b"\x02"
+"""Encloses the declared types between that and the document. JSON never contains this byte."""
 _NUMBER: Final = struct.Struct(">q")
 _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
@@ -96,18 +100,24 @@ class Patches:
         needs_base[owners[~self._replaces(patches)]] = True
         is_patched, names = needs_base[owners], stored_names(stream, keys)
         states = KeyDocuments(self.read, names, owners[is_patched])
-        patched, reasons, count = self._patched(rows, np.flatnonzero(is_patched), owners, states)
+        chosen = np.flatnonzero(is_patched)
+        patched, patched_types, reasons, count = self._patched(rows, chosen, owners, states)
         rows, end = first_rows(rows, count)
         patches, owners, is_patched = patches[:count], owners[:count], is_patched[:count]
         # Every row is first taken for a replacement. Keys that need a base are corrected below.
         texts = pc.binary_replace_slice(patches.cast(pa.binary()), 0, len(REPLACE), "{")
         lasts = np.zeros(len(keys), np.int64)
         np.maximum.at(lasts, owners, np.arange(len(owners)))
+        types = rows.declarations()
         values = pc.binary_join_element_wise(
-            KeyDocument(0).value(), texts.take(lasts).fill_null(b""), b""
+            KeyDocument(0).value(),
+            _marked(types.take(lasts)),
+            texts.take(lasts).fill_null(b""),
+            b"",
         ).to_pylist()
         if states:
             texts = pc.replace_with_mask(texts, pa.array(is_patched), patched)
+            types = pc.replace_with_mask(types, pa.array(is_patched), patched_types)
             for key, state in states.items():
                 values[key] = state.value()
         is_changed = np.bincount(owners, minlength=len(keys)).tolist()
@@ -117,8 +127,10 @@ class Patches:
             return Patched(None, refused, living, False, end)
         if reasons:
             kept = np.delete(np.arange(len(texts)), list(reasons))
-            rows, texts = rows.taken(kept), texts.take(kept)
-        made, overflow = with_documents(rows, texts.cast(pa.string()), self.documents)
+            rows, texts, types = rows.taken(kept), texts.take(kept), types.take(kept)
+        is_typed = pc.not_equal(types, "")
+        types = pc.if_else(is_typed, types, None) if is_typed.true_count else None
+        made, overflow = with_documents(rows, texts.cast(pa.string()), self.documents, types)
         return Patched(made, refused, living, overflow, end)
 
     def _replaces(self, patches: pa.Array) -> Mask:
@@ -133,29 +145,45 @@ class Patches:
         chosen: NDArray[np.int64],
         owners: NDArray[np.int64],
         states: "KeyDocuments",
-    ) -> tuple[pa.Array, dict[int, str], int]:
+    ) -> tuple[pa.Array, pa.Array, dict[int, str], int]:
         """Applies the chosen rows to ``states``, as far as the limit allows.
 
-        Returns their documents, refusals by row, and the number of the first row that is left.
+        Returns their documents and declared types, refusals by row, and the number of the first row
+        that is left.
         """
         texts: list[bytes | None] = []
+        types: list[str] = []
         reasons: dict[int, str] = {}
-        for row, key, patch, number in zip(
+        end = len(owners)
+        for row, key, patch, declared, number in zip(
             chosen.tolist(),
             owners[chosen].tolist(),
             rows.table.column("_doc").take(chosen).to_pylist(),
+            rows.declarations().take(chosen).to_pylist(),
             rows.numbers[chosen].tolist(),
             strict=True,
         ):
             if states.size_bytes > PUSH_DOCUMENT_BYTES_MAX and rows.begins_record(row):
-                return pa.array(texts, pa.binary()), reasons, row
+                end = row
+                break
+            state = states[key]
+            if state.is_newer_than(number):
+                state = KeyDocument(number)
             try:
-                text = states[key].applied(patch, number, self.documents)
+                state.apply(patch, declared, number, self.documents)
             except _RefusedError as error:
-                reasons[row], text = str(error), None
-            texts.append(text)
-            states.size_bytes += len(text or b"")
-        return pa.array(texts, pa.binary()), reasons, len(owners)
+                reasons[row], state = str(error), KeyDocument()
+            texts.append(state.text)
+            types.append(state.types)
+            states.size_bytes += len(state.text or b"") + len(state.types)
+        return pa.array(texts, pa.binary()), pa.array(types, pa.string()), reasons, end
+
+
+def _marked(declarations: pa.Array) -> pa.Array:
+    """Encodes declared types as :meth:`KeyDocument.value` does."""
+    texts = declarations.cast(pa.binary())
+    marked = pc.binary_join_element_wise(_TYPES_MARK, texts, _TYPES_MARK, b"")
+    return pc.if_else(pc.equal(declarations, ""), texts, marked)
 
 
 def first_rows(rows: PushedRows, count: int) -> tuple[PushedRows, int | None]:
@@ -216,13 +244,15 @@ class KeyDocument:
     """The current document of a key in one partition, and its version number.
 
     ``snapshot`` is the position of the last Debezium snapshot that had the key (rules 8), and
-    ``is_changed`` says whether a streamed change has followed it.
+    ``is_changed`` says whether a streamed change has followed it. ``types`` is the document's
+    declaration of types, or empty.
     """
 
     def __init__(self, number: int = UNNUMBERED, text: bytes | None = None) -> None:
         self.snapshot, self.is_changed = UNNUMBERED, False
         self.number = number
         self.text = text
+        self.types = ""
         self._document: Json = None
 
     @classmethod
@@ -239,6 +269,9 @@ class KeyDocument:
         if len(text) >= _SNAPSHOT.size and text[0] <= 1:
             state.is_changed, state.snapshot = _SNAPSHOT.unpack_from(text)
             text = text[_SNAPSHOT.size :]
+        if text.startswith(_TYPES_MARK):
+            types, _, text = text[1:].partition(_TYPES_MARK)
+            state.types = types.decode() if text else ""
         state.text = text or None
         return state
 
@@ -246,37 +279,43 @@ class KeyDocument:
         """Serializes the version number and the document text; a deleted key has no text."""
         has_snapshot = self.snapshot != UNNUMBERED
         snapshot = _SNAPSHOT.pack(self.is_changed, self.snapshot) if has_snapshot else b""
-        return _NUMBER.pack(self.number) + snapshot + (self.text or b"")
+        types = _TYPES_MARK + self.types.encode() + _TYPES_MARK if self.types else b""
+        return _NUMBER.pack(self.number) + snapshot + types + (self.text or b"")
 
-    def applied(self, patch: str | None, number: int, limits: DocumentColumns) -> bytes | None:
-        """Applies a patch, or a deletion if ``patch`` is None, and returns the new document.
+    def is_newer_than(self, number: int) -> bool:
+        """True if a patch with this version number is outdated."""
+        return UNNUMBERED < number < self.number
+
+    def apply(self, patch: str | None, types: str, number: int, limits: DocumentColumns) -> None:
+        """Applies a patch with its declared types, or a deletion if ``patch`` is None.
 
         Raises _RefusedError if the new document exceeds a limit or can't be serialized. The key's
         current document then stays unchanged.
         """
         if number == UNNUMBERED:
             number = self.number
-        if number < self.number:
-            # A later version has already been applied, so this patch does not change the state.
-            return KeyDocument(number, None).applied(patch, number, limits)
         if patch is None:
-            self.number, self.text, self._document = number, None, None
-            return None
+            self.number, self.text, self.types, self._document = number, None, "", None
+            return
         if patch.startswith(MODES) and limits.can.patch_modes:
             mode = next(filter(patch.startswith, MODES))
             patch = "{" + patch.removeprefix(mode)
             if mode == (UPDATE if self.text is None else CREATE):
                 self.number = number
-                return self.text
+                return
             if mode in (REPLACE, CREATE):
                 self.number, self.text, self._document = number, patch.encode(), None
-                return self.text
+                self.types = types
+                return
         if self._document is None and self.text is not None:
             self._document = parsed_json(self.text.decode())
-        document, self._document = merged(self._document, parsed_json(patch)), None
+            # A replacement's declaration may have wildcards, and paths that the document lacks.
+            self.types = encode_types(types_in(self._document, self.types))
+        changes = parsed_json(patch)
+        document, self._document = merged(self._document, changes), None
         text = document_text(document, limits)
         self.number, self.text, self._document = number, text, document
-        return text
+        self.types = types_after_patch(self.types, changes, types)
 
 
 class KeyDocuments(dict[int, KeyDocument]):

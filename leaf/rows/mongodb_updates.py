@@ -14,8 +14,11 @@ _PADDING_MAX: Final = 1_500_000
 """MongoDB's own limit on the nulls that setting an array element may add."""
 
 
-def apply_update(document: Json, description: Json) -> None:
-    """Changes ``document`` in place. Raises ValueError if the description doesn't fit it."""
+def apply_update(document: Json, description: Json) -> list[str]:
+    """Changes ``document`` in place, and returns the fields that were set or removed.
+
+    Raises ValueError if the description doesn't fit the document.
+    """
     match description:
         case {
             "updatedFields": dict() | None as updated,
@@ -29,6 +32,7 @@ def apply_update(document: Json, description: Json) -> None:
                 _remove(*_parent(document, str(path)))
             for path, value in (updated or {}).items():
                 _set(*_parent(document, path, create=True), value)
+            return [*map(str, removed or ()), *(updated or {})]
         case _:
             raise ValueError("its updateDescription is malformed")
 

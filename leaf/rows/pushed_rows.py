@@ -18,9 +18,10 @@ from numpy.typing import NDArray
 from alder.catalog.field_types import arrow_type, split_column_name
 from alder.common_errors import invalid, over_limit
 from alder.conversion.arrow_ipc import from_bytes
+from alder.conversion.sent_types import declared_types
 from alder.errors import AlderError
 from alder_common.catalog.schema import FirstSeen, Schema
-from alder_common.records.change_events import CHANGE, TRUNCATE
+from alder_common.records.change_events import CHANGE, DECLARED_TYPES, TRUNCATE
 from alder_common.records.row_layout import LAYOUTS, LAYOUTS_TYPE, decode_layout
 from alder_common.records.sparse_columns import (
     TableColumns,
@@ -73,8 +74,8 @@ class PushedRows:
     The array ``places`` has each row's position in its source partition, in ascending order. The
     high bits of a position are the record's offset. The lowest ``ordinal_bits`` bits are the
     document's number within the record. ``numbers`` has each row's version number, or
-    ``UNNUMBERED`` for a row without a version. ``changes`` is the pushed column
-    :data:`alder_common.records.change_events.CHANGE`, if there is one.
+    ``UNNUMBERED`` for a row without a version. ``changes`` and ``types`` are the pushed columns
+    ``CHANGE`` and ``DECLARED_TYPES`` of :mod:`alder_common.records.change_events`, if present.
     """
 
     places: NDArray[np.int64]
@@ -82,6 +83,7 @@ class PushedRows:
     numbers: NDArray[np.int64]
     ordinal_bits: int = 0
     changes: pa.Array | None = None
+    types: pa.Array | None = None
 
     @property
     def offsets(self) -> NDArray[np.int64]:
@@ -103,8 +105,15 @@ class PushedRows:
     def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
         """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))
-        changes = None if self.changes is None else self.changes.take(pa.array(rows))
-        return PushedRows(self.places[rows], table, self.numbers[rows], self.ordinal_bits, changes)
+        changes, types = (
+            None if one is None else one.take(pa.array(rows)) for one in (self.changes, self.types)
+        )
+        numbers = self.numbers[rows]
+        return PushedRows(self.places[rows], table, numbers, self.ordinal_bits, changes, types)
+
+    def declarations(self) -> pa.Array:
+        """The declared types of each row; empty for a row without any."""
+        return pa.repeat("", len(self.places)) if self.types is None else self.types.fill_null("")
 
     def new_columns(self, schema: Schema) -> list[str]:
         """Lists the pushed field columns that have a non-null value but are not in the schema."""
@@ -184,12 +193,16 @@ def parse_rows(
         raise _refused(f"a column occurs twice, or required columns are missing: {missing}")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
-    changes = table.column(CHANGE).combine_chunks() if CHANGE in names else None
-    if changes is not None and (not keyed or changes.type != pa.string()):
-        raise _refused(f"{CHANGE} must be a string, and is allowed only in a keyed collection")
+    changes, types = (_texts_of(table, name, keyed) for name in (CHANGE, DECLARED_TYPES))
+    for declaration in () if types is None else types.unique().drop_null().to_pylist():
+        try:
+            declared_types(declaration)
+        except ValueError as error:
+            raise _refused(f"a declaration of types is invalid: {error}") from error
     if changes is not None and NUMBERS not in names:
         numbers[pc.is_in(changes, pa.array([TRUNCATE])).to_numpy(zero_copy_only=False)] = UNNUMBERED
-    stored = (name for name in names if name not in required and name not in (NUMBERS, CHANGE))
+    others = {*required, NUMBERS, CHANGE, DECLARED_TYPES}
+    stored = (name for name in names if name not in others)
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
     if table.column("_doc").null_count and not keyed:
@@ -202,7 +215,7 @@ def parse_rows(
     for layouts in table.column(LAYOUTS).chunks if LAYOUTS in names else ():
         for layout in layouts.dictionary.to_pylist():
             _check_layout(layout)
-    return PushedRows(places, table, numbers, ordinal_bits, changes)
+    return PushedRows(places, table, numbers, ordinal_bits, changes, types)
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
@@ -256,6 +269,14 @@ def _numbers_of(table: pa.Table, name: str) -> NDArray[np.int64]:
         raise _refused(f"the column {name} must be int64 without nulls")
     numbers: NDArray[np.int64] = np.ascontiguousarray(column.to_numpy())
     return numbers
+
+
+def _texts_of(table: pa.Table, name: str, keyed: bool) -> pa.Array | None:
+    if table.schema.get_field_index(name) < 0:
+        return None
+    if not keyed or table.column(name).type != pa.string():
+        raise _refused(f"{name} must be a string, and is allowed only in a keyed collection")
+    return table.column(name).combine_chunks()
 
 
 def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:

@@ -15,8 +15,9 @@ snapshot lacks its changes. So a change that is newer than the key's other chang
 version of the key's snapshot, and then wins because it is later in the log.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import repeat
 from math import inf
 from typing import Final
 
@@ -40,6 +41,7 @@ from alder_common.records.change_events import (
     Placeholders,
 )
 from leaf.rows import merge_patches
+from leaf.rows.document_types import types_after_update
 from leaf.rows.duplicate_rows import have_no_key, with_numbered_keys
 from leaf.rows.key_map import UNNUMBERED, distinct_keys
 from leaf.rows.merge_patches import (
@@ -68,6 +70,9 @@ _NO_EARLIER: Final = (
 )
 _TAGS: Final = ("date", "time", "timestamp", "float")
 """The types whose values a change event can have as strings."""
+_SCHEMA_TAGS: Final = [
+    form.format(tag) for tag in (*_TAGS, "timestamp_ns") for form in ("{}", "list<{}>")
+]
 _EMPTY: Final[tuple[Json, ...]] = (None, "", [], {})
 """What Debezium writes into ``before`` for a column that the database did not send."""
 
@@ -99,16 +104,17 @@ class UnsentValues:
         if not (lacks.true_count or self.versioned or rows.changes is not None):
             states.update((key, KeyDocument()) for key in range(len(names)))
         size_bytes_max = merge_patches.PUSH_DOCUMENT_BYTES_MAX if may_end_early else inf
-        completed: dict[int, bytes] = {}
+        completed: dict[int, tuple[bytes, str]] = {}
         refusals: dict[int, tuple[str, bytes]] = {}
         numbers, count = rows.numbers.copy(), len(owners)
-        for place, (key, number, is_part, document, change) in enumerate(
+        for place, (key, number, is_part, document, change, types) in enumerate(
             zip(
                 owners.tolist(),
                 rows.numbers.tolist(),
                 lacks.to_pylist(),
                 documents.cast(pa.binary()).to_pylist(),
                 [None] * len(lacks) if rows.changes is None else rows.changes.to_pylist(),
+                repeat("", len(lacks)) if rows.types is None else rows.declarations().to_pylist(),
                 strict=True,
             )
         ):
@@ -126,7 +132,7 @@ class UnsentValues:
                     numbers[place] = state.snapshot
             if change and change.startswith(UPDATE) and not is_late:
                 try:
-                    document = completed[place] = self._updated(state.text, change)
+                    document, types = completed[place] = self._updated(state, change, types)
                 except ValueError as error:
                     value = orjson.dumps(_members(document.decode()) | {"change": Fragment(change)})
                     refusals[place] = f"{NOT_UPDATED}: {error}; {_UPDATE_ADVICE}", value
@@ -136,12 +142,13 @@ class UnsentValues:
                 continue
             elif is_part:
                 earlier = None if is_late else state.text
-                document = completed[place] = _completed(document, earlier, change, forms)
+                document = _completed(document, earlier, change, forms)
+                completed[place] = document, types
             if place in completed:
-                states.size_bytes += len(completed[place])
+                states.size_bytes += len(document)
             if not is_late:
                 _advance(state, number, change == SNAPSHOT)
-                state.text = document
+                state.text, state.types = document, types
         rows, end = first_rows(replace(rows, numbers=numbers), count)
         living = {
             names[key]: states[key].value()
@@ -149,7 +156,7 @@ class UnsentValues:
         }
         overflow = False
         if completed:
-            rows, overflow = self._made(rows, np.array(list(completed)), list(completed.values()))
+            rows, overflow = self._made(rows, completed)
         if not refusals:
             return Patched(rows, QUARANTINE_SCHEMA.empty_table(), living, overflow, end)
         reasons, values = zip(*refusals.values(), strict=True)
@@ -158,32 +165,39 @@ class UnsentValues:
         kept = np.setdiff1d(np.arange(count), list(refusals))
         return Patched(rows.taken(kept) if len(kept) else None, refused, living, overflow, end)
 
-    def _updated(self, earlier: bytes | None, change: str) -> bytes:
-        """Applies MongoDB's description of an update. Raises ValueError if that is impossible."""
-        if earlier is None:
+    def _updated(self, earlier: KeyDocument, change: str, types: str) -> tuple[bytes, str]:
+        """Applies MongoDB's description of an update, and returns the document and its types.
+
+        Raises ValueError if that is impossible.
+        """
+        if earlier.text is None:
             raise ValueError("its partition has no earlier document with its key")
-        document = parsed_json(earlier.decode())
+        document = parsed_json(earlier.text.decode())
         try:
-            apply_update(document, _members(change)["update"])
+            fields = apply_update(document, _members(change)["update"])
         except (TypeError, RecursionError) as error:
             raise ValueError("its updateDescription is nested too deeply") from error
-        return document_text(document, self.documents)
+        text = document_text(document, self.documents)
+        return text, types_after_update(earlier.types, fields, types)
 
     def _made(
-        self, rows: PushedRows, places: NDArray[np.int64], documents: Sequence[bytes]
+        self, rows: PushedRows, completed: Mapping[int, tuple[bytes, str]]
     ) -> tuple[PushedRows, bool]:
         """Replaces the documents of some rows, and rebuilds the columns of these rows.
 
-        The argument ``places`` has the ascending row numbers. Returns the new rows, and a flag that
-        is True if some fields got no column.
+        ``completed`` has the document and declared types by ascending row number. Returns the new
+        rows, and a flag that is True if some fields got no column.
         """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
-        changed = rows.taken(places)
-        types = None
-        if self.documents.can.exact_changes:
-            types = _declared_types(
-                changed.table, _TAGS if self.documents.can.typed_changes else ()
-            )
+        places, can = np.array(list(completed)), self.documents.can
+        documents, declared = zip(*completed.values(), strict=True)
+        changed, types = rows.taken(places), None
+        if can.exact_changes:
+            tags = _SCHEMA_TAGS if can.schema_types else _TAGS if can.typed_changes else ()
+            types = _declared_types(changed.table, tags)
+        if any(declared):
+            pushed = pa.array([one or None for one in declared], pa.string())
+            types = pushed if types is None else pc.coalesce(pushed, types)
         if (
             changed.changes is not None
             and (is_own := pc.starts_with(changed.changes, _OWN)).true_count

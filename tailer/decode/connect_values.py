@@ -3,10 +3,10 @@
 JSON has no dates, times or decimals, so a converter writes them as numbers or in base64 and
 declares the logical type in the schema
 (https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data type
-mappings"). This module converts them to ISO 8601 strings and to exact numbers. A value that does
-not match its schema is left unchanged.
+mappings"). This module converts them to ISO 8601 strings and to exact numbers, and declares their
+types. A value that does not match its schema is left unchanged.
 
-The argument ``exact`` is :attr:`alder.catalog.model.Collection.exact_changes`.
+The argument ``exact`` is :attr:`alder.catalog.capabilities.Capabilities.exact_changes`.
 """
 
 import base64
@@ -14,7 +14,7 @@ import binascii
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, TypeGuard
 
 import numpy as np
 import orjson
@@ -22,7 +22,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
+from alder.catalog.capabilities import Capabilities
 from alder.catalog.paths import child, json_pointer
+from alder.conversion.sent_types import is_declarable
 from alder_common.records.change_events import INTEGER_PLACEHOLDER
 from tailer.decode.engine import Engine, sql_text
 
@@ -36,6 +38,13 @@ _UNCHANGED: Final = "NULL"
 _ZONED: Final = '"io.debezium.time.ZonedTimestamp"'
 _MAY_BE_INFINITE: Final = "alder.MayBeInfinite"
 """Replaces the name of ZonedTimestamp in the few records in which this type needs converting."""
+_JSON: Final = '"io.debezium.data.Json"'
+_EMBEDDED_JSON: Final = "alder.Json"
+"""Replaces that name if the collection's rules convert such strings."""
+DECLARED: Final = "alder.declared"
+"""The member of a schema that has the type of values which need no conversion."""
+MAP_VALUES: Final = "alder.values"
+"""The member of an Avro map's schema that describes its values."""
 _DAY_MS: Final = 86_400_000
 _DEPTH_MAX: Final = 100
 _SCALE_MAX: Final = 1 << 17
@@ -66,8 +75,19 @@ _TIMES: Final = {
     "org.apache.kafka.connect.data.Timestamp": _MILLISECONDS,
     _MAY_BE_INFINITE: _UNCHANGED,
 }
-
-
+_TAGS: Final[Mapping[object, str]] = {
+    "io.debezium.time.Date": "date",
+    "io.debezium.time.Time": "time",
+    "io.debezium.time.MicroTime": "time",
+    "io.debezium.time.NanoTime": "time",
+    "io.debezium.time.Timestamp": "timestamp",
+    "io.debezium.time.MicroTimestamp": "timestamp",
+    "io.debezium.time.NanoTimestamp": "timestamp_ns",
+    "io.debezium.time.ZonedTimestamp": "timestamp",
+    "org.apache.kafka.connect.data.Date": "date",
+    "org.apache.kafka.connect.data.Time": "time",
+    "org.apache.kafka.connect.data.Timestamp": "timestamp",
+}
 _LAST: Final = 9_223_372_036_825_200_000
 _FIRST: Final = -9_223_372_036_832_400_000
 _LAST_TIME: Final = '"9999-12-31 23:59:59.999999"'
@@ -116,6 +136,10 @@ def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = Fals
             named = pa.array(list(infinities.values())).take(places)
             texts = pc.coalesce(named, texts.cast(pa.string()))
         return pc.coalesce(texts.cast(pa.string()), values)
+    if name == _EMBEDDED_JSON:
+        content = "IF(json_type(v) = 'VARCHAR', v ->> '$', NULL)"
+        embedded = engine.map(f"IF(json_valid({content}), {content}, v)", values)
+        return embedded.cast(pa.string())
     if name in _DECIMALS:
         return _decimals(values, schema, _DECIMALS[name])
     if not _has_logical_type(schema):
@@ -124,50 +148,75 @@ def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = Fals
 
 
 def convert_by_schemas(
-    values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine, exact: bool
+    values: pa.Array,
+    schemas: pa.Array,
+    parse: Callable[[str], Schema],
+    engine: Engine,
+    can: Capabilities,
 ) -> pa.Array:
     """Converts JSON values to their logical types, using a separate schema for each value.
 
     Each schema is given as JSON text, and is null for a value without a schema.
     """
+    exact = can.exact_changes
     if exact and (is_infinite := pc.match_substring(values, 'infinity"')).true_count:
         renamed = pc.replace_substring(schemas, _ZONED, f'"{_MAY_BE_INFINITE}"')
         schemas = pc.if_else(pc.fill_null(is_infinite, False), renamed, schemas)
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
-        schema = parse(text)
-        if schema:
+        schema = parse(text.replace(_JSON, f'"{_EMBEDDED_JSON}"') if can.schema_types else text)
+        if _has_logical_type(schema):
             chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
             converted = convert(values.filter(chosen), schema, engine, exact)
             values = pc.replace_with_mask(values, chosen, converted)
     return values
 
 
-def decimal_types(schemas: pa.Array, parse: Callable[[str], Schema]) -> pa.Array | None:
-    """Declares the decimal fields of each schema (:mod:`alder.conversion.sent_types`).
+def types_by_schemas(
+    schemas: pa.Array, parse: Callable[[str], Schema], can: Capabilities
+) -> pa.Array | None:
+    """Declares the types of each schema's fields (:mod:`alder.conversion.sent_types`).
 
-    Returns None if no schema has any. The precision is always the highest, so that a field keeps
-    its type when its column is widened in the database.
+    Returns None if no schema has any. A decimal's precision is always the highest, so that a field
+    keeps its type when its column is widened in the database.
     """
-    distinct = schemas.dictionary_encode()
-    found = [dict(_decimal_fields(parse(text), "")) for text in distinct.dictionary.to_pylist()]
+    if not can.exact_changes:
+        return None
+    distinct, tag_of = schemas.dictionary_encode(), _tag if can.schema_types else _decimal_tag
+    found = [dict(_tags(parse(text), "", tag_of)) for text in distinct.dictionary.to_pylist()]
     if not any(found):
         return None
     texts = [orjson.dumps(types).decode() if types else None for types in found]
     return take_rows(pa.array(texts, pa.string()), distinct.indices)
 
 
-def _decimal_fields(schema: Schema, parent: str) -> Iterator[tuple[str, str]]:
-    fields = schema.get("fields")
-    for field in filter(_has_logical_type, fields if isinstance(fields, list) else ()):
-        path = child(parent, str(field.get("field")))
-        items = field.get("items")
-        if tag := _decimal_tag(field):
-            yield path, tag
-        elif _has_logical_type(items) and (tag := _decimal_tag(items)):
-            yield path, f"list<{tag}>"
-        else:
-            yield from _decimal_fields(field, path)
+def _tags(
+    schema: object, path: str, tag_of: Callable[[Schema], str], depth: int = 0
+) -> Iterator[tuple[str, str]]:
+    if not _is_schema(schema) or depth > _DEPTH_MAX:
+        return
+    kind, items, fields = schema.get("type"), schema.get("items"), schema.get("fields")
+    if path and (tag := tag_of(schema)):
+        yield path, tag
+    elif path and kind == "array" and _is_schema(items) and (tag := tag_of(items)):
+        yield path, f"list<{tag}>"
+    elif kind == "struct" and isinstance(fields, list):
+        for field in filter(_is_schema, fields):
+            yield from _tags(field, child(path, str(field.get("field"))), tag_of, depth + 1)
+    elif path and kind == "map":
+        inside = list(_tags(schema.get(MAP_VALUES), child(path, "*"), tag_of, depth + 1))
+        yield from [(path, "json"), *inside] if inside else ()
+
+
+def _is_schema(schema: object) -> TypeGuard[Schema]:
+    return isinstance(schema, dict) and not isinstance(schema.get("name"), list | dict)
+
+
+def _tag(schema: Schema) -> str:
+    declared = schema.get(DECLARED)
+    if isinstance(declared, str) and is_declarable(declared):
+        return declared
+    return _TAGS.get(schema.get("name")) or _decimal_tag(schema)
 
 
 def _decimal_tag(schema: Schema) -> str:
@@ -191,38 +240,32 @@ def decimal_text(unscaled: bytes, scale: int) -> str:
 
 @lru_cache(maxsize=64)
 def value_schema(text: str) -> Schema:
-    """Parses a Connect schema. Returns an empty schema if it has no logical type to convert."""
+    """Parses a Connect schema. Returns an empty schema if it is invalid."""
     try:
         schema: Schema = orjson.loads(text)
     except ValueError:
         return {}
-    return schema if _has_logical_type(schema) else {}
+    return schema if isinstance(schema, dict) else {}
 
 
 @lru_cache(maxsize=64)
 def row_schema(envelope_schema: str) -> Schema:
     """Extracts the schema of the table row from the schema of a Debezium envelope.
 
-    Returns an empty schema if the row has no logical type to convert.
+    Returns an empty schema if there is none. MongoDB's documents are strings without a schema.
     """
-    try:
-        schema = orjson.loads(envelope_schema)
-    except ValueError:
-        return {}
-    fields = schema.get("fields") if isinstance(schema, dict) else None
-    for field in fields if isinstance(fields, list) else []:
-        if isinstance(field, dict) and field.get("field") == "after" and _has_logical_type(field):
+    fields = value_schema(envelope_schema).get("fields")
+    for field in filter(_is_schema, fields if isinstance(fields, list) else []):
+        if field.get("field") == "after" and field.get("type") != "string":
             return field
     return {}
 
 
 def _has_logical_type(schema: object, depth: int = 0) -> bool:
-    """True if the schema contains a logical type (date, time or decimal) that needs conversion."""
-    if not isinstance(schema, dict) or isinstance(schema.get("name"), list | dict):
+    """True if the schema contains a date, a time, a decimal or JSON that needs conversion."""
+    if not _is_schema(schema) or depth > _DEPTH_MAX:
         return False
-    if depth > _DEPTH_MAX:
-        return False
-    if schema.get("name") in _TIMES or schema.get("name") in _DECIMALS:
+    if (name := schema.get("name")) in _TIMES or name in _DECIMALS or name == _EMBEDDED_JSON:
         return True
     if schema.get("type") == "array":
         return _has_logical_type(schema.get("items"), depth + 1)

@@ -31,13 +31,14 @@ from alder_common.records.change_events import (
     PLACEHOLDERS,
     SNAPSHOT,
     TRUNCATE,
+    TYPES,
     precedes_commit,
 )
 from alder_common.records.lsn import NO_VERSION
-from tailer.decode.connect_values import convert_by_schemas, decimal_types, row_schema
+from tailer.decode.connect_values import convert_by_schemas, row_schema, types_by_schemas
 from tailer.decode.engine import Engine, sql_text
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
-from tailer.rows.mongodb import documents_in, id_documents, updates_of
+from tailer.rows.mongodb import decimal_types, documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
 from tailer.rows.rules import Rules
 from tailer.rows.versions import numbers_in
@@ -85,20 +86,24 @@ def unwrapped(
         raw = replace(raw, columns=with_bare_keys(raw.columns, raw.keys, engine))
     fields = [*_FIELDS, *([json_pointer(split(version_path))] if version_path else [])]
     (op, after, before, update, *version), schemas = _fields(raw.records, fields, copy, engine)
+    after = _with_exact_rows(after, raw.records, copy)
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
     if rules.can.logical_types:
         after, before = (
-            convert_by_schemas(rows, schemas, row_schema, engine, rules.can.exact_changes)
+            convert_by_schemas(rows, schemas, row_schema, engine, rules.can)
             for rows in (after, before)
         )
-    changes, types = pa.nulls(len(op), pa.string()), None
+    changes, types, leaf_types = pa.nulls(len(op), pa.string()), None, None
     if rules.can.exact_changes:
-        after, before = documents_in(after, engine), documents_in(before, engine)
+        types = types_by_schemas(schemas, row_schema, rules.can)
+        if rules.can.schema_types:
+            leaf_types = _leaf_types(after, update, types, engine)
+        after, before = documents_in(after, rules, engine), documents_in(before, rules, engine)
         after, changes = _changes(raw, op, after, before, update, rules, engine)
-        types = decimal_types(schemas, row_schema)
-        if rules.can.typed_changes and raw.types is not None:
-            types = raw.types if types is None else pc.coalesce(types, raw.types)
+        sent = raw.types if rules.can.typed_changes else None
+        if declared := [one for one in (types, leaf_types, sent) if one is not None]:
+            types = pc.coalesce(*declared)
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")
@@ -150,6 +155,7 @@ def unwrapped(
         None if numbers is None else numbers.filter(mask),
         raw.records.filter(mask),
         changes.filter(mask) if changes.null_count < len(changes) else None,
+        None if leaf_types is None else leaf_types.filter(mask),
     )
 
 
@@ -179,6 +185,18 @@ def _fields(
     return list(map(pc.coalesce, fields, others)), schemas
 
 
+def _with_exact_rows(after: pa.Array, records: pa.Array, copy: int) -> pa.Array:
+    """Cuts the rows with placeholders out of Alder's own events, because parsing rounds numbers."""
+    is_own = pc.and_(pc.starts_with(records, f'{COPY}{copy},"before":{TYPES}'), after.is_valid())
+    if not is_own.true_count:
+        return after
+    head = r'\A(?s:.*?)\},"op":"\w","after":'
+    rows = pc.replace_substring_regex(
+        pc.if_else(is_own, records, None), head, "", max_replacements=1
+    )
+    return pc.coalesce(pc.binary_slice(rows, 0, -1).cast(pa.string()), after)
+
+
 def _envelope_fields(
     records: pa.Array, pointers: list[str], engine: Engine
 ) -> tuple[list[pa.Array], pa.Array]:
@@ -198,6 +216,21 @@ def _envelope_fields(
     half = len(pointers)
     fields = [pc.if_else(is_bare, texts[i], texts[half + i]) for i in range(half)]
     return fields, pc.if_else(is_bare, None, texts[-1])
+
+
+def _leaf_types(
+    after: pa.Array, update: pa.Array, of_schemas: pa.Array | None, engine: Engine
+) -> pa.Array | None:
+    """The declared types that a leaf can't tell from the columns of the row that it completes.
+
+    Those are the types of omitted values, and of MongoDB's decimals, which later updates must keep.
+    """
+    types = decimal_types(after, update, engine)
+    if of_schemas is None:
+        return types
+    lacks = pc.match_substring_regex(after, PLACEHOLDERS.pattern)
+    omitted = pc.if_else(lacks, of_schemas, None)
+    return omitted if types is None else pc.coalesce(types, omitted)
 
 
 def _changes(
@@ -220,7 +253,7 @@ def _changes(
     if not is_partial.any():
         return after, changes
     mask = pa.array(is_partial)
-    updates = updates_of(update.filter(mask), engine)
+    updates = updates_of(update.filter(mask), rules, engine)
     ids = pa.nulls(len(updates), pa.string())
     if raw.keys is not None:
         ids = id_documents(raw.keys.filter(mask), rules, engine)

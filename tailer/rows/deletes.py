@@ -31,7 +31,8 @@ class Split:
 
     ``keys``, ``numbers`` and ``originals`` are set only if the documents came from Debezium
     envelopes. They have one entry per document: its key (string), its version (int64) and its whole
-    record (binary). So has ``changes``, which is :data:`alder_common.records.change_events.CHANGE`.
+    record (binary). So has ``changes``, which is :data:`alder_common.records.change_events.CHANGE`,
+    and ``types``, which is ``DECLARED_TYPES`` of that module.
     """
 
     raw: RawBatch
@@ -41,6 +42,7 @@ class Split:
     numbers: pa.Array | None = None
     originals: pa.Array | None = None
     changes: pa.Array | None = None
+    types: pa.Array | None = None
 
 
 def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) -> Split:

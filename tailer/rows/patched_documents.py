@@ -83,7 +83,7 @@ class MergedDocuments:
         decoded = self._decoder.decode(documents)
         if types is not None:
             kept = documents.take(pa.array(decoded.kept))
-            decoded = with_sent_types(decoded, kept, types, self._engine)
+            decoded = with_sent_types(decoded, kept, types, self._engine, self.can.maps_are_objects)
         fields = decoded.batch
         if len(decoded.kept) < len(documents):
             places = np.full(len(documents), -1)

@@ -14,16 +14,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder.catalog.arrow_types import has_maps
 from alder.catalog.field_types import split_column_name
 from alder.catalog.time_paths import is_auto, is_usual
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.records import patch_modes
-from alder_common.records.change_events import CHANGE
+from alder_common.records.change_events import CHANGE, DECLARED_TYPES
 from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import unpack
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
+from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
@@ -123,7 +125,7 @@ class RowBuilder:
 
     def build(self, raw: RawBatch) -> list[Rows]:
         """Decodes a batch and adds time, key and slot to each row."""
-        split = self._split(raw)
+        split = self._split(self._with_types(raw))
         quarantined = [*raw.quarantined, *split.refused]
         raw = split.raw
         decoded, docs = self._decode(raw)
@@ -151,6 +153,24 @@ class RowBuilder:
             self._first_seen(raw, decoded, table),
         )
         return _cut(whole, self._pieces(table))
+
+    def _with_types(self, raw: RawBatch) -> RawBatch:
+        """Declares the types that the records have in their source.
+
+        A table becomes documents if its fields can differ from row to row. That is so for the
+        members of maps, and for documents that result from patches.
+        """
+        table, can = raw.records, self._rules.can
+        if raw.schemas is not None and can.schema_types and not self._spec.envelope:
+            return replace(raw, types=types_by_schemas(raw.schemas, value_schema, can))
+        if not isinstance(table, pa.Table) or not len(table):
+            return raw
+        is_patch = self._spec.merge and can.typed_patches
+        if not (is_patch or (can.maps_are_objects and any(map(has_maps, table.schema.types)))):
+            return raw
+        texts, declared = self._tables.typed_documents(table)
+        types = None if declared is None else pa.repeat(declared, len(texts))
+        return replace(raw, records=texts.cast(pa.binary()), types=types)
 
     def _split(self, raw: RawBatch) -> Split:
         """Separates documents from deletions and from records that are refused."""
@@ -185,9 +205,10 @@ class RowBuilder:
         if len(decoded.kept) < len(docs):
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
-        # With patches, the leaf decodes the merged document from its text, without declared types.
+        # With patches, the leaf decodes the merged document, and applies the types.
         if raw.types is not None and not spec.merge:
-            decoded = with_sent_types(decoded, docs, raw.types, self._engine)
+            are_objects = self._rules.can.maps_are_objects
+            decoded = with_sent_types(decoded, docs, raw.types, self._engine, are_objects)
         if raw.columns is not None:
             decoded = replace(decoded, batch=_beside(decoded, raw.columns))
         return decoded, docs
@@ -268,6 +289,9 @@ class RowBuilder:
         added = {"_key": keys}
         if split.changes is not None:
             added[CHANGE] = split.changes.take(kept)
+        types = split.raw.types if spec.merge and self._rules.can.typed_patches else split.types
+        if types is not None and types.null_count < len(types):
+            added[DECLARED_TYPES] = types.take(kept)
         if split.numbers is not None:
             added["_version"] = split.numbers.take(kept)
         elif spec.version_path:

@@ -146,32 +146,42 @@ def check_required(collection: Collection, rows: pa.Table, are_whole: bool = Tru
 def lost_types(collection: Collection, rows: pa.Table) -> list[str]:
     """Warns of values that become strings, where only JSON's types can be stored.
 
-    That is so in lists of objects or lists, and in merge patches. Raises AlderError(UNSUPPORTED)
-    for a patch with a value that queries could not read as before.
+    That is so in lists of objects or lists. Under earlier rules it is also so in maps and merge
+    patches. Raises AlderError(UNSUPPORTED) for such a patch if queries could not read a value as
+    before.
     """
-    is_patch, warnings = collection.settings.merge, set()
-    where = "a merge patch" if is_patch else "a map or a list of objects or lists"
+    can, warnings = collection.capabilities, set()
+    is_patch = collection.settings.merge and not can.typed_patches
+    nested = "a list of objects or lists"
+    where = (
+        "a merge patch" if is_patch else nested if can.maps_are_objects else f"a map or {nested}"
+    )
     for at, name in enumerate(() if _are_documents(rows) else rows.column_names):
         for batch in rows.select([at]).to_batches():
-            leaves = innermost(batch[0]) if is_patch else _stored_as_json(batch[0])
+            leaves = (
+                innermost(batch[0]) if is_patch else _stored_as_json(batch[0], can.maps_are_objects)
+            )
             present = [one for one in leaves if one.null_count < len(one)]
             if is_patch and (
                 any(map(_needs_its_type, present)) or any(_with_long_decimals(batch, ""))
             ):
                 raise unsupported(
                     f"{collection.name} has merge patches, so it can't keep the bytes, intervals "
-                    f"or long decimals of {name}; write them as strings"
+                    f"or long decimals of {name}; write them as strings, or run "
+                    f"`alder rebuild {collection.name}` first"
                 )
             if any(pa.types.is_temporal(one.type) or one.type == pa.binary() for one in present):
                 warnings.add(f"values of {name} became strings, as {where} has only JSON's types")
     return sorted(warnings)
 
 
-def _stored_as_json(values: pa.Array) -> Iterator[pa.Array]:
+def _stored_as_json(values: pa.Array, maps_are_objects: bool) -> Iterator[pa.Array]:
     """Yields the scalars that have no path of their own, and so can't be declared."""
     if pa.types.is_struct(values.type):
         for member in values.flatten():
-            yield from _stored_as_json(member)
+            yield from _stored_as_json(member, maps_are_objects)
+    elif pa.types.is_map(values.type) and maps_are_objects:
+        yield from _stored_as_json(values.items, maps_are_objects)
     elif pa.types.is_nested(values.type) and pa.types.is_nested(values.type.field(0).type):
         yield from innermost(values)
 

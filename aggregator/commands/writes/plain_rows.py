@@ -96,7 +96,9 @@ class RowFormat:
             )
         # The general path declares types row by row if the values of a column differ in form.
         is_mixed = len(forms) > len({at for at, _ in forms})
-        if declared and (is_mixed or self._collection.settings.merge):
+        collection = self._collection
+        loses_types = collection.settings.merge and not collection.capabilities.typed_patches
+        if declared and (is_mixed or loses_types):
             raise NotPlain
         tags = {self._paths[at]: declared[at] for at in sorted(declared)}
         made.types = [orjson.dumps(tags).decode() if tags else None] * len(rows)

@@ -5,7 +5,7 @@ result depends only on the value and its record, so it is deterministic (invaria
 """
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -15,8 +15,16 @@ import pyarrow.compute as pc
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name, split_column_name
 from alder.catalog.paths import json_pointer, split
-from alder.conversion.sent_types import BASE64, declared_types
-from alder_common.records.sparse_columns import unpack
+from alder.conversion.sent_types import BASE64, KeyPattern, declared_types, key_patterns
+from alder_common.records.sparse_columns import (
+    entries_of,
+    join_entries,
+    packed_column,
+    packed_name,
+    packed_names,
+    packed_tag,
+    unpack,
+)
 from tailer.decode.engine import Engine, one_array, sql_text
 from tailer.decode.json.sent_decimals import decimals
 from tailer.decode.model import Decoded, Mask, NewPath, make_table
@@ -56,20 +64,80 @@ _TEXTS: Final = {EMPTY_LIST: _FROM_JSON, "json": _FROM_JSON, "list<string>": "v"
 
 
 def with_sent_types(
-    decoded: Decoded, documents: pa.Array, types: pa.Array, engine: Engine
+    decoded: Decoded,
+    documents: pa.Array,
+    types: pa.Array,
+    engine: Engine,
+    maps_are_objects: bool = False,
 ) -> Decoded:
     """Converts decoded columns to the types that were declared for each document.
 
     ``types`` has one entry per record: null, or a declaration in the format of
     :mod:`alder.conversion.sent_types`. ``documents`` has the texts of the records that were
-    decoded.
+    decoded. ``maps_are_objects`` is the collection's capability of that name.
     """
-    columns = _typed_columns(decoded.batch, documents, types.take(pa.array(decoded.kept)), engine)
+    columns, declared = decoded.batch, []
+    for path, keys, tag, rows in _declared(types.take(pa.array(decoded.kept))):
+        if None not in keys:
+            declared.append((path, tag, rows))
+        elif maps_are_objects:
+            columns = _with_packed_members(columns, keys, tag, rows, documents, engine)
+            names = set(columns.column_names).difference(packed_names(columns))
+            members = _matching(keys, {split_column_name(name)[1] for name in names})
+            declared += [(member, tag, rows) for member in members]
+    columns = _typed_columns(columns, documents, declared, engine, maps_are_objects)
     for column in columns.columns:
         if pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type):
             column.validate(full=True)  # A leaf would refuse the whole batch for one invalid value.
-    first_seen = tuple(_whole_paths(decoded.first_seen, types))
-    return replace(decoded, batch=columns, first_seen=first_seen)
+    first_seen = decoded.first_seen if maps_are_objects else _whole_paths(decoded.first_seen, types)
+    return replace(decoded, batch=columns, first_seen=tuple(first_seen))
+
+
+def _matching(pattern: KeyPattern, paths: Iterable[str]) -> list[str]:
+    return sorted(
+        path
+        for path in paths
+        if len(keys := split(path)) == len(pattern)
+        and all(wanted in (None, key) for wanted, key in zip(pattern, keys, strict=True))
+    )
+
+
+def _with_packed_members(
+    columns: pa.Table,
+    pattern: KeyPattern,
+    tag: str,
+    rows: Mask,
+    documents: pa.Array,
+    engine: Engine,
+) -> pa.Table:
+    """Converts the rare members of maps. As ordinary columns, they would take too much memory."""
+    stored, names = tag.replace(BASE64, "binary"), packed_names(columns)
+    packed = {str(packed_tag(name)): [entries_of(columns[name])] for name in names}
+    for kind in sorted(packed.keys() - {stored}):
+        (entries,) = packed[kind]
+        members = pa.array(_matching(pattern, pc.unique(entries.paths).to_pylist()), pa.string())
+        codes = pc.index_in(entries.paths, members).fill_null(-1).to_numpy()
+        chosen = np.flatnonzero((codes >= 0) & rows[entries.rows])
+        if not len(chosen):
+            continue
+        groups = [chosen]
+        if "decimal" in tag:  # Long decimals are parsed again, which works for one path at a time.
+            chosen = chosen[np.argsort(codes[chosen], kind="stable")]
+            groups = np.split(chosen, np.flatnonzero(np.diff(codes[chosen])) + 1)
+        is_left = np.ones(len(codes), np.bool_)
+        for places in groups:
+            own = entries.at(places)
+            texts = documents.take(own.rows) if "decimal" in tag else documents
+            made = _typed(tag, stored, own.paths[0].as_py(), {kind: own.values}, texts, engine)
+            if made is not None and len(fitting := np.flatnonzero(np.asarray(made.is_valid()))):
+                made.validate(full=True)
+                packed.setdefault(stored, []).append(own._replace(values=made).at(fitting))
+                is_left[places[fitting]] = False
+        packed[kind] = [entries.at(np.flatnonzero(is_left))]
+    held = {name: columns[name] for name in columns.column_names if name not in names}
+    for kind, parts in packed.items():
+        held[packed_name(kind)] = packed_column(kind, join_entries(parts), columns.num_rows)
+    return make_table(list(held), list(held.values()), columns.num_rows)
 
 
 def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[NewPath]:
@@ -90,11 +158,20 @@ def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[New
 
 
 def _typed_columns(
-    columns: pa.Table, documents: pa.Array, types: pa.Array, engine: Engine
+    columns: pa.Table,
+    documents: pa.Array,
+    declared: Sequence[tuple[str, str, Mask]],
+    engine: Engine,
+    maps_are_objects: bool,
 ) -> pa.Table:
-    declared = list(_declared(types))
-    prefixes = tuple({f"{path}." for path, _, _ in declared})
-    columns = unpack(columns, lambda name: f"{split_column_name(name)[1]}.".startswith(prefixes))
+    wanted = {path for path, _, _ in declared}
+    maps = () if maps_are_objects else tuple(f"{path}." for path in wanted)
+
+    def is_wanted(name: str) -> bool:
+        path = split_column_name(name)[1]
+        return path in wanted or path.startswith(maps)
+
+    columns = unpack(columns, is_wanted)
     held = {name: one_array(columns.column(name)) for name in columns.column_names}
     by_path: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for name in columns.column_names:
@@ -102,7 +179,7 @@ def _typed_columns(
         if path:
             by_path[path][tag] = name
     for path, tag, rows in declared:
-        if tag == "json":
+        if tag == "json" and not maps_are_objects:
             _keep_objects(path, rows, held, by_path, documents, engine)
         if path not in by_path:
             continue
@@ -146,16 +223,16 @@ def _keep_objects(
     held[name] = pc.coalesce(objects, held[name]) if name in held else objects
 
 
-def _declared(types: pa.Array) -> Iterator[tuple[str, str, Mask]]:
-    """Yields each declared path and type, with a mask of the rows that declare it."""
+def _declared(types: pa.Array) -> Iterator[tuple[str, KeyPattern, str, Mask]]:
+    """Yields each declared path with its keys and type, and a mask of the rows that have it."""
     encoded = types.dictionary_encode()
     codes = pc.fill_null(encoded.indices, -1).to_numpy(zero_copy_only=False)
-    told: defaultdict[tuple[str, str], list[int]] = defaultdict(list)
+    told: defaultdict[tuple[str, KeyPattern, str], list[int]] = defaultdict(list)
     for code, text in enumerate(encoded.dictionary.to_pylist()):
-        for entry in declared_types(text).items():
-            told[entry].append(code)
-    for (path, tag), mine in told.items():
-        yield path, tag, np.isin(codes, mine)
+        for path, tag in declared_types(text).items():
+            told[path, key_patterns(text).get(path, ()), tag].append(code)
+    for entry, mine in told.items():
+        yield *entry, np.isin(codes, mine)
 
 
 def _only(column: pa.Array, rows: Mask) -> pa.Array:

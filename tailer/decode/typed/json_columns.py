@@ -9,6 +9,7 @@ metadata says so, which :func:`with_json_columns` adds.
 
 import re
 from collections.abc import Iterator
+from dataclasses import dataclass
 from itertools import groupby
 from json.encoder import encode_basestring
 from typing import Final
@@ -18,7 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
-from alder.catalog.arrow_types import is_json, is_list, plain
+from alder.catalog.arrow_types import has_maps, is_json, is_list, map_entries, plain
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from tailer.decode.engine import Engine, one_array
 from tailer.decode.typed.documents import documents, plain_throughout
@@ -46,9 +47,15 @@ def has_json_columns(table: pa.Table) -> bool:
     return bool(table.schema.metadata == _PARSED)
 
 
-def json_documents(table: pa.Table, engine: Engine) -> pa.Array:
-    """The JSON text of each row. A value of a JSON column that is not valid stays a string."""
-    return _objects(table.column_names, list(map(one_array, table.columns)), engine)
+def json_documents(table: pa.Table, engine: Engine, writes_maps: bool = False) -> pa.Array:
+    """The JSON text of each row. A value of a JSON column that is not valid stays a string.
+
+    With ``writes_maps``, all maps are written a column at a time. Earlier rules write those without
+    JSON value by value, which gives a few keys and values another text.
+    """
+    parses_json = has_json_columns(table) or not writes_maps
+    writer = _Writer(engine, parses_json, writes_maps)
+    return writer.objects(table.column_names, list(map(one_array, table.columns)))
 
 
 def split_json(table: pa.Table) -> tuple[pa.Table, pa.Table]:
@@ -127,42 +134,52 @@ def _has_json(kind: pa.DataType) -> bool:
     return any(map(is_json, _innermost(kind)))
 
 
-def _texts(column: pa.Array, engine: Engine) -> pa.Array:
-    """The JSON text of each value. JSON is copied, so its numbers keep all their digits."""
-    kind = column.type
-    if is_json(kind):
-        texts = engine.map(_VALID_OR_STRING, column.storage).cast(pa.string())
-    elif not _has_json(kind):
-        texts = json_texts(plain_throughout(column), engine)
-    elif pa.types.is_dictionary(kind):
-        texts = take_rows(_texts(column.dictionary, engine), column.indices)
-    elif pa.types.is_struct(kind):
-        texts = pc.if_else(column.is_valid(), _objects(kind.names, column.flatten(), engine), None)
-    elif pa.types.is_map(kind):
-        entries = _retyped(column, pa.list_(kind.field(0)))
-        keys, values = (_texts(one, engine) for one in entries.flatten().flatten())
-        names = pc.if_else(pc.starts_with(keys, '"'), keys, json_texts(keys, engine))
-        texts = _enclosed("{", entries, pc.binary_join_element_wise(names, values, ":"), "}")
-    elif is_list(kind):
-        texts = _enclosed("[", column, _texts(column.flatten(), engine), "]")
-    else:
-        texts = json_texts(plain(column), engine)
-    return texts.fill_null("null")
+@dataclass(frozen=True, slots=True)
+class _Writer:
+    """Writes the values that DuckDB can't write whole, by joining the texts of their parts."""
 
+    engine: Engine
+    parses_json: bool
+    writes_maps: bool
 
-def _objects(names: list[str], columns: list[pa.Array], engine: Engine) -> pa.Array:
-    """Writes objects. Adjacent columns without JSON are written together, which is much faster."""
-    pieces: list[str | pa.Array] = []
-    named = zip(names, columns, strict=True)
-    for has_json, group in groupby(named, lambda one: _has_json(one[1].type)):
-        if has_json:
-            for name, column in group:
-                pieces += [",", encode_basestring(name) + ":", _texts(column, engine)]
+    def objects(self, names: list[str], columns: list[pa.Array]) -> pa.Array:
+        """Writes objects. Adjacent plain columns are written together, which is much faster."""
+        pieces: list[str | pa.Array] = []
+        named = zip(names, columns, strict=True)
+        for is_joined, group in groupby(named, lambda one: self._is_joined(one[1].type)):
+            if is_joined:
+                for name, column in group:
+                    pieces += [",", encode_basestring(name) + ":", self._texts(column)]
+            else:
+                keys, values = zip(*group, strict=True)
+                texts = one_array(documents(pa.Table.from_arrays(values, keys), self.engine))
+                pieces += [",", pc.binary_slice(texts.view(pa.binary()), 1, -1).view(pa.string())]
+        return pc.binary_join_element_wise("{", *pieces[1:], "}", "")
+
+    def _is_joined(self, kind: pa.DataType) -> bool:
+        return (self.parses_json and _has_json(kind)) or (self.writes_maps and has_maps(kind))
+
+    def _texts(self, column: pa.Array) -> pa.Array:
+        """The JSON text of each value. JSON is copied, so its numbers keep all their digits."""
+        kind, engine = column.type, self.engine
+        if not self._is_joined(kind):
+            texts = json_texts(plain_throughout(column), engine)
+        elif is_json(kind):
+            texts = engine.map(_VALID_OR_STRING, column.storage).cast(pa.string())
+        elif pa.types.is_dictionary(kind):
+            texts = take_rows(self._texts(column.dictionary), column.indices)
+        elif pa.types.is_struct(kind):
+            texts = pc.if_else(column.is_valid(), self.objects(kind.names, column.flatten()), None)
+        elif pa.types.is_map(kind):
+            entries = map_entries(column)
+            keys, values = map(self._texts, entries.flatten().flatten())
+            names = pc.if_else(pc.starts_with(keys, '"'), keys, json_texts(keys, engine))
+            texts = _enclosed("{", entries, pc.binary_join_element_wise(names, values, ":"), "}")
+        elif is_list(kind):
+            texts = _enclosed("[", column, self._texts(column.flatten()), "]")
         else:
-            keys, values = zip(*group, strict=True)
-            texts = one_array(documents(pa.Table.from_arrays(values, keys), engine))
-            pieces += [",", pc.binary_slice(texts.view(pa.binary()), 1, -1).view(pa.string())]
-    return pc.binary_join_element_wise("{", *pieces[1:], "}", "")
+            texts = json_texts(plain(column), engine)
+        return texts.fill_null("null")
 
 
 def _enclosed(opening: str, lists: pa.Array, items: pa.Array, closing: str) -> pa.Array:

@@ -6,6 +6,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.arrow_types import has_maps
 from alder.conversion.sent_types import types_of
 from tailer.decode.engine import Engine, one_array
 from tailer.decode.json.decoder import JsonDecoder
@@ -43,6 +44,14 @@ class TableDecoder:
         if has_json_columns(table):
             return pa.chunked_array([json_documents(table, self._engine)])
         return documents(table, self._engine)
+
+    def typed_documents(self, table: pa.Table) -> tuple[pa.Array, str | None]:
+        """Each row as a JSON document, and the declaration of the types that JSON lacks."""
+        if any(map(has_maps, table.schema.types)):
+            texts = json_documents(table, self._engine, writes_maps=True)
+        else:
+            texts = one_array(self.documents(table))
+        return texts, types_of(table.column_names, list(map(one_array, table.columns)), "binary")
 
     def _with_json(self, table: pa.Table) -> Decoded:
         """Parses only the JSON columns, whose paths and types differ from row to row."""

@@ -5,19 +5,31 @@ Avro has no type for many database columns. Connect's converter stores their log
 """
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 import orjson
+
+from tailer.decode.connect_values import DECLARED, MAP_VALUES
+
+_TAGS: Final[Mapping[object, str]] = {
+    "date": "date",
+    "time-millis": "time",
+    "time-micros": "time",
+    "timestamp-millis": "timestamp",
+    "timestamp-micros": "timestamp",
+    "local-timestamp-millis": "timestamp",
+    "local-timestamp-micros": "timestamp",
+}
 
 
 def connect_schema(schema: object, named: Mapping[str, object]) -> str:
     """Translates a parsed Avro schema to a Kafka Connect schema, as JSON text.
 
     ``named`` has the named types that the schema refers to. The result is empty if the schema has
-    no Connect logical types.
+    no logical types.
     """
     text = orjson.dumps(_described(schema, dict(named), frozenset())).decode()
-    return text if '"name":' in text else ""
+    return text if '"name":' in text or DECLARED in text else ""
 
 
 def _described(schema: object, named: dict[str, object], inside: frozenset[str]) -> dict[str, Any]:
@@ -41,6 +53,10 @@ def _described(schema: object, named: dict[str, object], inside: frozenset[str])
             return {"type": "struct", "fields": members, **_named(schema)}
         case {"type": "array", "items": items}:
             return {"type": "array", "items": _described(items, named, inside), **_named(schema)}
+        case {"type": "map", "values": values}:
+            # Released rules don't convert records that are defined in a map and used outside.
+            items = _described(values, dict(named), inside)
+            return {"type": "map", MAP_VALUES: items, **_named(schema)}
         case {"type": str(kind)}:
             return {"type": kind, **_named(schema)}
     return {}
@@ -49,10 +65,13 @@ def _described(schema: object, named: dict[str, object], inside: frozenset[str])
 def _named(schema: object) -> dict[str, object]:
     """Returns the Connect logical type of an Avro type, as ``{"name": ...}``; empty if it has none.
 
-    The result is also empty for an Avro logical type, because the Avro reader converts those
-    itself.
+    The Avro reader converts Avro's own logical types itself, so those only get their type tag.
     """
     match schema:
+        case {"logicalType": "decimal", **rest}:
+            return {DECLARED: f"decimal(38,{rest.get('scale', 0)})"}
+        case {"logicalType": str(logical)} if logical in _TAGS:
+            return {DECLARED: _TAGS[logical]}
         case {"logicalType": _}:
             return {}
         case {"connect.name": str(name)}:

@@ -16,9 +16,10 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.capabilities import capabilities_of
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Collection
-from tailer.decode.connect_values import convert_by_schemas, decimal_types, value_schema
+from tailer.decode.connect_values import convert_by_schemas, types_by_schemas, value_schema
 from tailer.decode.engine import Engine, sql_text
 from tailer.sources.kafka.records import binary_array
 from tailer.sources.kafka.registry import HEADER_BYTES
@@ -78,7 +79,7 @@ class ConnectValues:
     """Extracts the ``payload`` of each Kafka Connect value, and converts its logical types."""
 
     def __init__(self, collection: Collection | None) -> None:
-        self._exact = collection is not None and collection.exact_changes
+        self._can = capabilities_of(0 if collection is None else collection.rules)
         self._has_envelope = collection is not None and bool(collection.settings.envelope)
         self._engine = Engine()
 
@@ -89,12 +90,12 @@ class ConnectValues:
         schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
         payloads = pc.if_else(schemas.is_valid(), payloads, None)
         payloads = pc.if_else(pc.equal(payloads, "null"), "", payloads)
-        if self._exact and self._has_envelope:
+        if self._can.exact_changes and self._has_envelope:
             # Rows are converted after they are unwrapped, which would round long decimals.
             return replace(_texts(given, payloads, _NOT_CONNECT), schemas=schemas)
         schemas = pc.if_else(pc.equal(payloads, ""), None, schemas)
-        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._exact)
-        types = decimal_types(schemas, value_schema) if self._exact else None
+        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._can)
+        types = types_by_schemas(schemas, value_schema, self._can)
         return replace(_texts(given, payloads, _NOT_CONNECT), types=types)
 
 

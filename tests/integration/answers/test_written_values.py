@@ -101,9 +101,11 @@ def test_one_value_at_a_time_beside_those_of_its_field(connection, field, option
         ("", "[{'on': NULL::DATE, 'n': 1}]", False),
         ("", "[{'on': DATE '2020-01-02'}]", True),
         ("", "{'all': [['a'::BLOB]]}", True),
-        ("", "MAP {'took': INTERVAL 1 DAY}", True),
+        ("", "MAP {'took': INTERVAL 1 DAY}", False),
+        ("", "MAP {'all': [{'on': DATE '2020-01-02'}]}", True),
         (", merge = true", "NULL::DATE", False),
-        (", merge = true", "{'at': TIMESTAMP '2020-01-02 03:04:05'}", True),
+        (", merge = true", "{'at': TIMESTAMP '2020-01-02 03:04:05'}", False),
+        (", merge = true", "[{'on': DATE '2020-01-02'}]", True),
     ],
 )
 def test_a_value_that_becomes_a_string_gets_a_warning(connection, options, value, warns):

@@ -260,9 +260,24 @@ def test_update_computes_in_the_declared_types(server, ask):
         (date(2020, 1, 2), 2, Decimal("123456789012345679.91")),
         (date(2020, 1, 3), 4, Decimal("2.5")),
     ]
-    ask("CREATE TABLE m (id int PRIMARY KEY, raw bytea) WITH (merge = true)")
+
+
+def test_patches_keep_the_types_of_all_members(server, ask, monkeypatch):
+    ask("CREATE COLLECTION m WITH (key = 'id', merge = true)")
+    values = r"DATE '2020-01-01', '\xFF'::BLOB, INTERVAL 1 HOUR, {'p': 123456789012345678.91}"
+    ask(f"INSERT INTO m (id, d, raw, took, o) VALUES (1, {values})")
+    ask("INSERT INTO m (id, paid) VALUES (1, DATE '2020-02-01')")
+    ask("UPDATE m SET d = d + 1, o.n = 1")
+    with server.connect() as connection:
+        connection.append("m", [{"id": 1, "o": {"n": 2}}])
+        rows = connection.execute("SELECT d, paid, raw, hour(took), o.p, o.n FROM m").fetchall()
+    assert rows == [
+        (date(2020, 1, 2), date(2020, 2, 1), b"\xff", 1, Decimal("123456789012345678.91"), 2)
+    ]
+    monkeypatch.setattr("controller.collections.creation.RULES_NEWEST", 7)
+    ask("CREATE TABLE old (id int PRIMARY KEY, raw bytea) WITH (merge = true)")
     with pytest.raises(alder.Error, match="can't keep the bytes"):
-        ask("INSERT INTO m VALUES (1, 'a')")
+        ask("INSERT INTO old VALUES (1, 'a')")
 
 
 def test_copy_finds_declared_columns_and_needs_the_key(pg):

@@ -1,5 +1,6 @@
 """Debezium's change events, from their records to the rows of real shards."""
 
+import datetime as dt
 import json
 from base64 import b64encode
 from collections.abc import Iterator
@@ -154,8 +155,30 @@ def test_decimals_are_exact_also_in_completed_documents(feed):
     assert fed.column("decimal(38,2):d") == [expected] * 2
     assert fed.column("decimal(38,9):any") == [expected / 10] * 2
     assert fed.column("list<decimal(38,2)>:l") == [[expected]] * 2
-    assert fed.column("list<string>:days") == [["1970-01-02"]] * 2
+    assert fed.column("list<date>:days") == [[dt.date(1970, 1, 2)]] * 2
+    assert feed(rules=7).push(*events).column("list<string>:days") == [["1970-01-02"]] * 2
     assert feed(rules=2).push(*events).column("float:d") == [float(expected)] * 2
+
+
+def test_values_get_the_types_that_their_schema_names(feed):
+    moment = dt.datetime(1970, 1, 1, 0, 0, 1)
+    cases = {
+        "time.Date": (1, "date", dt.date(1970, 1, 2)),
+        "time.MicroTime": (1_000_000, "time", moment.time()),
+        "time.Timestamp": (1_000, "timestamp", moment),
+        "time.NanoTimestamp": (10**9, "timestamp_ns", moment),
+        "time.ZonedTimestamp": ("1970-01-01T02:00:01+02:00", "timestamp", moment),
+        "data.Json": ("[1, 2]", "list<int>", [1, 2]),
+    }
+    fields = {name[5:]: {"name": f"io.debezium.{name}"} for name in cases}
+    row = {"id": 1} | {name[5:]: sent for name, (sent, _, _) in cases.items()}
+    events = [typed(event("u", one), **fields) for one in (row, row | {"Json": UNSENT})]
+    fed, earlier = feed().push(*events), feed(rules=7).push(*events)
+    for name, (_, tag, value) in cases.items():
+        assert fed.column(f"{tag}:{name[5:]}") == [value] * 2
+        assert None not in earlier.column(f"string:{name[5:]}")
+    fed = feed().push(typed(event("c", {"id": 1, "Json": "{broken"}), **fields))
+    assert fed.column("string:Json") == ["{broken"]
 
 
 def test_the_row_before_gives_the_unsent_values_that_are_unknown(feed):
@@ -340,6 +363,8 @@ def test_mongodb_documents_become_plain_json(feed):
     ]
     sent, expected = map(list, zip(*values, strict=True))
     after = json.dumps({"_id": {"$oid": OID}, "v": sent})
+    assert feed(key="_id", rules=7).push(event("c", after)).documents()[0]["v"] == expected
+    expected[4] = float(expected[4])
     fed = feed(key="_id").push(event("c", "{broken"), event("c", after), event("c", "[]"))
     assert fed.documents() == [{"_id": OID, "v": expected}]
     assert len(fed.reasons()) == 2
@@ -350,6 +375,7 @@ def test_mongodb_deletions_find_their_documents_by_the_record_key(feed):
     ids = [
         ({"$oid": OID}, {"$oid": OID}),
         ({"$numberLong": "1004"}, 1004),
+        ({"$numberDecimal": "1.50"}, {"$numberDecimal": "1.50"}),
         ("text", "text"),
         ({"a": {"$date": 0}, "b": 1.0}, {"a": {"$date": "1970-01-01T00:00:00Z"}, "b": 1.0}),
     ]
@@ -384,3 +410,19 @@ def test_mongodb_updates_are_applied_to_the_earlier_document(feed):
     fed.push(update(1, {"z": 1, "l.x": 1}), update(1, {"p.q": 2}), update(1, removed=[1]))
     assert fed.documents() == [last]
     assert ["change_streams_update_full" in reason for reason in fed.reasons()] == [True] * 4
+
+
+def test_mongodb_decimals_stay_exact_through_updates(feed):
+    long, fine = "12345678901234567.89", "0.123456789012345678"
+    first = {"_id": 1, "o": {"a": {"$numberDecimal": long}}, "l": [{"$numberDecimal": "1E+3"}]}
+    first |= {"fine": {"$numberDecimal": fine}, "nan": {"$numberDecimal": "NaN"}}
+    after = {"field": "after", "type": "string", "name": "io.debezium.data.Json"}
+    created = {"schema": {"fields": [after]}, "payload": event("c", json.dumps(first))}
+    fed = feed(key="_id").push(created, update(1, {"o.b": {"$numberDecimal": "0.10"}}))
+    fed.push(update(1, {"o.a": "7", "l.1": {"$numberDecimal": "2.5"}}))
+    assert fed.column("decimal(38,9):o.a") == [Decimal(long), Decimal(long), None]
+    assert fed.column("string:o.a") == [None, None, "7"]
+    assert fed.column("decimal(38,9):o.b") == [None, Decimal("0.1"), Decimal("0.1")]
+    assert fed.column("list<decimal(38,9)>:l") == [[1000], [1000], [1000, Decimal("2.5")]]
+    assert fed.column("decimal(38,18):fine") == [Decimal(fine)] * 3
+    assert fed.column("string:nan") == ["NaN"] * 3

@@ -150,10 +150,11 @@ def test_avro_schemas_carry_the_logical_types_of_database_columns(
             {"name": "op", "type": "string"},
         ],
     }
+    plain = {"type": "record", "name": "Plain", "fields": [{"name": "n", "type": "int"}]}
     change = {"before": None, "after": {"d": 19_863, "m": Decimal(1250)}, "op": "c"}
     values = [
         framed(registry.add(json.dumps(envelope), "AVRO"), avro(envelope, change)),
-        framed(registry.add(json.dumps(EVENT), "AVRO"), avro(EVENT, VALUE)),
+        framed(registry.add(json.dumps(plain), "AVRO"), avro(plain, {"n": 1})),
     ]
     found = reader(registry, "avro").texts(values)
     assert found.schemas is not None
@@ -167,6 +168,30 @@ def test_avro_schemas_carry_the_logical_types_of_database_columns(
         collection = Collection("c", 1, "m", settings=kept, rules=rules)
         (rows,) = builder_of(collection, "kafka1", 0, TailerSettings(), ()).build(raw)
         assert rows.table.column("_doc").to_pylist() == [f'{{"d":{expected},"m":"1250"}}']
+    collection = Collection("c", 1, "m", settings=kept, rules=8)
+    (rows,) = builder_of(collection, "kafka1", 0, TailerSettings(), ()).build(raw)
+    assert {"date:d", "decimal(38,0):m"} <= set(rows.table.column_names)
+
+
+@pytest.mark.parametrize(
+    ("rules", "expected"),
+    [(7, ["string:day", "string:fees.tax"]), (8, ["date:day", "decimal(38,2):fees.tax"])],
+)
+def test_avro_values_get_their_logical_types(registry, rules, expected) -> None:
+    money = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
+    fields = [
+        {"name": "day", "type": ["null", {"type": "int", "logicalType": "date"}]},
+        {"name": "fees", "type": {"type": "map", "values": money}},
+    ]
+    schema = {"type": "record", "name": "Order", "fields": fields}
+    value = avro(schema, {"day": 19_863, "fees": {"tax": Decimal("0.10")}})
+    found = reader(registry, "avro").texts(
+        [framed(registry.add(json.dumps(schema), "AVRO"), value)]
+    )
+    zero = np.zeros(1, np.int64)
+    raw = RawBatch(0, 1, pa.array(found.texts, pa.binary()), zero, zero, schemas=found.schemas)
+    builder = builder_of(Collection("c", 1, rules=rules), "kafka1", 0, TailerSettings(), ())
+    assert builder.build(raw)[0].table.column_names[-2:] == expected
 
 
 def test_avro_schemas_refer_to_others_and_change(registry: RegisteredSchemas) -> None:
