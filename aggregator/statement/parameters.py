@@ -146,6 +146,10 @@ def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Expression:
             return timestamp_literal(parameter.date_value * 86_400_000_000, "DATE")
         case "time_us_value":
             return timestamp_literal(parameter.time_us_value, "TIME")
+        case "interval_us_value":
+            return _interval(parameter.interval_us_value)
+        case "json_value":
+            return tree.cast(tree.string(parameter.json_value), "JSON")
         case "decimal_value":
             return _decimal(parameter.decimal_value)
         case "list_value":
@@ -175,6 +179,13 @@ def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> Expressio
         "TIME": moment.time().isoformat(),
     }
     return tree.cast(tree.string(texts[type_name]), type_name)
+
+
+def _interval(length_us: int) -> Expression:
+    """Both parts get the same sign, because a day in a time zone may not have 24 hours."""
+    days, rest_us = divmod(abs(length_us), 86_400_000_000)
+    sign = "-" * (length_us < 0)
+    return tree.cast(tree.string(f"{sign}{days} days {sign}{rest_us} microseconds"), "INTERVAL")
 
 
 def _decimal(text: str) -> Expression:

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 import numpy as np
 
+from alder.conversion import json_values
 from alder.conversion.missing import is_missing
 from alder.dbapi_errors import DataError, invalid_argument
 from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
@@ -29,12 +30,14 @@ Value = (
     | datetime.datetime
     | datetime.date
     | datetime.time
+    | datetime.timedelta
     | Decimal
     | uuid.UUID
     | np.generic
     | np.ndarray[Any, Any]
     | list[Any]
     | tuple[Any, ...]
+    | Mapping[str, Any]
 )
 Parameters = Sequence[Value] | Mapping[str, Value] | None
 
@@ -44,6 +47,7 @@ _INT64: Final = range(-(1 << 63), 1 << 63)
 _DIGITS_MAX: Final = 38
 _FIRST_SECOND: Final = np.datetime64("0001-01-01", "s")
 _LAST_SECOND: Final = np.datetime64("9999-12-31T23:59:59", "s")
+_LONGEST: Final = np.timedelta64(_INT64.stop // 1_000_000 - 1, "s")
 _TIME: Final = "M"
 _DURATION: Final = "m"
 """numpy's dtype kinds for times and durations.
@@ -103,13 +107,23 @@ def _parameter(value: object) -> query_pb2.Parameter:
         case datetime.time() if value.tzinfo is None:
             since_midnight = datetime.datetime.combine(_EPOCH, value) - _EPOCH
             return query_pb2.Parameter(time_us_value=since_midnight // _MICROSECOND)
+        case datetime.timedelta():
+            if (length_us := value // _MICROSECOND) not in _INT64:
+                raise _too_long()
+            return query_pb2.Parameter(interval_us_value=length_us)
+        case Mapping():
+            return query_pb2.Parameter(json_value=json_values.encode(value).decode())
         case list() | tuple():
             elements = query_pb2.ParameterList(elements=map(_parameter, value))
             return query_pb2.Parameter(list_value=elements)
     raise invalid_argument(
         f"a {type(value).__name__} can't be a parameter; pass a number, text, bytes, bool, date, "
-        "time, datetime, Decimal, UUID, None, or a list of these"
+        "time, datetime, timedelta, Decimal, UUID, dict, None, or a list of these"
     )
+
+
+def _too_long() -> DataError:
+    return DataError(Reason.OUT_OF_RANGE, "a duration beyond 292,000 years can't be a parameter")
 
 
 def _microseconds(value: datetime.datetime) -> int:
@@ -121,10 +135,14 @@ def _microseconds(value: datetime.datetime) -> int:
 def _from_numpy(value: np.generic | np.ndarray[Any, Any]) -> object:
     """Converts a numpy value to a Python value.
 
-    A duration can't be a parameter. It is returned unchanged, so that the caller rejects it.
+    A duration without a fixed length is returned unchanged, so that the caller rejects it.
     """
     if value.dtype.kind == _DURATION:
-        return value
+        if np.datetime_data(value.dtype.str)[0] in {"Y", "M", "generic"}:
+            return value
+        if np.any(abs(value.astype("timedelta64[s]")) > _LONGEST):
+            raise _too_long()
+        value = value.astype("timedelta64[us]")
     if value.dtype.kind == _TIME:
         seconds = value.astype("datetime64[s]")
         if np.any((seconds < _FIRST_SECOND) | (seconds > _LAST_SECOND)):

@@ -22,7 +22,7 @@ CONSISTENCY_CUT: Consistency
 CONSISTENCY_LATEST: Consistency
 
 class Parameter(_message.Message):
-    __slots__ = ("name", "null_value", "bool_value", "int_value", "float_value", "string_value", "bytes_value", "timestamp_us_value", "date_value", "decimal_value", "time_us_value", "list_value")
+    __slots__ = ("name", "null_value", "bool_value", "int_value", "float_value", "string_value", "bytes_value", "timestamp_us_value", "date_value", "decimal_value", "time_us_value", "list_value", "interval_us_value", "json_value")
     NAME_FIELD_NUMBER: _ClassVar[int]
     NULL_VALUE_FIELD_NUMBER: _ClassVar[int]
     BOOL_VALUE_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,8 @@ class Parameter(_message.Message):
     DECIMAL_VALUE_FIELD_NUMBER: _ClassVar[int]
     TIME_US_VALUE_FIELD_NUMBER: _ClassVar[int]
     LIST_VALUE_FIELD_NUMBER: _ClassVar[int]
+    INTERVAL_US_VALUE_FIELD_NUMBER: _ClassVar[int]
+    JSON_VALUE_FIELD_NUMBER: _ClassVar[int]
     name: str
     null_value: bool
     bool_value: bool
@@ -47,7 +49,9 @@ class Parameter(_message.Message):
     decimal_value: str
     time_us_value: int
     list_value: ParameterList
-    def __init__(self, name: _Optional[str] = ..., null_value: _Optional[bool] = ..., bool_value: _Optional[bool] = ..., int_value: _Optional[int] = ..., float_value: _Optional[float] = ..., string_value: _Optional[str] = ..., bytes_value: _Optional[bytes] = ..., timestamp_us_value: _Optional[int] = ..., date_value: _Optional[int] = ..., decimal_value: _Optional[str] = ..., time_us_value: _Optional[int] = ..., list_value: _Optional[_Union[ParameterList, _Mapping]] = ...) -> None: ...
+    interval_us_value: int
+    json_value: str
+    def __init__(self, name: _Optional[str] = ..., null_value: _Optional[bool] = ..., bool_value: _Optional[bool] = ..., int_value: _Optional[int] = ..., float_value: _Optional[float] = ..., string_value: _Optional[str] = ..., bytes_value: _Optional[bytes] = ..., timestamp_us_value: _Optional[int] = ..., date_value: _Optional[int] = ..., decimal_value: _Optional[str] = ..., time_us_value: _Optional[int] = ..., list_value: _Optional[_Union[ParameterList, _Mapping]] = ..., interval_us_value: _Optional[int] = ..., json_value: _Optional[str] = ...) -> None: ...
 
 class ParameterList(_message.Message):
     __slots__ = ("elements",)

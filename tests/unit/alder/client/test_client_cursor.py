@@ -269,6 +269,9 @@ def test_parameters_are_sent_with_their_types(connection: Connection, model: Mod
         pandas.NaT,
         np.datetime64("1970-01-01T00:00:01", "ns"),
         np.float32(0.5),
+        -datetime.timedelta(seconds=1),
+        np.timedelta64(5_000, "ns"),
+        {"a": [Decimal("1.50"), None]},
     ]
     connection.execute("SELECT 1", values)
     sent = [
@@ -293,6 +296,9 @@ def test_parameters_are_sent_with_their_types(connection: Connection, model: Mod
         ("null_value", True),
         ("timestamp_us_value", 1_000_000),
         ("float_value", 0.5),
+        ("interval_us_value", -1_000_000),
+        ("interval_us_value", 5),
+        ("json_value", '{"a":[1.50,null]}'),
     ]
     connection.execute("SELECT 1", {"a": 1, "b": "x"})
     assert [parameter.name for parameter in model.queries[1].parameters] == ["a", "b"]
@@ -322,7 +328,10 @@ def test_list_parameters_are_sent_as_lists(
 @pytest.mark.parametrize(
     ("parameters", "message"),
     [
-        ([np.timedelta64(5, "ns")], "timedelta64 can't be a parameter"),
+        ([np.timedelta64(5, "M")], "timedelta64 can't be a parameter"),
+        ([np.timedelta64(10**9, "D")], "beyond 292,000 years"),
+        ([datetime.timedelta.max], "beyond 292,000 years"),
+        ([{1: 2}], "key is not a string"),
         ([np.datetime64("20000-01-01")], "outside the years 1 to 9999"),
         ([object()], "object can't be a parameter"),
         ("abc", "parameters must be a list"),
