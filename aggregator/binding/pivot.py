@@ -214,5 +214,5 @@ def _constant(node: Expression, evaluator: Evaluator) -> str | None:
         or (isinstance(part, Function) and part.is_operator)
         for part in tree.find_all(Expression, node)
     ):
-        raise unsupported("the values after IN of a PIVOT must be literals; write them out")
+        raise unsupported("the values after IN of a PIVOT must be literals, or one subquery")
     return evaluator.constant_text(node)

@@ -1,7 +1,7 @@
 """Runs the helper queries whose results are needed before a statement can be planned.
 
 Helper queries compute the text statistics for the function `score`, and find the values of a PIVOT
-that has no IN list. They run at the statement's cut, so they see the same data as the statement.
+that lists none. They run at the statement's cut, so they see the same data as the statement.
 The spellings of strings that the planner needs are fetched here too.
 """
 
@@ -19,6 +19,7 @@ from aggregator.reads.plan import Plan
 from aggregator.statement import parameters
 from aggregator.statement.assumptions import StringPath
 from aggregator.statement.open_pivots import OpenPivot
+from alder.common_errors import invalid
 from alder.v1 import query_pb2
 from alder_common.fragments.switches import copy_switches
 from alder_common.telemetry.metrics import Cache, count_lookup
@@ -73,6 +74,8 @@ class Subqueries:
         answered = await self._run_plan(inner, Prepared(plan, asked))
         run.plan_us += inner.plan_us
         run.scatter_us += inner.scatter_us + inner.finish_us
+        if (count := answered.result.num_columns) != 1:
+            raise invalid(f"the subquery after IN of a PIVOT must return one column, not {count}")
         return await self._statements.with_values(pivot, statement, answered.result[0].to_pylist())
 
     async def _plan(self, run: Run, statement: ParsedStatement, at: Cut, runs: bool = True) -> Plan:

@@ -5,6 +5,9 @@ DuckDB's parser would turn such a PIVOT into two statements, one of which create
 the statement is planned, a query at the same cut finds the values of each PIVOT. Inner PIVOTs come
 first, because a PIVOT may read the result of another PIVOT. As in DuckDB, values are compared and
 sorted as strings, and NULL does not become a column.
+
+``IN (SELECT …)`` becomes ``IN ('…', (SELECT …))``. The subquery stays in the tree, so its
+privileges are checked and its views are expanded like those of any other.
 """
 
 import re
@@ -13,22 +16,23 @@ from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Final
 
-from aggregator.statement import tables_read
+from aggregator.statement import tables_read, templates
 from alder.common_errors import over_limit, unsupported
 from alder.sql.tokens import Kind, Token, tokens
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
+    BaseTable,
     Cte,
     DerivedTable,
     Expression,
     Node,
     Pivot,
-    PivotColumn,
     PivotEntry,
     Query,
     RecursiveUnion,
     Select,
     Star,
+    Subquery,
     TableRef,
 )
 
@@ -44,28 +48,38 @@ _PIVOT: Final = frozenset({"PIVOT", "PIVOT_WIDER"})
 _AFTER_ON: Final = frozenset(
     {"USING", "GROUP", "ORDER", "LIMIT", "OFFSET", "UNION", "EXCEPT", "INTERSECT"}
 )
+_IN_SUBQUERY: Final = re.compile(r"IN (\( )+(SELECT |WITH |FROM |TABLE |VALUES \()")
+_IN_ORDER: Final = (
+    "(SELECT * EXCLUDE (__position) FROM "
+    "(SELECT COLUMNS(*)::VARCHAR, row_number() OVER () AS __position FROM source) "
+    f"GROUP BY ALL ORDER BY min(__position) LIMIT {VALUES_MAX + 1})"
+)
+_UNORDERED: Final = f"(SELECT COLUMNS(*)::VARCHAR FROM source GROUP BY ALL LIMIT {VALUES_MAX + 1})"
 _OPENING: Final = frozenset({"(", "[", "{"})
 _CLOSING: Final = frozenset({")", "]", "}"})
 
 
 @dataclass(frozen=True, slots=True)
 class OpenPivot:
-    """A PIVOT whose values are not known yet. ``values_query`` is the query that fetches them."""
+    """A PIVOT whose values are not known yet. ``values_query`` is the query that fetches them.
+
+    ``is_ordered``: the user's subquery has chosen the order of the values.
+    """
 
     node: Pivot
     place: int
     values_query: Select
+    is_ordered: bool
 
 
 def with_placeholders(sql: str) -> str:
     """Adds an IN list with a placeholder to every PIVOT statement that has no IN list."""
     if _MAY_NEED_REWRITE.search(sql) is None:
         return sql
-    words = list(tokens(sql))
     made, done = [], 0
-    for begin, end in _open_items(words):
-        made += [sql[done:begin], "(", sql[begin:end], f") IN ('{PLACEHOLDER}')"]
-        done = end
+    for offset, text in sorted(_insertions(list(tokens(sql)))):
+        made += [sql[done:offset], text]
+        done = offset
     return "".join([*made, sql[done:]])
 
 
@@ -88,13 +102,15 @@ def first_open(node: Node) -> OpenPivot | None:
     if isinstance(node, Pivot):
         for place, column in enumerate(node.columns):
             if any(tree.string_value(entry.expression) == PLACEHOLDER for entry in column.entries):
-                return OpenPivot(node, place, _values_query(node, column))
+                return _open_pivot(node, place)
     return None
 
 
 def with_values(query: Query, pivot: OpenPivot, values: Sequence[str | None]) -> Query:
     """Fills in the values of a PIVOT. Raises AlderError(LIMIT) if there are too many."""
-    found = sorted({value for value in values if value is not None}, key=str.encode)
+    found = list(dict.fromkeys(value for value in values if value is not None))
+    if not pivot.is_ordered:
+        found.sort(key=str.encode)
     if len(values) > VALUES_MAX:
         raise over_limit(
             f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)"
@@ -144,25 +160,31 @@ def _after(ctes: tuple[Cte, ...], pivot: OpenPivot) -> OpenPivot:
 def _check_not_recursive(pivot: OpenPivot, cte: str) -> None:
     if cte.lower() in map(str.lower, tables_read.tables(pivot.values_query)):
         raise unsupported(
-            f"a PIVOT without IN can't read the recursive CTE {cte} from within that CTE; list "
-            "the values with ON … IN (…)"
+            f"a PIVOT that queries its values can't read the recursive CTE {cte} from within that "
+            "CTE; list the values with ON … IN (…)"
         )
 
 
-def _values_query(pivot: Pivot, column: PivotColumn) -> Select:
-    [expression] = column.expressions
-    item = tree.named(tree.cast(expression, "VARCHAR"), "value")
-    query = tree.select([item], pivot.source, groups=tree.positions(1))
-    return query.replace(limit=tree.limit(VALUES_MAX + 1))
+def _open_pivot(pivot: Pivot, place: int) -> OpenPivot:
+    column = pivot.columns[place]
+    if len(column.expressions) != 1:
+        raise unsupported("a PIVOT on several expressions needs a list of literals after IN")
+    listed = column.entries[-1].expression
+    if not isinstance(listed, Subquery):
+        item = tree.named(tree.cast(column.expressions[0], "VARCHAR"), "value")
+        query = tree.select([item], pivot.source, groups=tree.positions(1))
+        return OpenPivot(pivot, place, query.replace(limit=tree.limit(VALUES_MAX + 1)), False)
+    is_ordered, source = bool(listed.query.orders), DerivedTable(listed.query)
+    template = templates.parse(_IN_ORDER if is_ordered else _UNORDERED)
+    query = tree.find_all(Select, tree.replace_outermost(template, BaseTable, lambda _: source))[0]
+    return OpenPivot(pivot, place, query, is_ordered)
 
 
-def _open_items(words: Sequence[Token]) -> Iterator[tuple[int, int]]:
-    """Finds each ON expression of a PIVOT that has no IN list. Yields its start and end offsets."""
-    items = []
+def _insertions(words: Sequence[Token]) -> Iterator[tuple[int, str]]:
+    """Yields the texts that add the placeholders to a statement, with their offsets."""
     for place, token in enumerate(words):
         if token.word in _PIVOT and _begins_statement(words, place):
-            items += _items(words, place + 1)
-    yield from sorted(items)
+            yield from _pivot_insertions(words, place + 1)
 
 
 def _begins_statement(words: Sequence[Token], place: int) -> bool:
@@ -194,7 +216,7 @@ def _level(words: Sequence[Token], begin: int) -> tuple[list[int], int]:
     return found, len(words)
 
 
-def _items(words: Sequence[Token], place: int) -> list[tuple[int, int]]:
+def _pivot_insertions(words: Sequence[Token], place: int) -> list[tuple[int, str]]:
     level, end = _level(words, place)
     on = next((one for one in level if words[one].word == "ON"), None)
     if on is None:
@@ -206,5 +228,11 @@ def _items(words: Sequence[Token], place: int) -> list[tuple[int, int]]:
     for begin, after in pairwise([on, *commas, end]):
         item = [one for one in listed if begin < one < after]
         if item and all(words[one].word != "IN" for one in item):
-            found.append((words[begin + 1].begin, words[after - 1].end))
+            found.append((words[begin + 1].begin, "("))
+            found.append((words[after - 1].end, f") IN ('{PLACEHOLDER}')"))
+        elif item and _IN_SUBQUERY.match(
+            " ".join(one.word or one.text for one in words[item[-1] - 1 : after])
+        ):
+            found.append((words[item[-1]].end, f"'{PLACEHOLDER}', ("))
+            found.append((words[after - 1].end, ")"))
     return found

@@ -87,6 +87,34 @@ def test_each_reader_gets_own_rows_from_warm_caches(site, view):
     assert rows(site, jwt("eve"), f"FROM {view}") == []
 
 
+def test_a_tenant_reads_new_fields_after_another_has_used_up_the_columns(site):
+    many = [{"tenant": "b", "p": {f"k{n}_{k}": 1 for k in range(2100)}} for n in (1, 2)]
+    late = [{"tenant": one, "coupon": one, "p": {"late": 7}} for one in "ab"]
+    own = "FROM crowded WHERE tenant = current_claim('tenant')"
+    with site.connect(callers.jwt_of("admin")) as admin:
+        admin.create_collection("crowded", shards=1)
+        admin.execute("FROM crowded", min_positions=admin.append("crowded", many)).fetchall()
+        admin.execute(f"CREATE VIEW v_star AS SELECT * {own}")
+        admin.execute(f"CREATE VIEW v_listed AS SELECT tenant, p {own}")
+        admin.execute("FROM crowded", min_positions=admin.append("crowded", late)).fetchall()
+    assert rows(site, TOKENS[0], "SELECT coupon::TEXT, p.late + 1 FROM v_star") == [("a", 8)]
+    assert rows(site, TOKENS[0], "SELECT count(*) FROM v_star WHERE coupon = 'b'") == [(0,)]
+    assert rows(site, TOKENS[0], "SELECT p.late + 1 FROM v_listed") == [(8,)]
+    for hidden in ("coupon FROM v_listed", "_doc FROM v_star", "_doc.coupon FROM v_listed"):
+        with pytest.raises(Error, match="no column"):
+            rows(site, TOKENS[0], f"SELECT {hidden}")
+
+
+def test_a_pivot_in_a_view_takes_its_values_from_the_rows_of_the_reader(site):
+    own = "FROM orders WHERE owner = current_user"
+    with site.connect(callers.jwt_of("admin")) as admin:
+        pivot = f"PIVOT (SELECT org, tenant {own}) ON tenant IN (SELECT tenant {own} ORDER BY n)"
+        admin.execute(f"CREATE VIEW v_chosen AS SELECT * FROM ({pivot})")
+    for token, name in zip(TOKENS, "ab", strict=False):
+        with site.connect(token) as reader:
+            assert [one[0] for one in reader.execute("FROM v_chosen").description] == ["org", name]
+
+
 def tenant(number):
     claims = {"tenant": f"t{number}", "org": {"id": -number}, "groups": [f"t{number}", "z"]}
     return jwt(f"u{number}", **claims)

@@ -174,6 +174,15 @@ def test_no_failure_reveals_that_a_hidden_row_exists(
         assert rows(reader, f"SELECT n FROM v_wide WHERE code = '{code}' AND {condition}") == []
 
 
+def test_the_subquery_of_a_pivot_has_the_privileges_of_the_user(reader: Connection) -> None:
+    pivot = "PIVOT v_plain ON code IN (SELECT {} ORDER BY 1) GROUP BY n".format
+    refusal(reader, pivot("code FROM people"), Reason.FORBIDDEN)
+    codes = [code for (code,) in rows(reader, "SELECT DISTINCT code FROM v_plain ORDER BY 1")]
+    assert [one[0] for one in reader.execute(pivot("code FROM v_plain")).description][1:] == codes
+    shadowed = f"WITH people AS (SELECT 'own' code) {pivot('code FROM people')}"
+    assert [one[0] for one in reader.execute(shadowed).description] == ["n", "own"]
+
+
 def test_a_pivot_does_not_confuse_a_cte_with_a_hidden_collection(reader: Connection) -> None:
     pivot = "PIVOT people ON salary"
     twice = f"WITH people AS (SELECT 1 salary) FROM (WITH people AS (FROM people) {pivot}), v_plain"

@@ -63,6 +63,28 @@ def test_values_with_quotes_are_literals(cluster: Cluster) -> None:
     assert table.to_pylist()[0] == {"k": 0, "fork": 2, "push": 2, "wa'tch": 2}
 
 
+@pytest.mark.parametrize(
+    ("subquery", "names"),
+    [
+        ("select type from ev order by 1 desc", ["wa'tch", "push", "fork"]),
+        ("select type from ev group by all order by min(n) limit 2", ["push", "fork"]),
+        ("select n + 8 from many where n < 3 order by n", ["8", "9", "10"]),
+        ("(select 'push') union all (values (null), ('none'), ('push'))", ["none", "push"]),
+        ("from chosen", ["fork"]),
+        ("select type from ev where n < 0", []),
+        ("select 'push' from (pivot ev on k in (select 1) group by n)", ["push"]),
+    ],
+)
+def test_a_subquery_chooses_the_values_and_their_order(
+    cluster: Cluster, subquery: str, names: list[str]
+) -> None:
+    pivot = f"pivot ev on type in ({subquery}) using count(*) group by k order by k"
+    table, _ = cluster.ask(f"with chosen as (select 'fork') {pivot}")
+    counts = {name: 2 * any(one["type"] == name for one in DOCUMENTS) for name in names}
+    assert table.column_names == ["k", *names]
+    assert table.to_pylist() == [{"k": 0, **counts}, {"k": 1, **counts}]
+
+
 def test_parameters_also_apply_to_the_values_query(cluster: Cluster) -> None:
     sql = "select * from (pivot (select * from ev where n < ?) on type using sum(n)) where k < ?"
     given = [query_pb2.Parameter(int_value=2), query_pb2.Parameter(int_value=9)]
@@ -89,6 +111,9 @@ def test_values_are_queried_at_the_cut_of_the_statement(cluster: Cluster) -> Non
             Reason.LIMIT,
             f"PIVOT would create more than {VALUES_MAX} columns; list the values with ON … IN (…)",
         ),
+        ("pivot ev on n in (select n from many)", Reason.LIMIT, "PIVOT would create more"),
+        ("pivot ev on n in (select n, k from ev)", Reason.INVALID_ARGUMENT, "the subquery after"),
+        ("pivot ev on n in (from read_csv('x'))", Reason.FORBIDDEN, "read_csv is not allowed"),
         ("pivot ev on tipe using count(*)", Reason.UNKNOWN_COLUMN, "there is no column tipe in ev"),
         ("pivot read_csv('x') on a using count(*)", Reason.FORBIDDEN, "read_csv is not allowed"),
     ],
