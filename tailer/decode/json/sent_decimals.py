@@ -5,7 +5,7 @@ from its double, so only documents with longer numbers are parsed again.
 """
 
 from collections.abc import Mapping
-from decimal import Decimal
+from decimal import Context, Decimal
 from typing import Final
 
 import numpy as np
@@ -117,4 +117,16 @@ def _fitting(numbers: pa.Array, kind: pa.Decimal128Type) -> pa.Array:
     limit = pa.scalar(Decimal(10) ** (kind.precision - kind.scale), cut.type)
     # Arrow parses integers of more digits than the wide type allows, and a safe cast rejects them.
     fits = pc.and_(pc.equal(cut.cast(_WIDE, safe=False), numbers), pc.less(pc.abs(cut), limit))
-    return pc.if_else(fits, cut, pa.scalar(None, cut.type)).cast(kind)
+    found = pc.if_else(fits, cut, pa.scalar(None, cut.type)).cast(kind)
+    if not fits.false_count:
+        return found
+    # Arrow's division of wide decimals is wrong for some numbers, such as 2^64 - 1.
+    is_refused = pc.invert(fits.fill_null(True))
+    retried = [_rescale(one, kind) for one in numbers.filter(is_refused).to_pylist()]
+    return pc.replace_with_mask(found, is_refused, pa.array(retried, kind))
+
+
+def _rescale(number: Decimal, kind: pa.Decimal128Type) -> Decimal | None:
+    """The number with the type's scale; None if it would overflow or lose digits."""
+    scaled = number.quantize(Decimal(f"1e{-kind.scale}"), context=Context(kind.precision, traps=[]))
+    return scaled if scaled == number else None
