@@ -18,11 +18,12 @@ from alder.states.lag import US_PER_S
 from alder.v1 import tailer_pb2
 from alder_common.tasks.signal import Signal
 from tailer.decode.model import DecodeLimits
-from tailer.sources.connector import BATCH_BYTES, Connector, Target
+from tailer.sources.connector import Connector, Target
 from tailer.sources.model import ReadLimits
 from tailer.sources.postgres.connections import connected
-from tailer.sources.postgres.cursor import UNSENT, Cursor, Doubt
+from tailer.sources.postgres.cursor import Cursor
 from tailer.sources.postgres.database import Database
+from tailer.sources.postgres.late_reads import LateReads
 from tailer.sources.postgres.member import Member
 from tailer.sources.postgres.pgoutput import ChangeReader
 from tailer.sources.postgres.records import Batch, added_bytes
@@ -91,7 +92,8 @@ class SlotConnector(Connector):
                 while True:
                     await self._check(roster)
                     if roster.streamed:
-                        await self._follow(roster)
+                        async with LateReads(plain, self._url, _LOCK_WAIT) as late:
+                            await self._follow(roster, late)
                     elif (wait_s := self._check_s - time.monotonic()) > 0:
                         await self._sleep(wait_s)
             finally:
@@ -130,7 +132,7 @@ class SlotConnector(Connector):
             self._check_s = min(self._check_s, time.monotonic() + wait_s)
             member.target.activity = "indexing the new copy"
 
-    async def _follow(self, roster: Roster) -> None:
+    async def _follow(self, roster: Roster, late: LateReads) -> None:
         """Appends changes. Returns if the stream must start at another LSN, or the slot advance."""
         is_typed = all(cursor.table.is_typed for cursor in _cursors(roster.streamed))
         style = {} if is_typed else {"IntervalStyle": "iso_8601"}
@@ -150,13 +152,15 @@ class SlotConnector(Connector):
             start = partial(replication.stream, self._slot, lsn, database.publication)
             await database.with_free_slot(start)
             reader = ChangeReader(_cursors(members), lsn, self._documents)
-            await self._stream(roster, replication, reader, started, time.monotonic() + stream_s)
+            advance_at_s = time.monotonic() + stream_s
+            await self._stream(roster, replication, reader, late, started, advance_at_s)
 
     async def _stream(
         self,
         roster: Roster,
         replication: Replication,
         reader: ChangeReader,
+        late: LateReads,
         started: str,
         advance_at_s: float,
     ) -> None:
@@ -173,7 +177,7 @@ class SlotConnector(Connector):
                 if not replication.is_copying:
                     raise unavailable("PostgreSQL has ended the replication; reconnecting")
             begun_s, before = time.monotonic(), reader.lsn
-            await self._read(roster.database, replication, reader, messages)
+            await self._read(roster.database, replication, reader, late, messages)
             if is_due := begun_s >= store_s or reader.wants_reply:
                 store_s = begun_s + max(_CHECK_S, len(members) / _STORES_PER_S)
             has_appended = await self._store(members, started, is_due)
@@ -202,23 +206,22 @@ class SlotConnector(Connector):
         database: Database,
         replication: Replication,
         reader: ChangeReader,
+        late: LateReads,
         messages: deque[bytes],
     ) -> None:
         """Moves up to a batch of changes into the cursors."""
-        fetched_bytes = 0
-        reader.is_described = False
-        while messages and fetched_bytes < BATCH_BYTES and not reader.is_described:
+        reader.added_bytes, reader.is_described, is_idle = 0, False, not messages
+        while messages and not (reader.is_full or reader.is_described):
             await asyncio.to_thread(reader.read, messages)
             if reader.unfilled:
                 await _wait_until_visible(database, replication, reader)
-            for cursor, part, key, row in reader.unfilled:
-                places = [at for at, value in enumerate(row) if value is UNSENT]
-                until, exists = await database.fill_in(cursor.table, part, row, reader.xid)
-                if until and exists:
-                    cursor.doubts[key] = Doubt(cursor.commit[0], until, places)
-                elif until:
-                    cursor.exact_from = max(cursor.exact_from, until)
-                fetched_bytes += _FETCH_BYTES + sum(map(len, filter(None, row)))
+            for one in reader.unfilled:
+                read = await late.fill_in(one.cursor.table, one.part, one.row, reader.xid)
+                reader.note_filled(one, *read)
+                reader.added_bytes += _FETCH_BYTES + sum(map(len, filter(None, one.row)))
+        # An idle server may never report that LSN, so a round without messages also ends it.
+        if is_idle or reader.lsn >= late.snapshot_lsn:
+            await late.release_snapshot()
 
     async def _store(self, members: Sequence[Member], started: str, is_due: bool) -> bool:
         """Appends the cursors' changes. Returns whether there were any."""

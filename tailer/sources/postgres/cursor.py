@@ -44,7 +44,8 @@ class Doubt(NamedTuple):
 class Cursor:
     """The first fields are as in :class:`tailer.sources.postgres.state.State`.
 
-    ``stale`` says why the table needs a snapshot, if it does.
+    ``stale`` says why the table needs a snapshot, if it does. ``exact_before`` is the last range of
+    LSNs that was :attr:`exact` before ``exact_from`` grew.
     """
 
     table: Table
@@ -54,6 +55,7 @@ class Cursor:
     exact_from: int = 0
     changes: Changes = field(default_factory=Changes)
     doubts: dict[Key, Doubt] = field(default_factory=dict)
+    exact_before: range = range(0)
     stale: str = ""
     is_replaying: bool = False
     _lacks_commit: bool = False
@@ -98,10 +100,16 @@ class Cursor:
         if self.doubts:
             self.doubts = {key: one for key, one in self.doubts.items() if one.until > self.lsn}
 
+    def note_inexact(self, until: int) -> None:
+        """Notes that a row is wrong from this transaction on, at most up to the LSN ``until``."""
+        before = range(self.exact_from, min(self.exact.stop, self.commit[0]))
+        self.exact_before = before or self.exact_before
+        self.exact_from = max(self.exact_from, until)
+
     def check_doubt(self, key: Key, row: Row | None) -> None:
         """Notes the next version of a row; None if it is gone."""
         doubt = self.doubts.get(key)
         if doubt and (row is None or any(row[at] is not UNSENT for at in doubt.places)):
             if self.commit[0] < doubt.until:
-                self.exact_from = max(self.exact_from, doubt.until)
+                self.note_inexact(doubt.until)
             del self.doubts[key]

@@ -1,4 +1,4 @@
-"""The ordinary SQL of a connector: its publication, its slot, and values that the stream omits."""
+"""The ordinary SQL of a connector: its publication and its slot."""
 
 import asyncio
 import re
@@ -9,7 +9,6 @@ from functools import partial
 from typing import Final
 
 import psycopg
-from psycopg import sql
 
 from alder.catalog.postgres_url import TableUrl, lsn_text, parse_lsn
 from alder.common_errors import conflict, invalid, unsupported
@@ -18,10 +17,8 @@ from tailer.sources.postgres.connections import (
     Connection,
     all_rows,
     first_row,
-    identifier,
     message_of,
 )
-from tailer.sources.postgres.cursor import UNSENT, Row
 from tailer.sources.postgres.tables import Part, Table
 
 _VERSION_MIN: Final = 13
@@ -133,7 +130,7 @@ class Database:
 
     async def wait_until_visible(self, xid: int) -> None:
         """A commit is sent before other sessions see it, as while it waits for a standby."""
-        while await first_row(self._connection, _IS_VISIBLE, xid) != (True,):  # noqa: ASYNC110
+        while not await is_visible(self._connection, xid):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
     async def slot(self) -> Slot:
@@ -181,25 +178,7 @@ class Database:
         """Drops the connector's own publication, if it has one."""
         await self._connection.execute(f"DROP PUBLICATION IF EXISTS {self._slot}")
 
-    async def fill_in(self, table: Table, part: Part, row: Row, xid: int) -> tuple[int, bool]:
-        """Reads the unsent values of a row that the visible transaction ``xid`` has moved.
 
-        Leaves can't supply them, because the old key may be in another shard. If the row has
-        changed again, this reads later values, and returns the LSN from which they are surely
-        right; otherwise 0. It also returns whether the row still exists.
-        """
-        unsent = [at for at, value in enumerate(row) if value is UNSENT]
-        wanted = ", ".join(identifier(table.columns[at].name) for at in unsent)
-        key = " AND ".join(
-            f"{identifier(name)} = {sql.quote((row[at] or b'').decode(), self._connection)}"
-            for name, at in zip(part.key, table.places(part.key), strict=True)
-        )
-        query = f"SELECT xmin, {wanted} FROM {table.name} WHERE {key} AND tableoid = {part.oid}"
-        found = (await self._connection.execute(query, prepare=False)).pgresult
-        assert found is not None
-        for number, at in enumerate(unsent, 1):
-            row[at] = found.get_value(0, number) if found.ntuples else None
-        if found.ntuples and found.get_value(0, 0) == b"%d" % xid:
-            return 0, True
-        (end,) = await first_row(self._connection, "SELECT pg_current_wal_insert_lsn()::text")
-        return parse_lsn(end), bool(found.ntuples)
+async def is_visible(connection: Connection, xid: int) -> bool:
+    """True if the connection's snapshot sees a committed transaction."""
+    return await first_row(connection, _IS_VISIBLE, xid) == (True,)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import pyarrow as pa
@@ -211,7 +212,12 @@ class Member:
             or not self.is_served
         ):
             return None
-        found = self._commits.find(request.lsn, request.next_offset, request.earliest, cursor.exact)
+        find = partial(self._commits.find, request.lsn, request.next_offset, request.earliest)
+        # On a busy table, the next wrong value may arrive before a query has seen an exact point.
+        ranges = cursor.exact, cursor.exact_before
+        found = next(
+            filter(None, map(find, reversed(ranges) if request.earliest else ranges)), None
+        )
         if not found or self.target.source.copies_requested != self.state.copies_requested:
             return None
         return tailer_pb2.FindCommitResponse(

@@ -11,8 +11,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from alder_common.lru import LruCache
 from tailer.decode.model import DecodeLimits
-from tailer.sources.postgres.cursor import UNSENT, Cursor, Key, Row
+from tailer.sources.connector import BATCH_BYTES
+from tailer.sources.postgres.cursor import UNSENT, Cursor, Doubt, Key, Row
 from tailer.sources.postgres.tables import Part, Table
 from tailer.sources.postgres.values import JSONS
 
@@ -26,15 +28,27 @@ _BEGIN: Final = struct.Struct(">QqI").unpack_from
 _TYPE: Final = struct.Struct(">Ii").unpack_from
 _TEXT, _NULL = b"tn"
 _ESCAPED_BYTES_MAX: Final = 6
+_MOVED_BYTES_MAX: Final = 32 << 20
 
 
 class Unfilled(NamedTuple):
-    """A row that replaces a deleted one, and lacks the values that were not sent."""
+    """A row that replaces a deleted one, and lacks the unsent values at ``places``."""
 
     cursor: Cursor
     part: Part
     key: Key
     row: Row
+    places: list[int]
+
+
+class _Moved(NamedTuple):
+    """The whole newest version of a row that has changed its key.
+
+    Before the LSN ``sure_from``, it may have values of a later version, or of another row.
+    """
+
+    row: Row
+    sure_from: int
 
 
 class _Relation(NamedTuple):
@@ -63,14 +77,17 @@ class _Route:
 class ChangeReader:
     """Reads one stream into cursors. All transactions up to ``lsn`` have been read.
 
-    After :meth:`read`, the caller has to complete the rows in ``unfilled``. If ``is_described`` is
-    set, the transaction ``xid`` needs the current definitions, and :meth:`follow` with them.
+    After :meth:`read`, the caller has to complete the rows in ``unfilled`` and report each
+    with :meth:`note_filled`. If ``is_described`` is set, the transaction ``xid`` needs the current
+    definitions, and :meth:`follow` with them.
     """
 
     def __init__(self, cursors: Sequence[Cursor], lsn: int, limits: DecodeLimits) -> None:
         self.lsn, self.xid = lsn, 0
         self.wants_reply = self.is_described = False
         self.unfilled: list[Unfilled] = []
+        self.added_bytes = 0
+        """The size of the rows that were completed, since the caller last reset it."""
         self._limits = limits
         self._commit: tuple[int, int] | None = None
         self._seen: dict[Cursor, int] = {}
@@ -78,14 +95,21 @@ class ChangeReader:
         self._relations: dict[int, _Relation] = {}
         self._routes: dict[int, list[_Route]] = {}
         self._owners: dict[int, list[tuple[Cursor, Part]]] = {}
+        self._moved: LruCache[tuple[Cursor, Key], _Moved] = LruCache(_MOVED_BYTES_MAX)
         self.tables: dict[Cursor, Table] = {}
         self.follow(cursors)
+
+    @property
+    def is_full(self) -> bool:
+        """True if completed rows, which are far larger than their messages, have filled a batch."""
+        return self.added_bytes >= BATCH_BYTES
 
     def follow(self, cursors: Sequence[Cursor]) -> None:
         """Goes on with some of the cursors, whose tables may have changed."""
         if len(cursors) == len(self.tables) and all(self.tables[c] is c.table for c in cursors):
             return
         self.tables, self._owners, self._routes = {one: one.table for one in cursors}, {}, {}
+        self._moved.clear()
         self._seen = {one: count for one, count in self._seen.items() if one in self.tables}
         for cursor in cursors:
             for part in cursor.table.parts:
@@ -94,7 +118,7 @@ class ChangeReader:
     def read(self, messages: deque[bytes]) -> None:
         """Moves messages into the cursors, until the caller has to act."""
         self.unfilled, self.is_described = [], False
-        while messages and not (self.unfilled or self.is_described):
+        while messages and not (self.unfilled or self.is_described or self.is_full):
             data = messages.popleft()
             kind = data[_KIND_AT:_BODY_AT]
             if kind in (b"I", b"U", b"D"):
@@ -125,6 +149,32 @@ class ChangeReader:
         for cursor in self.tables:
             cursor.reach(self.lsn)
 
+    def note_filled(self, filled: Unfilled, until: int, exists: bool) -> None:
+        """Notes that a row is complete. The other arguments are the result of ``fill_in``."""
+        cursor, _, key, row, places = filled
+        if not exists:
+            cursor.note_inexact(until)
+            return
+        if until:
+            cursor.doubts[key] = Doubt(cursor.commit[0], until, places)
+        # Even this transaction may still give the key to another row.
+        self._remember(cursor, key, _Moved(row, max(until, cursor.commit[0] + 1)))
+
+    def _remember(self, cursor: Cursor, key: Key, moved: _Moved) -> None:
+        self._moved.put((cursor, key), moved, sum(map(len, filter(None, moved.row))))
+
+    def _follow_moved(self, route: _Route, old: Row, row: Row | None, is_moved: bool) -> Row | None:
+        """Applies a change to the remembered rows. Returns the whole new version, if known."""
+        cursor, key = route.cursor, route.key_of(old)
+        if (known := self._moved.peek((cursor, key))) is None:
+            return None
+        self._moved.remove((cursor, key))
+        if row is None or (is_moved and cursor.commit[0] < known.sure_from):
+            return None
+        whole = [one if new is UNSENT else new for one, new in zip(known.row, row, strict=True)]
+        self._remember(cursor, route.key_of(row), known._replace(row=whole))
+        return whole
+
     def _describe(self, oid: int, relation: _Relation) -> None:
         self._relations[oid] = relation
         self._routes.pop(oid, None)
@@ -153,6 +203,7 @@ class ChangeReader:
         for cursor in filter(self._takes, dict.fromkeys(owners)):
             if not {one.oid for one in cursor.table.parts} <= {*oids}:
                 cursor.stale = "only some of its partitions or children were truncated"
+            self._moved.clear()
             for key in list(cursor.doubts):
                 cursor.check_doubt(key, None)
             self._add(cursor, "t", [None] * (len(cursor.table.columns) + 1))
@@ -178,12 +229,18 @@ class ChangeReader:
         is_moved = kind == b"U" and (is_moved or self._may_be_refused(route, data))
         if cursor.doubts:
             cursor.check_doubt(route.key_of(old), None if is_moved or kind == b"D" else row)
+        whole = None
+        if self._moved:
+            whole = self._follow_moved(route, old, row if kind == b"U" else None, is_moved)
         if not is_moved:
             self._add(cursor, "u" if kind == b"U" else "d", row)
             return
         self._add(cursor, "d", old.copy())
-        if self._add(cursor, "c", row) and UNSENT in row:
-            self.unfilled.append(Unfilled(cursor, route.part, route.key_of(row), row))
+        if self._add(cursor, "c", row := whole or row) and UNSENT in row:
+            places = [at for at, value in enumerate(row) if value is UNSENT]
+            self.unfilled.append(Unfilled(cursor, route.part, route.key_of(row), row, places))
+        elif whole:
+            self.added_bytes += sum(map(len, filter(None, whole)))
 
     def _may_be_refused(self, route: _Route, data: bytes) -> bool:
         """True for all rows beyond the limits of a document, and for some others."""

@@ -167,7 +167,7 @@ class Roster:
             if parts := now.unseen_parts(cursor.table):
                 if (lsn := await self.database.lsn_if_empty(parts)) is None:
                     raise NeedsSnapshot(f"{parts[0].name} may have rows that were not replicated")
-                cursor.exact_from = max(cursor.exact_from, lsn)
+                cursor.exact_from, cursor.exact_before = max(cursor.exact_from, lsn), range(0)
             for column in table.columns:
                 if not {*member.state.new_labels.get(column.name, ())} <= {*column.labels}:
                     raise NeedsSnapshot(f"a value of the enum in {column.name} was renamed")

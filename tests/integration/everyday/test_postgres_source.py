@@ -3,6 +3,7 @@
 import asyncio
 import json
 import math
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
@@ -159,6 +160,45 @@ def test_large_values_survive_updates_and_key_changes(t, server, identity):
     assert t.records() == 810
     if identity == "DEFAULT":
         assert server.alder("verify", t.name).returncode == 0
+
+
+def test_min_lsn_is_served_while_rows_with_large_values_keep_changing_their_keys(t):
+    t.write(
+        "CREATE TABLE @ (id int PRIMARY KEY, n int, large text, digest text);"
+        f"INSERT INTO @ SELECT g, 0, g || {LARGE} FROM generate_series(1, 2) g;"
+        "UPDATE @ SET digest = md5(large)"
+    )
+    t.follow()
+    t.check()
+    # The first row is always ahead of the stream, and the second takes the key that it has left.
+    statements = (
+        "UPDATE @ SET id = id + 1 WHERE id = (SELECT max(id) FROM @)",
+        "UPDATE @ SET id = id + 1 WHERE id = (SELECT min(id) FROM @)",
+        "UPDATE @ SET n = n + 1",
+        "UPDATE @ SET large = reverse(large), digest = md5(reverse(large)) WHERE n % 9 = 0",
+    )
+    started, stop = threading.Event(), threading.Event()
+
+    def write():
+        with t.pg.connect() as writer:
+            while not stop.wait(0.005):
+                for statement in statements * 2:
+                    writer.execute(statement.replace("@", t.name))
+                started.set()
+
+    with ThreadPoolExecutor() as threads:
+        try:
+            with t.paused():
+                writing = threads.submit(write)
+                started.wait(30)
+            for _ in range(10):
+                assert t.read("SELECT md5(large) = digest FROM @", timeout_s=30) == [(True,)] * 2
+        finally:
+            stop.set()
+        writing.result()
+    t.check()
+    held = "SELECT 1 FROM pg_stat_activity WHERE state = 'idle in transaction'"
+    eventually(lambda: not t.write(held), "the end of the snapshot")
 
 
 def test_an_added_column_may_arrive_before_its_commit_is_visible(small):

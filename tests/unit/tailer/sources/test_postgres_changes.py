@@ -145,6 +145,25 @@ def test_values_that_were_read_late_are_exact_unless_they_changed(value, exact_f
     assert cursor.exact == range(exact_from, 1 << 64)
 
 
+@pytest.mark.parametrize(("until", "is_recalled"), [(0, True), (25, True), (35, False)])
+def test_a_moved_row_is_read_again_only_if_it_may_have_been_another(until, is_recalled):
+    def moved(old, new):
+        rows = b"K", sent([old, None]), b"N", sent([new, UNSENT])
+        return message(b"U", (7).to_bytes(4), *rows)
+
+    cursor = Cursor(table_of(7), lsn=10)
+    reader = ChangeReader([cursor], 10, DecodeLimits())
+    history = [*committed(20, moved(b"1", b"2")), *committed(30, moved(b"2", b"3"))]
+    reader.read(messages := deque([relation(7, ID, V), *history]))
+    reader.unfilled[0].row[1] = b"large"
+    reader.note_filled(reader.unfilled[0], until, True)
+    reader.read(messages)
+    assert cursor.changes.rows[-1][:2] == [b"3", b"large" if is_recalled else UNSENT]
+    assert (cursor.exact_from, cursor.exact_before) == (
+        (0, range(0)) if is_recalled else (35, range(19))
+    )
+
+
 def test_texts_and_arrays_keep_every_character():
     def literal(value):
         if isinstance(value, list):
