@@ -47,7 +47,8 @@ def any_true(call: Call, tests: Value) -> Value:
 
 
 @RULES.of("@> <@ &&(array|unknown, array|unknown)")
-def _contains(call: Call, *values: Value) -> Value:
+def contains(call: Call, *values: Value) -> Value:
+    """The operators for containment and overlap."""
     whole, part = alike(call, *(values[::-1] if call.name == "<@" else values))
     if call.name == "&&":
         return call.sql("list_has_any(a0, a1)", whole, part)

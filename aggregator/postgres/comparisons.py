@@ -20,7 +20,7 @@ RULES: Final = Rules()
 def _compared(call: Call, *operands: Value) -> Value:
     given = set(map(call.type_of, operands))
     if "jsonb" in given and given <= {"jsonb", "unknown"}:
-        return call.native(*(jsonb.sort_key(call, one) for one in operands))
+        return call.native(*jsonb.sort_keys(call, *operands))
     if given == {"array", "unknown"} and all("{" in (one.literal or "{") for one in operands):
         return call.native(*arrays.alike(call, *operands))
     is_order = isinstance(call.node, Between) or (

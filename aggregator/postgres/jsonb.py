@@ -3,11 +3,12 @@
 import json
 import re
 from dataclasses import replace
+from decimal import Decimal
 from typing import Final
 
-from aggregator.postgres import casts, printing
+from aggregator.postgres import arrays, casts, printing
 from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
-from aggregator.values import coercions, nested, types
+from aggregator.values import coercions, followed, nested, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog.paths import json_pointer
@@ -26,6 +27,12 @@ _TEXT: Final = (
     f"CASE WHEN json_type(a0) IN ('OBJECT', 'ARRAY') THEN {printing.SPACED_JSON} "
     "ELSE a0 ->> '$' END"
 )
+_EXACT_TEXT: Final = f"CASE WHEN {_IS_NUMBER} THEN a0::VARCHAR ELSE {_TEXT} END"
+_DIGITS: Final = (
+    f"CASE WHEN {_IS_NUMBER} THEN row(try_cast(a0::VARCHAR AS DECIMAL(38,18)), "
+    r"regexp_extract(a0, '\.\d{18}(\d*?)0*$', 1)) END"
+)
+"""Tells apart the fractions that are the same DOUBLE."""
 _SORT_KEY: Final = (
     "CASE WHEN a0 IS NOT NULL THEN row("
     f"list_position(['null', 'string', 'number', 'boolean', 'array', 'object'], {_TYPE}), "
@@ -44,6 +51,8 @@ _ELEMENT: Final = (
     "WHEN a1 IN (0, -1) THEN a0 END"
 )
 """PostgreSQL takes a scalar for an array of one element."""
+_KNOWN: Final = "CASE WHEN a0 IS NOT NULL THEN coalesce(a1, false) END"
+_ELEMENTS: Final = "json_extract(a0, '$[*]')::JSON[]"
 _NO_ARRAY: Final = "json_type(a0) <> 'ARRAY'", "the jsonb value is not an array"
 _NO_OBJECT: Final = "json_type(a0) <> 'OBJECT'", "the jsonb value is not an object"
 _ISO_TIME: Final = r"to_json(regexp_replace(replace(a0::VARCHAR, ' ', 'T'), '[+-]\d\d$', '\0:00'))"
@@ -53,12 +62,44 @@ def document(call: Call, value: Value) -> Value:
     """An argument as JSON. A literal is parsed."""
     if value.kind in {Kind.TEXT, Kind.NULL}:
         return call.cast(value, "JSON")
+    if followed.is_json(value):
+        return followed.exact_json(value)
     return value if value.type.sql == "JSON" else Value(coercions.json(value), _JSONB)
 
 
-def sort_key(call: Call, value: Value) -> Value:
-    """What a value is compared by: its type, then its value."""
-    return Value(call.sql(_SORT_KEY, document(call, value)).node, types.OTHER)
+def sort_keys(call: Call, *values: Value) -> list[Value]:
+    """What values are compared by: their type, then their value."""
+    template = _SORT_KEY
+    if any(map(followed.is_json, values)):
+        template = f"CASE WHEN a0 IS NOT NULL THEN row({_SORT_KEY}, {_DIGITS}) END"
+    return [Value(call.sql(template, document(call, one)).node, types.OTHER) for one in values]
+
+
+def _hidden(value: Value) -> Value:
+    """The JSON for DuckDB's functions, which must not round the numbers of a table's column."""
+    if not followed.is_json(value):
+        return value
+    return Value(followed.hide_fractions(value.node), _JSONB)
+
+
+def _shown(result: Value, *sources: Value) -> Value:
+    """The JSON that a function has made of the :func:`_hidden` sources."""
+    column = next((one.type.column for one in sources if followed.is_json(one)), None)
+    if column is None:
+        return result
+    return Value(followed.show_fractions(result.node), replace(_JSONB, column=column))
+
+
+def _extract(call: Call, template: str, value: Value, *arguments: Value) -> Value:
+    """Fills a template that returns a part of the JSON ``value``, or a list of parts."""
+    found = call.sql(template, _hidden(value), *arguments)
+    if found.kind is Kind.LIST:
+        return call.context.mapped(found, lambda one: _shown(one, value))
+    return _shown(found, value)
+
+
+def _text(call: Call, value: Value) -> Value:
+    return call.sql(_EXACT_TEXT if followed.is_json(value) else _TEXT, value)
 
 
 def _stored(call: Call, value: Value, key: str | None) -> Value | None:
@@ -71,25 +112,29 @@ def _stored(call: Call, value: Value, key: str | None) -> Value | None:
 @RULES.of("->(JSONB, int|unknown|text|null)")
 def _member(call: Call, value: Value, key: Value) -> Value:
     if key.kind is Kind.NUMBER:
-        return call.sql(_ELEMENT, value, key)
+        return _extract(call, _ELEMENT, value, key)
     name = constant_of(key)
     if name is None or name.isdecimal():
         pointer = "'/' || replace(replace(a1, '~', '~0'), '/', '~1')"
         template = f"CASE json_type(a0) WHEN 'OBJECT' THEN json_extract(a0, {pointer}) END"
-        return call.sql(template, value, key)
-    node = tree.function("json_extract", value.node, string(json_pointer([name])).node)
+        return _extract(call, template, value, key)
+    node = tree.function("json_extract", _hidden(value).node, string(json_pointer([name])).node)
+    found = _shown(Value(node, _JSONB), value)
     stored = _stored(call, value, name)
     if stored and stored.kind is Kind.OBJECT:
-        return Value(node, replace(_JSONB, fields=stored.type.fields), member=stored.member)
-    return Value(node, _JSONB)
+        known = replace(found.type, fields=stored.type.fields)
+        return Value(found.node, known, member=stored.member)
+    return found
 
 
 @RULES.of("->>(JSONB, int|unknown|text|null)")
 def _member_text(call: Call, value: Value, key: Value) -> Value:
     stored = _stored(call, value, constant_of(key) if key.kind is Kind.TEXT else None)
+    if stored and stored.type.sql == "DOUBLE" and followed.is_json(value):
+        return replace(_text(call, _member(call, value, key)), source=stored)
     if stored and stored.type.sql in {"VARCHAR", "BIGINT", "DOUBLE", "BOOLEAN"}:
         return Value(coercions.text(stored), types.TEXT, source=stored)
-    return call.sql(_TEXT, _member(call, value, key))
+    return _text(call, _member(call, value, key))
 
 
 @RULES.of("#> #>>(JSONB, any)")
@@ -106,32 +151,81 @@ def _at_keys(call: Call, value: Value, *keys: Value) -> Value:
     for count, key in enumerate(keys, 1):
         name = constant_of(key)
         if name is None or re.fullmatch(r"-?\d+", name):
-            element = call.sql("json_extract(a0, try_cast(a1 AS INTEGER))", value, key)
-            value = call.sql("coalesce(a0, a1)", element, _member(call, value, key))
+            element = _extract(call, "json_extract(a0, try_cast(a1 AS INTEGER))", value, key)
+            value = _extract(call, "coalesce(a0, a1)", element, _hidden(_member(call, value, key)))
         elif as_text and count == len(keys):
             return _member_text(call, value, key)
         else:
             value = _member(call, value, key)
-    return call.sql(_TEXT, value) if as_text else value
+    return _text(call, value) if as_text else value
 
 
-@RULES.of("@>(jsonb|mixed, any)", "@>(array, jsonb)", "<@(any, jsonb|mixed)")
+def _literal_text(value: Value) -> str | None:
+    """The text of a literal or parameter, with or without a cast."""
+    return constant_of(
+        Value(value.node.child, types.TEXT) if isinstance(value.node, Cast) else value
+    )
+
+
+def _parse(text: str | None) -> object:
+    """Raises ValueError."""
+    return json.loads(text or "", parse_float=Decimal)
+
+
+def _meets_json_literal(value: Value, other: Value, openings: tuple[str, ...]) -> bool:
+    """True if ``other`` is a JSON literal with one of these openings, or beside a JSON column."""
+    text = _literal_text(other) or ""
+    try:
+        _parse(text)
+    except ValueError:
+        return False
+    return followed.is_json(value) or text.lstrip().startswith(openings)
+
+
+@RULES.of("@> <@(array, unknown)", "@> <@(unknown, array)")
+def _containment_of_lists(call: Call, left: Value, right: Value) -> Value:
+    """Stored lists are both arrays and jsonb, so the literal decides."""
+    if _meets_json_literal(left, right, ("[",)) or _meets_json_literal(right, left, ("[",)):
+        return _containment(call, left, right)
+    return arrays.contains(call, left, right)
+
+
+@RULES.of("duckdb@> duckdb<@(any, any)")
+def _containment_in_duckdb(call: Call, left: Value, right: Value) -> Value:
+    """DuckDB's operators take only lists, so they would find nothing in objects."""
+    if _meets_json_literal(left, right, ("{",)) or _meets_json_literal(right, left, ("{",)):
+        return _containment(replace(call, name=call.name.removeprefix("duckdb")), left, right)
+    return call.native(left, right)
+
+
+@RULES.of("@> <@(jsonb|mixed, any)", "@> <@(array|unknown, jsonb)", "@>(unknown, mixed)")
+@RULES.of("<@(any, jsonb|mixed)")
 def _containment(call: Call, *values: Value) -> Value:
     value, part = values if call.name == "@>" else values[::-1]
-    inner = Value(part.node.child if isinstance(part.node, Cast) else part.node, types.TEXT)
+    text, whole = _literal_text(part), _literal_text(value)
+    if text is None and whole is None:
+        raise unsupported(f"one side of {call.name} must be a literal or a parameter")
     try:
-        wanted = json.loads(call.constant(inner, "contained value"))
+        wanted = _parse(whole if text is None else text)
     except ValueError as error:
-        raise invalid(f"the contained value of {call.name} is not valid JSON: {error}") from None
+        raise invalid(f"an operand of {call.name} is not valid JSON: {error}") from None
+    if text is None:
+        part = document(call, part)
+        # Only at the top level does an array contain a scalar.
+        scalars = [one for one in wanted if _is_scalar(one)] if isinstance(wanted, list) else []
+        return call.sql(_KNOWN, part, _is_within_any(call, part, [wanted, *scalars]))
+    on_columns = [None] if _is_scalar(wanted) else _on_columns(call, value, wanted)
     value = document(call, value)
-    on_columns = _on_columns(call, value, wanted)
-    if all(on_columns) and call.node.is_filter:
+    if all(on_columns) and (call.node.is_filter or isinstance(wanted, list)):
         return _all([*filter(None, on_columns)])
     tests = _contains(call, value, wanted)
-    if not isinstance(wanted, dict | list):
+    if _is_scalar(wanted):
         tests = call.sql("a0 OR a1", tests, _contains(call, value, [wanted]))
-    exact = call.sql("CASE WHEN a0 IS NOT NULL THEN coalesce(a1, false) END", value, tests)
-    return _all([*filter(None, on_columns), exact])
+    return _all([*filter(None, on_columns), call.sql(_KNOWN, value, tests)])
+
+
+def _is_scalar(parsed: object) -> bool:
+    return not isinstance(parsed, dict | list)
 
 
 def _all(tests: list[Value]) -> Value:
@@ -144,10 +238,34 @@ def _contains(call: Call, value: Value, wanted: object) -> Value:
         tests = [_contains(call, _member(call, value, string(k)), v) for k, v in wanted.items()]
         return _all([call.sql("json_type(a0) = 'OBJECT'", value), *tests])
     if isinstance(wanted, list):
-        elements = call.sql("json_extract(a0, '$[*]')::JSON[]", value)
+        elements = _extract(call, _ELEMENTS, value)
         tests = [_has_element(call, elements, one) for one in wanted]
         return _all([call.sql("json_type(a0) = 'ARRAY'", value), *tests])
-    return call.sql("a0 = a1", sort_key(call, value), sort_key(call, string(json.dumps(wanted))))
+    text = str(wanted) if isinstance(wanted, Decimal) else json.dumps(wanted)
+    return call.sql("a0 = a1", *sort_keys(call, value, string(text)))
+
+
+def _is_within(call: Call, value: Value, whole: object) -> Value:
+    """The reverse of :func:`_contains`. It may be NULL instead of false."""
+    if isinstance(whole, dict):
+        keys = Value(
+            tree.function("list_value", *map(tree.string, whole)), types.list_of(types.TEXT)
+        )
+        tests = [call.sql("json_type(a0) = 'OBJECT' AND json_keys(a0) <@ a1", value, keys)]
+        for key, one in whole.items():
+            member = _member(call, value, string(key))
+            tests.append(call.sql("a0 IS NULL OR a1", member, _is_within(call, member, one)))
+        return _all(tests)
+    if isinstance(whole, list):
+        elements = _extract(call, _ELEMENTS, value)
+        each = call.context.mapped(elements, lambda one: _is_within_any(call, one, whole))
+        return call.sql("json_type(a0) = 'ARRAY' AND NOT list_contains(a1, false)", value, each)
+    return _contains(call, value, whole)
+
+
+def _is_within_any(call: Call, value: Value, wholes: list[object]) -> Value:
+    tests = [_is_within(call, value, one).node for one in wholes]
+    return Value(tree.first_of([tree.disjunction([*tests, tree.FALSE]), tree.FALSE]), types.BOOLEAN)
 
 
 def _has_element(call: Call, elements: Value, wanted: object) -> Value:
@@ -162,6 +280,10 @@ def _on_columns(call: Call, value: Value | None, wanted: object) -> list[Value |
     if isinstance(wanted, dict) and wanted:
         pairs = ((_stored(call, value, key), one) for key, one in wanted.items())
         return [test for pair in pairs for test in _on_columns(call, *pair)]
+    are_strings = isinstance(wanted, list) and {*map(type, wanted)} == {str}
+    if isinstance(wanted, list) and are_strings and value.type.sql == "VARCHAR[]":
+        strings = Value(tree.function("list_value", *map(tree.string, wanted)), value.type)
+        return [call.sql("list_has_all(a0, a1)", value, strings)]
     kind = {("VARCHAR", str): "STRING", ("BIGINT", int): "INTEGER"}.get(
         (value.type.sql, type(wanted))
     )
@@ -179,6 +301,14 @@ def _has_keys(call: Call, value: Value, keys: Value) -> Value:
 
 @RULES.of("to_jsonb row_to_jsonb array_to_jsonb(any)")
 def _to_json(call: Call, value: Value) -> Value:
+    if followed.is_json(value):
+        return followed.exact_json(value)
+    inside: list[Value] = []
+
+    def convert(one: Value) -> Value:
+        inside.append(_to_json(call, one))
+        return _hidden(inside[-1])
+
     match call.type_of(value):
         case "timestamp" | "timestamptz":
             return call.sql(_ISO_TIME, value)
@@ -190,12 +320,12 @@ def _to_json(call: Call, value: Value) -> Value:
         case "interval" | "bytea":
             value = printing.text(call, value)
         case "array":
-            value = call.context.mapped(value, lambda one: _to_json(call, one))
+            value = call.context.mapped(value, convert)
         case "record":
             members = nested.members(call.context, value).items()
-            named = {key.replace("\0", "f"): _to_json(call, one) for key, one in members}
+            named = {key.replace("\0", "f"): convert(one) for key, one in members}
             value = coercions.pack_struct(named, value)
-    return Value(coercions.json(value), _JSONB)
+    return _shown(Value(coercions.json(value), _JSONB), *inside)
 
 
 @RULES.of("jsonb_build_array jsonb_build_object(any, ...)")
@@ -206,7 +336,7 @@ def _built(call: Call, *values: Value) -> Value:
         for at, one in enumerate(values)
     ]
     name = "json_object" if is_object else "json_array"
-    return Value(tree.function(name, *(one.node for one in parts)), _JSONB)
+    return _shown(Value(tree.function(name, *(_hidden(one).node for one in parts)), _JSONB), *parts)
 
 
 @RULES.of(
@@ -215,9 +345,9 @@ def _built(call: Call, *values: Value) -> Value:
 )
 def _elements(call: Call, value: Value) -> Value:
     check, path = (_NO_ARRAY, "$[*]") if "array" in call.name else (_NO_OBJECT, "$.*")
-    found = call.sql(unless(*check, f"json_extract(a0, '{path}')"), value)
+    found = _extract(call, unless(*check, f"json_extract(a0, '{path}')"), value)
     if call.name.endswith("_text"):
-        return call.context.mapped(found, lambda one: call.sql(_TEXT, one))
+        return call.context.mapped(found, lambda one: _text(call, one))
     return found
 
 
@@ -230,7 +360,7 @@ RULES.add(
     {
         "?(JSONB, TEXT)": _HAS,
         "jsonb_typeof(JSONB)": _TYPE,
-        "jsonb_strip_nulls(JSONB)": "json_strip_nulls(a0)",
+        "jsonb_strip_nulls(JSONB)": lambda call, one: _extract(call, "json_strip_nulls(a0)", one),
         "jsonb_array_length(JSONB)": unless(*_NO_ARRAY, "json_array_length(a0)::INTEGER"),
         "jsonb_object_keys(JSONB)": unless(*_NO_OBJECT, "json_keys(a0)"),
         "{}(array)": (

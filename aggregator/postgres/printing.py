@@ -4,7 +4,7 @@ from typing import Final
 
 from aggregator.postgres.calls import Call
 from aggregator.postgres.numbers import NUMERIC
-from aggregator.values import coercions, types
+from aggregator.values import coercions, followed, types
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
 
@@ -39,6 +39,8 @@ _ELEMENT: Final = (
 
 def text(call: Call, value: Value) -> Value:
     """``value::text``."""
+    if followed.is_json(value):
+        return call.sql(SPACED_JSON, followed.exact_json(value))
     given = call.type_of(value)
     if given in {"unknown", "text", "mixed"}:
         return Value(coercions.text(value), types.TEXT)

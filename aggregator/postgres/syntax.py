@@ -70,7 +70,7 @@ _ROW_MEMBERS_MAX: Final = 32
 """As many as the key of an index may have."""
 _NO_FUNCTIONS: Final = frozenset({"::", "=", "=any"})
 _FLOAT4_BITS: Final = 24
-_HINT: Final = re.compile(r"#>|'\s*\{|json|substring|to_timestamp|every|_timestamp")
+_HINT: Final = re.compile(r"#>|@>|<@|'\s*\{|json|substring|to_timestamp|every|_timestamp")
 _CALL: Final = re.compile(r"\b(\w+)\s*\(")
 
 
@@ -89,7 +89,11 @@ def with_extensions(query: Query, sql: str) -> Query:
         if isinstance(node, TableFunction) and _is_extension(node.call):
             return _table_function(node, tree.map_children(node.call, visit))
         made = tree.map_children(node, visit)
-        return _expression(made) if isinstance(made, Expression) and _is_extension(node) else made
+        if isinstance(made, Expression) and _is_extension(node):
+            return _expression(made)
+        if isinstance(made, Function) and made.name in {"@>", "<@"}:
+            return made.replace(rule=f"duckdb{made.name}")
+        return made
 
     return tree.replace_outermost(query, Node, visit)
 

@@ -1,9 +1,10 @@
-"""The rules for columns of a followed database table: defaults, enums and literals."""
+"""The rules for columns of a followed database table: defaults, enums, JSON and literals."""
 
 import json
 import operator as operators
 import re
 import uuid
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -13,6 +14,7 @@ from aggregator.values import coercions, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.catalog import paths, sql_types
 from alder.catalog.table_copy import BYTES, LOCAL_TIME, PADDED, UUID, TableColumn
 from alder.common_errors import invalid
 from alder_common.sql import text_times
@@ -26,6 +28,21 @@ _SPELLINGS: Final = {
 }
 _ZONE: Final = re.compile(r"(:\d\d(?:\.\d+)?) ?(?:[+-][\d:]+|Z|UTC)$")
 """PostgreSQL ignores the zone in the literal for a local time."""
+_HIDE_FRACTIONS: Final = (
+    r"CASE WHEN regexp_matches(a0, '(\.\d+0|\d[eE][-+\d]+)([\s,\]}]|$)|[\d.]{17}|\.0{6}') THEN "
+    r"""replace(replace(replace(regexp_replace(a0, '("(?:[^"\\]|\\.)*")|(-?\d+[.eE][-+\deE]*)', """
+    r"'\1' || chr(1) || '\2' || chr(2), 'g'), "
+    r"""chr(1) || chr(2), ''), chr(1), '"\u0000'), chr(2), '"')::JSON ELSE a0 END"""
+)
+"""Turns ``1.50`` into a string that starts with NUL, which no string of PostgreSQL contains.
+
+The replacement is slow, so it is skipped if a DOUBLE would print all the numbers as they are.
+"""
+_SHOW_FRACTIONS: Final = r"""regexp_replace(a0, '"\\u0000([-+.\deE]+)"', '\1', 'g')::JSON"""
+_EXACT: Final = "\0exact"
+"""The member of a JSON column's value that stands for its whole JSON, with all digits."""
+_WITH_FRACTIONS: Final = frozenset({"float", "list<float>", "json"})
+_JSON_KINDS: Final = frozenset({Kind.OBJECT, Kind.LIST, Kind.MIXED})
 
 
 def typed(value: Value, column: TableColumn) -> Value:
@@ -36,13 +53,65 @@ def typed(value: Value, column: TableColumn) -> Value:
             return replace(known, element=with_rules(known.element))
         if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "TIMESTAMP"}:
             return known
-        # Labels are never times, whatever they look like.
-        return replace(
-            known, column=column, origins=frozenset() if column.labels else known.origins
-        )
+        if is_text:  # The database compares strings as text, even if they look like times.
+            origins = known.origins or types.UNKNOWN_ORIGIN
+            known = replace(known, origins=frozenset(), text_origins=origins, is_stated_text=True)
+        return replace(known, column=column) if has_rules else known
 
+    is_text = sql_types.SqlType(column.sql_type).innermost == sql_types.VARCHAR
     has_rules = column.labels or column.source_type or column.comparison_warning
-    return replace(value, type=with_rules(value.type)) if has_rules else value
+    return replace(value, type=with_rules(value.type)) if has_rules or is_text else value
+
+
+def is_json(value: Value) -> bool:
+    """True for a JSON column of a table, and for JSON that PostgreSQL's operators took from it."""
+    return value.type.column is not None and not value.type.column.sql_type
+
+
+def as_json_column(
+    value: Value, column: TableColumn, tags: Iterable[str], document: Callable[[], Expression]
+) -> Value:
+    """A stored field of a JSON column. ``tags`` are the stored types at and below its path.
+
+    Stored columns and DuckDB's parser round fractions, so these are cut out of the ``document``.
+    """
+    if value.kind not in _JSON_KINDS:
+        return value
+    value = replace(value, type=replace(value.type, column=column))
+    has_fractions = not _WITH_FRACTIONS.isdisjoint(tags)
+
+    def exact() -> Value:
+        node = coercions.json(value)
+        if has_fractions:
+            pointer = tree.string(paths.json_pointer([column.name]))
+            found = tree.function("json_extract", hide_fractions(document()), pointer)
+            node = show_fractions(templates.fill_template("nullif(a0, 'null')", found))
+        return Value(node, replace(types.EXPLICIT_JSON, column=column))
+
+    if value.type.sql == sql_types.JSON:
+        return replace(value, node=exact().node)
+    member = value.member or (lambda _: None)
+    return replace(value, member=lambda key: exact() if key == _EXACT else member(key))
+
+
+def exact_json(value: Value) -> Value:
+    """The JSON of a value for which :func:`is_json` holds."""
+    if value.type.sql == sql_types.JSON:
+        return value
+    found = value.member(_EXACT) if value.member else None
+    return found or Value(coercions.json(value), types.EXPLICIT_JSON)
+
+
+def hide_fractions(node: Expression) -> Expression:
+    """JSON in which DuckDB's functions can't round numbers. :func:`show_fractions` reverts it."""
+    if isinstance(node, templates.Template) and node.sql == _SHOW_FRACTIONS:
+        return node.arguments[0]
+    return templates.fill_template(_HIDE_FRACTIONS, node)
+
+
+def show_fractions(node: Expression) -> Expression:
+    """Reverts :func:`hide_fractions`, also for a part of its result."""
+    return templates.fill_template(_SHOW_FRACTIONS, node)
 
 
 def with_default(value: Value, column: TableColumn, offset: Expression) -> Value:
@@ -51,6 +120,8 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
     default = templates.cast(templates.cast(tree.string(text), column.sql_type), value.type.sql)
     template = f"CASE WHEN a0 < {column.added_at} THEN a1 ELSE a2 END"
     known = value.type.holding(None)
+    if origins := known.text_origins:
+        known = replace(known, text_origins=origins | {text_times.spellings_of_text(text)})
     if known.origins:
         known = replace(known, origins=known.origins | {text_times.spellings_of_text(text)})
     return Value(templates.fill_template(template, offset, default, value.node), known)

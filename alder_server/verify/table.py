@@ -19,6 +19,7 @@ from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import json_pointer
 from alder.catalog.postgres_url import TableUrl, lsn_text
+from alder.catalog.table_copy import system_column
 from alder.client import Connection, Token
 from alder.common_errors import invalid
 from alder.sql import duckdb_engine
@@ -117,7 +118,7 @@ class TableComparison:
                 # The history may be short, so the collection is read first.
                 await replication.lock(table)
                 self.progress(f"reading {name}")
-                for documents in self._documents(name, token):
+                for documents in self._documents(collection, token):
                     _add(engine, insert, documents, -1)
                 self.progress(f"reading {table.name}")
                 async for texts in replication.copy(table):
@@ -137,8 +138,10 @@ class TableComparison:
         assert result.info is not None
         return result.info.token
 
-    def _documents(self, name: str, token: Token) -> Iterator[pa.Array]:
-        sql = f"SELECT _doc::VARCHAR FROM {quote(name)} WHERE _offset >= ? AND _offset < ?"
+    def _documents(self, collection: Collection, token: Token) -> Iterator[pa.Array]:
+        name, table = collection.name, collection.table
+        document, offset = (system_column(table, one) for one in ("_doc", "_offset"))
+        sql = f"SELECT {document}::VARCHAR FROM {quote(name)} WHERE {offset} >= ? AND {offset} < ?"
         for begin in range(0, token.positions[name][LOG_SOURCE, 0], _OFFSETS_PER_READ):
             bounds = [begin, begin + _OFFSETS_PER_READ]
             cursor = self.connection.execute(sql, bounds, as_of=token, timeout_s=self.timeout_s)

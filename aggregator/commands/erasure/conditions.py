@@ -12,6 +12,8 @@ from numpy.typing import NDArray
 
 from aggregator.statement.names import SYSTEM
 from alder.catalog import paths
+from alder.catalog.model import Collection
+from alder.catalog.table_copy import system_column
 from alder.v1.erasure_pb2 import TextCondition
 from alder_common.records.erasures import text_matches
 from alder_common.syntax import tree
@@ -52,23 +54,25 @@ def text_condition(node: Expression, depth: int = 0) -> TextCondition:
     return _any_of(rf"(?i:{_in_json(_unescape(names)[-1])})\s*:\s*", forms)
 
 
-def named_keys(node: Expression, alias: str, key_path: str) -> list[str]:
+def named_keys(node: Expression, alias: str, collection: Collection) -> list[str]:
     """The keys whose rows meet the condition, whatever their other values."""
     if isinstance(node, Or):
-        return [key for one in node.operands for key in named_keys(one, alias, key_path)]
+        return [key for one in node.operands for key in named_keys(one, alias, collection)]
     names, values = _equalities(node)
-    key = paths.split(key_path)
+    key = paths.split(collection.key_path)
     is_key = _unescape(names) in (key, [alias, *key])
-    system = ["_id"], [alias, "_id"], [SYSTEM, "_id"], [alias, SYSTEM, "_id"]
+    system = [[SYSTEM, "_id"], [alias, SYSTEM, "_id"]]
+    if system_column(collection.table, "_id") == "_id":
+        system += [["_id"], [alias, "_id"]]
     return values if is_key or names in system else []
 
 
-def names_only_keys(node: Expression, alias: str, key_path: str) -> bool:
+def names_only_keys(node: Expression, alias: str, collection: Collection) -> bool:
     """True if the condition holds only for the keys that :func:`named_keys` returns."""
     if isinstance(node, Or):
-        return all(names_only_keys(one, alias, key_path) for one in node.operands)
+        return all(names_only_keys(one, alias, collection) for one in node.operands)
     count = len(tree.operands(node, "IN")[1:]) or 1
-    return len(named_keys(node, alias, key_path)) == count
+    return len(named_keys(node, alias, collection)) == count
 
 
 def document_matches(

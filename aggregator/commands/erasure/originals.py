@@ -80,8 +80,8 @@ class Originals:
         request.has_untested_tombstones = self._has_untested_tombstones
 
     def _names_only_keys(self) -> bool:
-        key_path = self.collection.key_path
-        return bool(key_path) and conditions.names_only_keys(self.condition, self.alias, key_path)
+        has_key = bool(self.collection.key_path)
+        return has_key and conditions.names_only_keys(self.condition, self.alias, self.collection)
 
     async def _read_log(self, partition: int, end: int) -> None:
         batches = records_before(

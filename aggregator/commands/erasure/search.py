@@ -59,7 +59,7 @@ class Search:
         originals = Originals(self.run, self.server, collection, condition, alias)
         if collection.keyed:
             more = await originals.keys(at, matched, self._ask_leaves)
-            named = named_keys(condition, alias, collection.key_path)
+            named = named_keys(condition, alias, collection)
             self.keys = sorted({*self.keys, *more, *named})
         if len(self.keys) > KEYS_MAX:
             raise over_limit(f"ERASE may change at most {KEYS_MAX:,} keys; narrow its condition")

@@ -7,6 +7,7 @@ import duckdb
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
+from alder.catalog.table_copy import system_column
 from alder.cli.connecting import connect
 from alder.cli.options import server_option
 from alder.cli.results import output
@@ -37,10 +38,12 @@ def tail(collection: str, search: str | None, lines: int, server: str | None) ->
 
     A document that replaces another is printed as a new one. Deletions are not shown.
     """
-    sql = f"SELECT _doc, {', '.join(_ORDER)} FROM {quote(collection)}"
-    sql, parameters = (f"{sql} WHERE search(?)", [search]) if search else (sql, [])
-    newest = f"{sql} ORDER BY {' DESC, '.join(_ORDER)} DESC LIMIT {lines}"
     with connect(server) as connection, output.text_engine() as engine:
+        tables = {one.name.lower(): one.table for one in connection.collections()}
+        columns = [system_column(tables.get(collection.lower()), one) for one in ("_doc", *_ORDER)]
+        sql = f"SELECT {', '.join(columns)} FROM {quote(collection)}"
+        sql, parameters = (f"{sql} WHERE search(?)", [search]) if search else (sql, [])
+        newest = f"{sql} ORDER BY {' DESC, '.join(columns[1:])} DESC LIMIT {lines}"
         cursor = connection.execute(newest, parameters)
         _print(engine, cursor.fetch_record_batch().read_all())
         cut = cursor.trailer.token

@@ -46,6 +46,24 @@ def test_values_are_found_by_equal_parameters(connection: Connection) -> None:
         assert connection.execute(sql, [value], min_positions=token).fetchall() == [(1,)], name
 
 
+def test_durations_are_intervals_and_dicts_are_objects(connection: Connection) -> None:
+    took, tags = -datetime.timedelta(hours=26, microseconds=1), {"a": [1, None], "it's": "é"}
+    connection.execute("CREATE TABLE jobs (id INTEGER, took INTERVAL)")
+    insert = "INSERT INTO jobs (id, took, tags) VALUES (?, ?, ?)"
+    connection.cursor().executemany(insert, [(1, took, tags), (2, -took, {"a": [2]})])
+    assert connection.execute("SELECT ? + ?", [MOMENT, took]).fetchall() == [(MOMENT + took,)]
+    for dialect in ("", "POSTGRES"):
+        for condition, value in (
+            ("took = $1", took),
+            ("tags = $1", tags),
+            ("tags @> $1", {"a": [1]}),
+            ("tags <@ $1", {**tags, "more": 1}),
+            ("id = ($1 ->> 'id')::INTEGER", {"id": 1}),
+        ):
+            sql = f"{dialect} SELECT id FROM jobs WHERE {condition}"
+            assert connection.execute(sql, [value]).fetchall() == [(1,)], sql
+
+
 def test_a_data_frame_is_queried_with_list_parameters(connection: Connection) -> None:
     rows = 100_000
     frame = pandas.DataFrame(

@@ -183,6 +183,75 @@ def test_numbers_are_exact_or_queries_are_warned(t):
     same(t, "SELECT sum(p) FROM @")
 
 
+def test_decimals_near_powers_of_two_are_summed(t):
+    rows = "SELECT g, 2::numeric ^ g - 1, (1 - 2::numeric ^ g) / 100 FROM generate_series(1, 120) g"
+    follow(t, "(id int PRIMARY KEY, n numeric(38,0), p numeric(38,2))", f"INSERT INTO @ {rows}")
+    same(t, "SELECT sum(n), count(n), count(p) FROM @")
+
+
+def test_the_columns_of_a_table_win_over_system_columns(t, server):
+    follow(
+        t,
+        '(_id text PRIMARY KEY, _source text, _doc int, _key text, "_Time" text, _offset int)',
+        "INSERT INTO @ VALUES ('x', 'web', 3, 'k', 't', 77), ('y', NULL, 4, NULL, NULL, 0)",
+    )
+    t.check('_id, _source, _doc, _key, "_Time", _offset')
+    same(t, "SELECT v._id FROM (SELECT * FROM @) v WHERE _source = 'web'")
+    assert t.warnings("SELECT _id FROM @") == ""
+    system = r"""SELECT "\system"._source, _partition FROM @ WHERE "\_id" = 'x'"""
+    assert t.read(system) == [("log", 0)]
+    assert server.alder("verify", t.name, "--table").returncode == 0
+    t.db.execute(f"ERASE FROM {t.name} WHERE _id = 'x'").fetchall()
+    assert t.read("SELECT _id FROM @") == [("y",)]
+
+
+def test_text_that_looks_like_a_time_compares_as_text(t):
+    rows = "(1, '2026-03-01'), (2, '2026-03-01 00:00'), (3, '2026-03-01T00:00+05:00')"
+    follow(t, "(id int PRIMARY KEY, v text, vs text[])", f"INSERT INTO @ VALUES {rows}")
+    t.write("UPDATE @ SET vs = ARRAY[v]")
+    for query in (
+        "SELECT id FROM @ WHERE v = '2026-03-01'",
+        "SELECT id FROM @ WHERE v IN ('2026-03-01', 'x') OR '2026-03-01' = ANY (vs)",
+        "SELECT id FROM @ WHERE v > '2026-03-01' ORDER BY v",
+        "SELECT min(v), max(v), count(*) FROM @ a JOIN @ b USING (v)",
+    ):
+        assert t.read(query) == t.read(f"POSTGRES {query}") == t.write(query), query
+    assert t.read("SELECT hour(v), epoch(v - v) FROM @ WHERE id = 3") == [(19, 0)]
+
+
+def test_jsonb_keeps_its_digits_and_tests_containment(t):
+    data = (
+        '{"p": 1.50, "l": [{"q": 2.10}, 3.0], "s": "1.50, \\"2.50\\"", "n": 1.123456789012345678}'
+    )
+    follow(
+        t,
+        "(id int PRIMARY KEY, tags jsonb, data jsonb, floats jsonb, mixed jsonb, large text)",
+        f"""INSERT INTO @ VALUES (1, '["a", "b"]', '{data}', '[0.00000001]', '1.50', {LARGE}),
+        (2, '[]', '{{}}', '[1.50]', '"a"', ''),
+        (3, NULL, '{{"n": 2, "p": 1}}', NULL, '["a"]', '')
+        """,
+    )
+    t.check("id")
+    t.write("UPDATE @ SET id = id")  # Its event lacks the large value, and takes another route.
+    assert "1.123456789012345678" in t.read("SELECT data FROM @ WHERE id = 1")[0][0]
+    values = """
+        data ->> 'n'; data ->> 's'; data #>> '{l,0,q}'; data ->> 'l'; (data -> 'n')::numeric
+        floats ->> 0; floats::text; mixed::text; coalesce(data, '{}') ->> 'p'
+        jsonb_build_object('a', data -> 'p')::text; data -> 'n' < '1.123456789012345679'
+    """
+    conditions = """
+        tags @> '["a"]'; tags @> '"a"'; tags @> '{}'; '["a"]' <@ tags; tags <@ '["a", "c"]'
+        mixed @> '1.5'; mixed <@ '["a", 1.5]'; data <@ '{"n": 2, "p": 1.0, "z": 1}'
+        data @> '{"n": 1.123456789012345678}'; data @> '{"n": 1.123456789012345679}'
+        data @> '{"l": [{"q": 2.1}]}'; floats <@ '[1.5]'
+    """
+    for dialect, expressions in ("POSTGRES", values + conditions), ("", conditions):
+        for expression in filter(str.strip, expressions.replace("\n", ";").split(";")):
+            query = f"SELECT {expression} FROM {t.name} ORDER BY id"
+            rows = t.db.execute(f"{dialect} {query}", min_lsn=t.pg.lsn()).fetchall()
+            assert rows == t.pg.sql(query), (dialect, query)
+
+
 def test_enums_keep_their_order_and_other_types_warn(t):
     t.write("CREATE TYPE size AS ENUM ('small', 'large')")
     follow(t, "(id int PRIMARY KEY, s size, all_ size[], a inet, c char(4), u uuid[])")
