@@ -17,6 +17,8 @@ from typing import Final, cast
 import pyarrow as pa
 import xxhash
 
+from alder.catalog.capabilities import capabilities_of
+from alder.catalog.model import RULES_NEWEST
 from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
 from alder.conversion.documents import (
@@ -30,6 +32,7 @@ from alder_common.file_identity import identity_of
 from alder_server.ingest.local_file import LocalFile, MemoryFile
 from alder_server.ingest.pipe import Pipe
 from alder_server.ingest.piped_records import PipedRecords
+from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.decode.typed.tables import TableDecoder
 from tailer.sources.files.damage import BEFORE_IS_KEPT
 from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
@@ -189,6 +192,11 @@ class DocumentInput:
         documents: list[Document] = (
             _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
         )
+        if batch.schemas is not None:
+            types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))
+            if types is not None:
+                texts = records.cast(pa.string()).to_pylist()
+                documents = list(map(TypedDocument, texts, types.to_pylist()))
         if not batch.quarantined:
             return documents
         numbered = list(zip(batch.offsets.tolist(), documents, strict=True))

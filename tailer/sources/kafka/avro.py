@@ -17,8 +17,8 @@ from fastavro import parse_schema, schemaless_reader
 from fastavro.schema import SchemaParseException
 from fastavro.types import Schema
 
+from tailer.decode.connect_schema import connect_schema
 from tailer.sources.json_floats import with_floats_named
-from tailer.sources.kafka.connect_schema import connect_schema
 from tailer.sources.kafka.registry import (
     HEADER_BYTES,
     PayloadDecoder,

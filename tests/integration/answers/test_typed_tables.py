@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from pathlib import Path
 
+import fastavro
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -226,3 +227,18 @@ def test_an_export_keeps_objects_and_mixed_columns(
             expected.fetchall()
             == connection.execute(query.format("day, listed", names[0])).fetchall()
         )
+
+
+def test_avro_with_a_uuid_keeps_its_types_by_every_ingest_path(deployment, is_sealed, tmp_path):
+    types = {
+        "u": {"type": "string", "logicalType": "uuid"},
+        "day": {"type": "int", "logicalType": "date"},
+        "sum": {"type": "bytes", "logicalType": "decimal", "precision": 38, "scale": 8},
+    }
+    fields = [{"name": name, "type": kind} for name, kind in types.items()]
+    row = {"u": "140ed813-35e0-4174-97f4-ec66ce5947db", "day": DAY, "sum": DIGITS}
+    with (file := tmp_path / "uuids.avro").open("wb") as stream:
+        fastavro.writer(stream, {"type": "record", "name": "Row", "fields": fields}, [row])
+    table = pa.Table.from_pylist([row])
+    with deployment.connect() as connection:
+        check_equal(connection, load(deployment, connection, is_sealed, file, table), "u")

@@ -3,7 +3,7 @@
 Values keep their types (see ``avro_schema``). Some schemas have no Arrow type: those with unions of
 several types, those with UUIDs or durations, and recursive ones. The rows of such a file are
 converted to JSON documents instead, in which each value has its own type. In those documents,
-bytes, decimals and NaN are strings.
+bytes, decimals and NaN are strings; the types of times and decimals are declared beside them.
 """
 
 import decimal
@@ -17,11 +17,12 @@ import fastavro
 import orjson
 import pyarrow as pa
 
+from tailer.decode.connect_schema import avro_types_schema
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
 from tailer.sources.files.typed.avro_far_times import read_far_block
 from tailer.sources.files.typed.avro_schema import UntypedError, row_type
-from tailer.sources.files.typed.typed_files import Records, Run
+from tailer.sources.files.typed.typed_files import DescribedTexts, Records, Run
 from tailer.sources.json_floats import with_floats_named
 from tailer.sources.model import ReadLimits
 
@@ -49,12 +50,13 @@ def avro_runs(file: StoredFile, limits: ReadLimits, *, all_values: bool = True) 
     yield Run(None, partial(_read, file, all_values))
 
 
-def _read(file: StoredFile, all_values: bool) -> Iterator[Records]:
+def _read(file: StoredFile, all_values: bool) -> Iterator["Records | DescribedTexts"]:
     with ByteStream(file) as stream:
         try:
             blocks = fastavro.block_reader(cast("IO[bytes]", stream), return_record_name=False)
             schema = blocks.writer_schema
             kind = _row_type(schema)
+            described = avro_types_schema(schema) if kind is None else ""
             for block in blocks:
                 try:
                     rows: list[object] = list(block)
@@ -62,7 +64,8 @@ def _read(file: StoredFile, all_values: bool) -> Iterator[Records]:
                     if not all_values:
                         raise
                     rows = read_far_block(block, blocks.metadata["avro.schema"])
-                yield _records(rows, kind, all_values)
+                records = _records(rows, kind, all_values)
+                yield DescribedTexts(records, described) if described else records
         except _DAMAGE as error:
             why = stream.broken or f"{type(error).__name__}: {error}"
             raise pa.ArrowInvalid(f"not valid Avro: {why}") from error

@@ -9,8 +9,8 @@ unknown. If only one value is invalid, such as text that is not UTF-8, only its 
 """
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
-from typing import Final, TypeAlias
+from dataclasses import dataclass, replace
+from typing import Final, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -25,6 +25,13 @@ _SUSPECT_ROWS: Final = 1024
 Records: TypeAlias = "pa.RecordBatch | pa.Array"
 
 
+class DescribedTexts(NamedTuple):
+    """Rows as binary JSON texts, and the Kafka Connect schema that declares their types."""
+
+    texts: pa.Array
+    schema: str
+
+
 @dataclass(frozen=True, slots=True)
 class Run:
     """A group of rows of a file that are read together, such as a Parquet row group.
@@ -35,7 +42,7 @@ class Run:
     """
 
     rows: int | None
-    read: Callable[[], Iterator[Records]]
+    read: Callable[[], Iterator["Records | DescribedTexts"]]
 
 
 Runs = Callable[[StoredFile, ReadLimits], Iterator[Run]]
@@ -76,8 +83,11 @@ class TableRows:
         row = begin
         why = "it has fewer rows than the file says"
         try:
-            for records in run.read():
-                yield from self._raw(row, records)
+            for rows in run.read():
+                records, schema = rows if isinstance(rows, DescribedTexts) else (rows, "")
+                for raw in self._raw(row, records):
+                    schemas = pa.repeat(schema, len(raw.offsets)) if schema else None
+                    yield replace(raw, schemas=schemas)
                 row += len(records)
         except (pa.ArrowException, OSError) as error:
             if run.rows is None or (isinstance(error, OSError) and not is_damage(error)):

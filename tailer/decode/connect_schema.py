@@ -32,6 +32,15 @@ def connect_schema(schema: object, named: Mapping[str, object]) -> str:
     return text if '"name":' in text or DECLARED in text else ""
 
 
+def avro_types_schema(schema: object) -> str:
+    """Like :func:`connect_schema`, but with only Avro's own logical types.
+
+    It declares types and converts nothing, so rules without that capability ignore it.
+    """
+    text = connect_schema(schema, {})
+    return text.replace('"name":', '"connect.name":') if DECLARED in text else ""
+
+
 def _described(schema: object, named: dict[str, object], inside: frozenset[str]) -> dict[str, Any]:
     """Translates one Avro type to its Kafka Connect form.
 
