@@ -269,8 +269,9 @@ def test_patches_keep_the_types_of_all_members(server, ask, monkeypatch):
     ask("INSERT INTO m (id, paid) VALUES (1, DATE '2020-02-01')")
     ask("UPDATE m SET d = d + 1, o.n = 1")
     with server.connect() as connection:
-        connection.append("m", [{"id": 1, "o": {"n": 2}}])
-        rows = connection.execute("SELECT d, paid, raw, hour(took), o.p, o.n FROM m").fetchall()
+        token = connection.append("m", [{"id": 1, "o": {"n": 2}}])
+        sql = "SELECT d, paid, raw, hour(took), o.p, o.n FROM m"
+        rows = connection.execute(sql, min_positions=token).fetchall()
     assert rows == [
         (date(2020, 1, 2), date(2020, 2, 1), b"\xff", 1, Decimal("123456789012345678.91"), 2)
     ]
