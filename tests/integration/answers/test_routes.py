@@ -333,8 +333,10 @@ def test_events_give_the_same_results_on_every_route(connection, is_sealed, seed
 
     eventually(is_loaded, "all events")
     differences = []
-    for sql, expected in expected_results(parts).items():
-        for kind, name in names.items():
+    for number, (sql, expected) in enumerate(expected_results(parts).items()):
+        # The quick form runs each query on each collection once: either live or sealed.
+        chosen = slice(None) if volume.IS_LONG else slice((number + is_sealed) % 2, None, 2)
+        for kind, name in list(names.items())[chosen]:
             if sql in DECIMAL_QUERIES and "json" in COLLECTIONS[kind]:
                 continue
             try:
