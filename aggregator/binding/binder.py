@@ -127,6 +127,8 @@ class Binder:
             select, table = set_operations.bind_set_operation(self.expressions, node, scope)
         else:
             raise unsupported("a recursive UNION must be the whole query of its CTE")
+        if node.is_stored:
+            select = select.replace(is_stored=True)
         query = SelectBinder(self.expressions, select, scope, table, closed).bind_select()
         if used := tuple(entry for cte, entry in shared if cte.is_used):
             query.select = query.select.replace(ctes=used)

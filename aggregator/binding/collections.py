@@ -5,11 +5,20 @@ from dataclasses import replace
 from functools import cache, lru_cache, partial
 from typing import Final
 
+from aggregator.binding import declared
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement.member_schema import MemberSchema
-from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Field, Names, did_you_mean, nearest_of
-from aggregator.statement.scope import Bindings, Reference
+from aggregator.statement.names import (
+    SYSTEM,
+    SYSTEM_TYPES,
+    Field,
+    Names,
+    did_you_mean,
+    nearest_of,
+    stored_column,
+)
+from aggregator.statement.scope import MISFITS, Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, time_zones, types, wide_numbers
 from aggregator.values.subtrees import Extent, Subtree
@@ -21,8 +30,10 @@ from alder.catalog.model import LOG_SOURCE
 from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
+from alder_common.sql import declared_types
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
+from alder_common.sql.spellings import NONE
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
@@ -33,6 +44,7 @@ _FROM_JSON: Final = frozenset(
 _JSON_TAGS: Final = frozenset({"string", "int", "float", "bool", "json"})
 _NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
 _TYPES_MAX: Final = 4096
+_FLOAT: Final = "try_cast(a0::VARCHAR AS DOUBLE)"
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
 
@@ -147,11 +159,66 @@ class CollectionTable(Table):
         return Column(name, self._value(entry), True), ()
 
     def _value(self, entry: Field) -> Value:
+        if entry.is_as_sent or entry.path not in self._names.column_types:
+            return self._stored_value(
+                replace(entry, is_as_sent=False) if entry.is_as_sent else entry
+            )
+        target = self._names.conversion(entry)
+        value = self._converted(entry, target) if target else self._stored_value(entry)
+        return declared.with_rules(value, SqlType(self._names.column_types[entry.path]), entry.path)
+
+    def _converted(self, entry: Field, target: SqlType) -> Value:
+        """A declared column that also has values of other types."""
+        collection, path = self._reference.collection, entry.path
+        assumptions, (members, tags) = self._bindings.assumptions, self._names.members(entry)
+        flags = assumptions.widths(collection, declared_types.key_of(path, target))
+        result = declared_types.result_of(target)
+        if flags == NONE and not members and entry.sql == result:
+            return self._stored_value(entry)  # All UUIDs are in their canonical form.
+        if self._names.overflow or not tags or (members and result == sql_types.VARCHAR):
+            stored = {sql_types.JSON: Field(path, "JSON")}
+        else:
+            # An empty list is converted like any other JSON.
+            each = (stored_column(path, tag, tags) for tag in sorted(tags))
+            each = (
+                replace(one, sql_type="JSON") if EMPTY_LIST in one.types else one for one in each
+            )
+            stored = {}
+            for one in each:
+                stored[one.sql] = _joined(stored[one.sql], one) if one.sql in stored else one
+        columns = {sql: self._column(one) for sql, one in stored.items()}
+        spellings = partial(self._bindings.spellings, collection, path)
+        node = declared.merge_converted(columns, target, spellings)
+        is_long = flags is None or declared_types.LONG_FLOAT in flags or self._names.overflow
+        if target.is_decimal and is_long and {sql_types.DOUBLE, sql_types.JSON} & columns.keys():
+            floats = columns.get(sql_types.DOUBLE) or fill_template(_FLOAT, columns[sql_types.JSON])
+            node = declared.with_long_floats(
+                node, floats, self._column(Field("_doc", "JSON")), path
+            )
+        known = named_type(result)
+        if result.innermost == sql_types.VARCHAR:
+            is_simple = result == sql_types.VARCHAR and tags <= _JSON_TAGS - {"json"}
+            own = frozenset[types.Origin](
+                {JSON_SCALARS, *[(collection, path)] * ("string" in tags)}
+            )
+            is_read = is_simple and sql_types.JSON not in stored
+            known = known.with_origins(own if is_read else types.UNKNOWN_ORIGIN)
+        value = Value(node, known)
+        if (members and result != sql_types.VARCHAR) or declared_types.MISFIT in (flags or ()):
+            self._warn(
+                next(iter(stored.values())),
+                f"{MISFITS} of {path}, {self._names.column_types[path]}, so they are NULL; to find "
+                f"them, write WHERE {path} IS NULL AND _doc.{path} IS NOT NULL",
+            )
+            value = replace(value, sent=self._stored_value(entry))
+        return replace(time_zones.from_utc(value), sent=value.sent) if self._zoned else value
+
+    def _stored_value(self, entry: Field) -> Value:
         entry = self._avoid_rounding(entry)
         known, node = self._type(entry), self._column(entry)
         if entry.overflow and known.sql == sql_types.VARIANT:
             # Some values are only in the documents, where they can be told apart as JSON.
-            return self._value(Field(entry.path, "JSON"))
+            return self._stored_value(Field(entry.path, "JSON"))
         if known.sql == sql_types.JSON and not entry.types:
             node = self._with_exact_decimals(entry, node)
         parts = {}
@@ -208,12 +275,15 @@ class CollectionTable(Table):
     def _others(self, entry: Field) -> Value | None:
         """The values of a field that is read from the document, except for objects with members."""
         members, tags = self._names.members(entry)
-        if not (members and tags and tags <= _FROM_JSON | _JSON_TAGS):
+        if not (members and tags):
             return None
-        parts = self._parts(Field(entry.path, "VARIANT", tuple(sorted(tags))))
-        node = coercions.json(Value(tree.NULL, named_type("VARIANT"), parts))
-        # Numbers that fit no numeric type are stored as JSON, where the parts would miss them.
-        return Value(node, self._type(entry), {} if "json" in tags else parts)
+        others = Field(entry.path, "VARIANT", tuple(sorted(tags)))
+        parts, known = self._parts(others), _column_type(self._reference.collection, others)
+        node = coercions.json(Value(tree.NULL, known, parts))
+        if not self._avoid_rounding(others).types:
+            # Numbers that fit no numeric type are stored as JSON, where the parts would miss them.
+            return Value(node, self._type(entry))
+        return Value(node, replace(known, sql=sql_types.JSON, numeric=False), parts)
 
     def _with_exact_decimals(self, entry: Field, node: Expression) -> Expression:
         """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""
@@ -312,6 +382,12 @@ class CollectionTable(Table):
         return replace(types.JSON, fields=fields, element=types.JSON if has_lists else None)
 
 
+def _joined(one: Field, other: Field) -> Field:
+    """One column for the stored columns of two fields with the same path and SQL type."""
+    others = tuple(sorted({*one.others} - {*other.types}))
+    return replace(one, types=one.types + other.types, others=others)
+
+
 @lru_cache(_TYPES_MAX)
 def _column_type(collection: str, entry: Field) -> Type:
     """The type of a field that is not read as JSON. It is the same in every statement."""
@@ -326,6 +402,10 @@ def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
         are_long = any(map(wide_numbers.has_long_fractions, stored))
         known = replace(known, numeric=numeric, decimals=are_long)
     names = {one.sql for one in stored}
+    if known.sql == sql_types.DOUBLE and any(one.is_exact and not one.scale for one in names):
+        known = replace(known, has_integers=True)
+    elif known.sql.element == sql_types.DOUBLE and "list<int>" in entry.types:
+        known = types.list_of(replace(types.DOUBLE, has_integers=True))
     large = {one.sql for one in stored if not wide_numbers.is_short(one)}
     has_decimals = any(one.is_decimal for one in large - _INTEGERS)
     is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored

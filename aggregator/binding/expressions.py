@@ -102,6 +102,10 @@ class Expressions:
         if self.context.overrides_zone and reads_clock([found.value.node]):
             in_utc = with_utc_clock(found.value.node)
             found = replace(found, value=Value(in_utc, self.context.engine_type(in_utc)))
+        if found.value.sent and self.context.guarded_coercions is not None:
+            found = replace(
+                found, value=coercions.guard(self.context, found.value.sent, found.value)
+            )
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 
@@ -240,7 +244,9 @@ class Expressions:
         if target.kind is Kind.TEXT:
             target = replace(target, is_stated_text=True)
         value = time_zones.castable(self.context, value, target)
-        is_plain = value.type.is_plain and not value.parts
+        is_plain = value.type.is_plain and not (
+            value.parts or value.as_days or coercions.has_hidden_forms(value)
+        )
         if is_plain or value.literal is not None or not target.sql:
             return Value(node.replace(child=value.node), target)
         return Value(casts.cast(self.context, value, target, node.is_try), target)
@@ -461,7 +467,8 @@ class Expressions:
 
 def _key(value: Value, scope: Scope) -> Value | None:
     """The group key that stands for a value, if the SELECT groups by that value."""
-    if scope.keys and (value.parts or value.member or value.as_interval or value.type.has_dynamic):
+    has_forms = value.parts or value.member or value.as_interval or value.as_days or value.exact
+    if scope.keys and (has_forms or value.type.has_dynamic):
         return scope.keys.get(tree.identity(value.node))
     return None
 

@@ -154,10 +154,16 @@ class SelectBinder:
 
     def _reference(self, position: int) -> Expression:
         """A term that refers to an item, so that DuckDB evaluates the item only once."""
-        if self._closed:
-            return tree.integer(position + 1)
         column = self._bound[position]
+        if self._closed:
+            return column.value.node if self._is_json(column.value) else tree.integer(position + 1)
         return tree.column(self._query.export(column.value.node, column.name, optional=False))
+
+    def _is_json(self, value: Value) -> bool:
+        """True for a DOUBLE that a statement stores as JSON, so that its integers stay integers."""
+        if not (self._node.is_stored and coercions.has_hidden_forms(value)):
+            return False
+        return not value.type.sql.is_exact and coercions.can_repeat(value.node)
 
     def _group(self) -> list[Value]:
         """Binds the GROUP BY. From then on, a dynamic value that is grouped by means its key."""
@@ -277,7 +283,9 @@ class SelectBinder:
         node, query = self._query.select, self._query
         if self._closed:
             node.items[:] = [
-                tree.named(instants.strip_conversion(one.value.node), one.name)
+                tree.named(coercions.json(one.value), one.name)
+                if self._is_json(one.value)
+                else tree.named(instants.strip_conversion(one.value.node), one.name)
                 for one in query.columns
             ]
             return

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
+from alder_common.sql import declared_types
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
@@ -73,7 +74,8 @@ class Describe:
             fields = state.schema.fields
             keys = {path: structure_key(path) for path, tags in fields.items() if "json" in tags}
             keys = {} if state.schema.overflow else keys
-            entries = Names(state.schema).by_path()
+            names = Names(state.schema)
+            entries = names.by_path()
             numbers = [numbers_key(path) for path, entry in entries if entry.may_round]
             known = None
             if wanted := [*keys.values(), *numbers]:
@@ -82,7 +84,8 @@ class Describe:
             for path, entry in entries:
                 if known and entry.may_round:
                     entry = entry.unrounded(known.paths[numbers_key(path)])
-                found.append((path, entry.sql_type.strip('"'), sorted(fields[path])))
+                sql_type = declared_types.result_of(names.conversion(entry)) or entry.sql_type
+                found.append((path, sql_type.strip('"'), sorted(fields[path])))
                 if known is not None and path in keys:
                     found += member_schema.described(known.paths[keys[path]], path)
             return found

@@ -38,8 +38,7 @@ from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import Take
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
-from alder_common.sql import integer_widths
-from alder_common.sql.inner_strings import merged_for, structure_path
+from alder_common.sql.inner_strings import is_about_values, merged_for, structure_path
 from alder_common.sql.spellings import NONE
 
 LATE_SHARE: Final = 1 / 3
@@ -196,7 +195,7 @@ class Scatter:
         kind = collection.collection_id, "spellings"
         call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
         found = dict.fromkeys(paths, NONE)
-        of_members = any(structure_path(one) or integer_widths.is_key(one) for one in paths)
+        of_members = any(structure_path(one) or is_about_values(one) for one in paths)
         for answer in await self._hedger.ask_all(route, call):
             if not (answer.knows_members if of_members else answer.knows_spellings):
                 return None

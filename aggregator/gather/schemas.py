@@ -77,8 +77,7 @@ class Schemas:
     def union(self, collection: Collection, parts: Sequence[LeafSchema]) -> Schema:
         """The union of the schemas of some leaves, with the collection's declared columns."""
         known, settings = self._known[collection.collection_id], collection.settings
-        # Columns are only ever added, and a query that began earlier may still have fewer.
-        if len(settings.columns) > len(known.declared):
+        if settings.columns is not known.declared and settings.columns != known.declared:
             known.declared, known.unions = settings.columns, LruCache(ROUTES_MAX)
         if collection.table and collection.table.version > known.table.version:
             known.table, known.unions = collection.table, LruCache(ROUTES_MAX)
@@ -103,4 +102,4 @@ class Schemas:
 
 def _columns(schema: Schema) -> object:
     stored = schema.fields, schema.overflow, schema.in_order(), schema.is_empty
-    return stored, schema.declared, schema.followed
+    return stored, schema.declared, schema.followed, schema.column_types

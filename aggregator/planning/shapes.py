@@ -19,7 +19,10 @@ from aggregator.predicates.model import FieldOf
 from aggregator.statement import memberships
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.instants import TextTime
+from aggregator.statement.merged_columns import MergedColumns
+from aggregator.statement.names import Field
 from aggregator.statement.placeholders import COLUMN_TYPES, Placeholder
+from alder.catalog import sql_types
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     Between,
@@ -132,11 +135,18 @@ def find_misfits(nodes: Sequence[Node], field_of: FieldOf) -> frozenset[int]:
                 continue
             if isinstance(column, TextTime):
                 uses[value.number] -= isinstance(node, Comparison) and value.kind == "TIMESTAMP"
-            elif field := list_members.field_read(column, field_of):
+            elif field := _compared_field(column, field_of):
                 # An IN list of times in strings is bound as an OR.
                 is_plain = isinstance(node, Comparison) or value.kind != "TIME_STRING"
                 uses[value.number] -= is_plain and field.sql_type in COLUMN_TYPES[value.kind]
     return frozenset(+uses)
+
+
+def _compared_field(node: Expression, field_of: FieldOf) -> Field | None:
+    # Only a declared type is compared like a column; mixed values depend on the literal.
+    if isinstance(node, MergedColumns) and (node.is_declared or node.sql_type == sql_types.DOUBLE):
+        return Field("", node.sql_type)
+    return list_members.field_read(node, field_of)
 
 
 def _list_comparisons(node: Node) -> Sequence[tuple[Expression, Expression]]:

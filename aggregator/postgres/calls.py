@@ -80,11 +80,12 @@ class Call:
         return text
 
     def sql_type(self, value: Value) -> SqlType:
-        """The name of a value's type in DuckDB."""
+        """A value's type in DuckDB."""
         if isinstance(value.node, Placeholder) and value.node.kind == "INTEGER":
-            return "BIGINT"
+            return sql_types.BIGINT
         kind, text = tree.literal(value.node) or ("", "")
-        return "INTEGER" if kind == "INTEGER" and len(text) < 10 else self.context.sql_type(value)
+        is_short = kind == "INTEGER" and len(text) < 10
+        return sql_types.INTEGER if is_short else self.context.sql_type(value)
 
     def type_of(self, value: Value) -> str:
         """PostgreSQL's name for a value's type.

@@ -4,7 +4,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from aggregator.predicates import comparisons, equalities, geo, list_members, substrings, text_times
+from aggregator.predicates import (
+    comparisons,
+    equalities,
+    geo,
+    list_members,
+    merged,
+    substrings,
+    text_times,
+)
 from aggregator.predicates.model import (
     AllOf,
     AnyOf,
@@ -73,6 +81,7 @@ def analyze_where(
     predicates = [*map(analyze_outermost, conditions)]
     terms = in_order(AllOf([*predicates, geo.look_up_boxes(outermost, columns)]).implied())
     terms += equalities.find_hints(outermost, terms, columns)
+    terms += merged.find_hints(outermost, columns)
     # In flat rows, an exact term on a member is about the row's own element.
     is_flat = any(UNNEST in field.types for field in reference.columns)
     is_exact = all(

@@ -4,8 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from alder_common.catalog import members
-from alder_common.sql import integer_widths
-from alder_common.sql.inner_strings import structure_key
+from alder_common.sql.inner_strings import is_about_values, structure_key
 from alder_common.sql.spellings import ANY, NONE, Spellings
 
 StringPath = tuple[str, str]
@@ -72,7 +71,7 @@ class Assumptions:
         return found
 
     def widths(self, collection: str, key: str) -> Spellings | None:
-        """The flags under a key of :mod:`alder_common.sql.integer_widths`; None if unknown."""
+        """The flags under a key about integers or a declared type; None if unknown."""
         found = self._look_up(collection, key)
         return None if found >= ANY else found
 
@@ -82,7 +81,7 @@ class Assumptions:
         found = {
             key: flags
             for key, flags in used.items()
-            if members.is_member(key) or integer_widths.is_key(key)
+            if members.is_member(key) or is_about_values(key)
         }
         for one, path in self.consulted:
             if one == collection:

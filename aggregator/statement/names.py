@@ -19,6 +19,7 @@ from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, declared_tags, sql_
 from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
 from alder_common.catalog.schema import Schema
+from alder_common.sql import declared_types
 from alder_common.sql.integer_widths import LONG
 from alder_common.sql.spellings import Spellings
 
@@ -55,7 +56,8 @@ class Field:
     ``_doc``. ``overflow``: some rows have the value only in the document, not in a column.
     ``others``: further stored types of the path, whose values this field leaves out.
     ``members``: for lists that are read as lists of structs, the name and the member column of each
-    field of the structs (:mod:`alder_common.catalog.members`).
+    field of the structs (:mod:`alder_common.catalog.members`). ``is_as_sent``: a declared column
+    is read without its declared type, as in ``_doc.amount``.
     """
 
     path: str
@@ -64,6 +66,7 @@ class Field:
     overflow: bool = False
     others: tuple[str, ...] = ()
     members: tuple[tuple[str, "Field"], ...] = ()
+    is_as_sent: bool = False
 
     @property
     def sql(self) -> SqlType:
@@ -119,6 +122,7 @@ class Names:
         self.are_open = schema.is_empty
         self.hides_fields = False
         self.followed = schema.followed
+        self.column_types = schema.column_types
         self.respelled = {
             paths.split(one)[0] for one in schema.declared if one not in schema.fields
         }
@@ -183,7 +187,8 @@ class Names:
                 for path in sorted(ranks, key=ranks.__getitem__)
             }
             schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
-            names = Names(replace(schema, followed=self.followed), self._changes, self._derived)
+            schema = replace(schema, followed=self.followed, column_types=self.column_types)
+            names = Names(schema, self._changes, self._derived)
             names._bound = bound
             names.hides_fields = len(fields) < len(self._paths)
             self._restricted[bound] = names
@@ -337,16 +342,26 @@ class Names:
         if name == STORED_AS and len(parts) == 3:
             _, tag, path = parts
             tags = self._schema.fields.get(path, frozenset())
-            others = tuple(sorted(tags - {tag}))
-            return Field(path, sql_type([tag]), (tag,), others=others) if tag in tags else None
+            return self._as_sent(stored_column(path, tag, tags)) if tag in tags else None
         if name not in SYSTEM_TYPES:
             return None
         if len(parts) == 1:
             return Field(name, SYSTEM_TYPES[name])
         if name == "_doc":
             known = None if parts[1] in paths.RECORD_FIELDS else self._known(parts[1:])
-            return known or Field(paths.join(list(parts[1:])), "JSON")
+            return self._as_sent(known or Field(paths.join(list(parts[1:])), "JSON"))
         return None
+
+    def _as_sent(self, entry: Field) -> Field:
+        return replace(entry, is_as_sent=True) if entry.path in self.column_types else entry
+
+    def conversion(self, entry: Field) -> SqlType:
+        """The type to convert a field's values to; unknown unless a declaration demands it."""
+        if entry.is_as_sent or not (declared := self.column_types.get(entry.path)):
+            return sql_types.UNKNOWN
+        members, tags = self.members(entry)
+        is_in_documents = members or (self.overflow and not tags)
+        return declared_types.target_of(declared, tags | {"json"} if is_in_documents else tags)
 
     def _known(self, parts: Sequence[str]) -> Field | None:
         key = self._root
@@ -406,6 +421,11 @@ class Names:
             # As mixed values, NaN and the infinities would count as NULL.
             return Field(path, "DOUBLE", tuple(sorted(key.types)))
         return Field(path, sql_type(key.types), tuple(sorted(key.types)), overflow)
+
+
+def stored_column(path: str, tag: str, tags: Iterable[str]) -> Field:
+    """The column with the type ``tag`` of a field that has the stored types ``tags``."""
+    return Field(path, sql_type([tag]), (tag,), others=tuple(sorted({*tags} - {tag})))
 
 
 def path_of(keys: Sequence[str]) -> str:

@@ -24,7 +24,13 @@ from alder_common.syntax.nodes import ColumnRef, Expression
 
 WARNINGS_MAX: Final = 10
 ONLY_DOTTED_KEY: Final = "a quoted name with a dot leaves out the nested fields of that name"
-"""The start of the only warning that does not stop a write, since such a name may be meant."""
+MISFITS: Final = "some values don't fit the declared type"
+NUMBERS_AND_TIMES: Final = "a field has both numbers and times"
+HARMLESS_WARNINGS: Final = ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
+"""The starts of the warnings that don't stop a write.
+
+A quoted name may be meant, and an odd value must affect only its own row.
+"""
 EMPTY_STRUCT: Final = f"STRUCT({ROW_COLUMN} BOOLEAN)"
 """The type of a list's elements while none of their members is read."""
 CLOCK_COLUMNS: Final = frozenset(
@@ -169,7 +175,7 @@ class Bindings:
             read.update(one.columns.values(), one.members.values())
         found = [text for text, names in self._warnings.items() if names & read]
         shadowed = self.ambiguities.found.get(Ambiguity.SHADOWED)
-        found.sort(key=lambda text: text.startswith(ONLY_DOTTED_KEY))
+        found.sort(key=lambda text: text.startswith(HARMLESS_WARNINGS))
         every = filter(None, [shadowed, *self.ambiguities.outer, *found])
         return tuple(dict.fromkeys(every))[:WARNINGS_MAX]
 

@@ -10,9 +10,10 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.statement import instants
+from aggregator.statement.scope import NUMBERS_AND_TIMES
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, nested, time_zones, types, wide_numbers
-from aggregator.values.context import Context
+from aggregator.values import coercions, exact_numbers, nested, time_zones, types, wide_numbers
+from aggregator.values.context import UNNAMED, Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
@@ -29,7 +30,6 @@ _CARRIERS: Final = re.compile(
     r"|array_length|remap_struct|replace_type|typeof|flatten|repeat|list_select|list_where"
 )
 """Functions that pass dynamic values on, or whose purpose is to look at their representation."""
-_KEEP_INTEGERS: Final = frozenset({"+", "-", "*", "%", "//", "@", "sum", "product", "sign"})
 _NEED_ALL_DIGITS: Final = frozenset(
     {"+", "-", "%", "//", "@", "abs", "round", "floor", "ceil", "trunc"}
 )
@@ -111,6 +111,14 @@ def _chosen(
 ) -> Value:
     parameters = (None,) * len(call.arguments) if choice is None else choice.parameters
     is_coerced = any(map(coercions.is_flexible, call.arguments))
+    call = call.having(
+        *(
+            coercions.without_objects(context, value)
+            if parameter and parameter.kind in {Kind.NUMBER, Kind.TIME}
+            else value
+            for value, parameter in zip(call.arguments, parameters, strict=True)
+        )
+    )
     made = []
     for value, parameter in zip(call.arguments, parameters, strict=True):
         passed = value if parameter is None else _pass_argument(context, call, value, parameter)
@@ -123,18 +131,35 @@ def _chosen(
         if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
             raise refusal(call)
         made.append(passed)
-    if call.name in _NEED_ALL_DIGITS or (call.distinct and call.name in {"sum", "avg"}):
-        pairs = zip(call.arguments, made, strict=True)
-        wide_numbers.warn_of_rounding(
-            context, [one for one, own in pairs if own.kind is Kind.NUMBER]
-        )
     node = call.build(made)
     result = result or (choice.result if choice else None)
     if result is None:
         result = context.engine_type(node).made_from(one.type for one in made)
-    if call.name in _KEEP_INTEGERS and result.kind is Kind.NUMBER:
-        result = replace(result, coerced=any(one.type.coerced for one in made))
-    return Value(node, result)
+    if result.kind is Kind.TIME and call.name != "timezone":
+        result = replace(result, is_instant=any(one.type.is_instant for one in made))
+    return _keep_exact(context, call, made, Value(node, result))
+
+
+def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Value) -> Value:
+    """The result with its exact forms, given the coerced arguments. Warns where it has none."""
+    pairs = zip(call.arguments, made, strict=True)
+    numbers = [one for one, own in pairs if own.kind is Kind.NUMBER]
+    is_arithmetic = call.name in exact_numbers.ARITHMETIC and result.kind is Kind.NUMBER
+    is_division, exact = call.name == "//", None
+    if is_arithmetic and coercions.can_repeat(result.node):
+        exact = exact_numbers.of_arithmetic(context, call.name, made, call.build)
+    elif is_arithmetic and any(map(exact_numbers.of_value, made)):
+        result = exact_numbers.of_unrepeatable(context, result, made, is_division)
+    if exact and any(wide_numbers.has_wide_forms(context, one) for one in numbers):
+        exact = replace(exact, is_wide=True)
+    is_sensitive = call.name in _NEED_ALL_DIGITS or (call.distinct and call.name in {"sum", "avg"})
+    if is_sensitive and not (exact and exact.is_wide):
+        wide_numbers.warn_of_rounding(context, numbers)
+    if exact is None:
+        return result
+    if exact.is_complete and not (is_division or any(one.type.sql.is_float for one in made)):
+        return replace(result, exact=exact)
+    return exact_numbers.settled(context, result, exact, is_division)
 
 
 def _takes_nanoseconds(call: Call) -> bool:
@@ -196,12 +221,17 @@ def _number_or_time(
         return _chosen(context, call, choices[0], None, False)
     if any(not numbers for _, numbers in contents):
         return _chosen(context, call, choices[1], None, False)
-    if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
-        # One odd event must not break a query over a column of numbers.
-        return _chosen(context, call, choices[0], None, False)
     as_number, as_time = (_chosen(context, call, one, None, False) for one in choices)
     if as_number.kind is as_time.kind:
         return Value(tree.first_of([as_number.node, as_time.node]), as_number.type)
+    if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
+        # One odd event must not break a query over a column of numbers.
+        name = context.label(unclear[0]) or UNNAMED
+        context.warn(
+            f"{NUMBERS_AND_TIMES}, so {call.name} reads only the numbers of {name}; for its times, "
+            f"write TRY_CAST({name} AS TIMESTAMP) or declare the column's type"
+        )
+        return as_number
     marks = [
         Value(fill_template(_ONE_IF_TIME, coercions.text(one)), types.NUMBER)
         if one in unclear

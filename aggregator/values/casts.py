@@ -1,7 +1,8 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
 from aggregator.statement import templates
-from aggregator.values import coercions, nested, time_zones, types
+from aggregator.statement.merged_columns import merge_columns
+from aggregator.values import coercions, exact_numbers, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
@@ -22,10 +23,14 @@ def type_of(context: Context, written: TypeName) -> Type:
 
 def cast(context: Context, value: Value, target: Type, attempt: bool) -> Expression:
     """``CAST(value AS target)``, or TRY_CAST if ``attempt`` is true. ``target.sql`` must be set."""
+    if target.kind is Kind.NUMBER:
+        value = coercions.days_of(value)
+    if value.kind is Kind.NUMBER and target.sql == sql_types.JSON:
+        return coercions.json(value)
     if value.literal is not None or target.is_dynamic:
         return templates.cast(value.node, target.sql, attempt)
     is_scalar = target.element is None and not target.fields()
-    if value.parts and (target.kind is Kind.NUMBER or (value.kind is Kind.MIXED and is_scalar)):
+    if value.parts and is_scalar:
         parts = [
             Value(one, types.named_type(sql).with_origins(value.type.origins))
             for sql, one in value.parts.items()
@@ -34,7 +39,10 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
             parts = [
                 time_zones.castable(context, time_zones.from_utc(one), target) for one in parts
             ]
-        return tree.first_of([cast(context, one, target, attempt) for one in parts])
+        each = [cast(context, one, target, attempt) for one in parts]
+        return merge_columns(each, target.sql) if target.kind is Kind.TEXT else tree.first_of(each)
+    if coercions.has_hidden_forms(value) and not target.sql.is_float:
+        return exact_numbers.per_form(value, lambda one: cast(context, one, target, attempt))
     if value.kind is Kind.LIST and value.type.has_dynamic and (inner := target.element):
         value = context.mapped(value, lambda one: Value(cast(context, one, inner, attempt), inner))
     elif value.kind is Kind.STRUCT is target.kind and value.type.has_dynamic:

@@ -14,8 +14,9 @@ from aggregator.functions.allowed import VOLATILE
 from aggregator.statement import instants
 from aggregator.statement.guards import fail_if
 from aggregator.statement.instants import TextTime
+from aggregator.statement.merged_columns import merge_columns
 from aggregator.statement.templates import Template, fill_template
-from aggregator.values import time_zones, types
+from aggregator.values import exact_numbers, time_zones, types
 from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind, Type, named_type, position_of
 from aggregator.values.value import Value
@@ -33,9 +34,6 @@ NUMBER_OF_TEXT: Final = (
     "CASE WHEN isfinite(try_cast(a0 AS DOUBLE)) AND NOT contains(a0, '_') "
     "THEN try_cast(a0 AS DOUBLE) END"
 )
-_INTEGER_OF_TEXT: Final = (
-    "CASE WHEN regexp_full_match(a0, '[+-]?[0-9]+([.]0)?') THEN try_cast(a0 AS HUGEINT) END"
-)
 _WHOLE: Final = "CASE WHEN a0 = trunc(a0) THEN try_cast(a0 AS {}) END"
 WITHOUT_ZEROS: Final = r"regexp_replace(a0::JSON::VARCHAR, '(\.\d*[1-9])0+$|\.0+$', '\1')::JSON"
 _JSON_OF_DECIMALS: Final = (
@@ -47,6 +45,7 @@ _JSON_TEXT: Final = (
     "ELSE a0 ->> '$' END"
 )
 """Objects and lists keep the text that they were sent with; DuckDB would drop its spaces."""
+IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
 _JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
 _JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
 
@@ -65,6 +64,23 @@ def null(sql_type: str) -> Expression:
 def is_flexible(value: Value) -> bool:
     """True for the values that are coerced: dynamic values, and strings other than literals."""
     return value.type.is_dynamic or (value.kind is Kind.TEXT and value.literal is None)
+
+
+def has_hidden_forms(value: Value) -> bool:
+    """True for a number whose type does not show which of its values are integers or decimals."""
+    return value.kind is Kind.NUMBER and bool(value.exact or value.type.has_integers)
+
+
+def without_objects(context: Context, value: Value) -> Value:
+    """For a coercion that no object passes: a field's other values, which columns hold."""
+    if context.guarded_coercions is None and value.subtree and value.subtree.has_members:
+        return value.subtree.others() or value
+    return value
+
+
+def days_of(value: Value) -> Value:
+    """The difference of two dates in strings as a number of days; any other value as it is."""
+    return Value(value.as_days, types.BIGINT) if value.as_days else value
 
 
 def narrow_type(value: Value) -> Value:
@@ -115,6 +131,12 @@ def sent_string(value: Value) -> Value | None:
     return Value(tree.first_of(found), string) if found else None
 
 
+def sent_number(value: Value) -> Value:
+    """A mixed value, as JSON, where it was sent as a number."""
+    known = replace(types.WIDE_NUMBERS, decimals=value.type.decimals)
+    return Value(fill_template(f"CASE WHEN {IS_JSON_NUMBER} THEN a0 END", json(value)), known)
+
+
 def sent_rest(value: Value) -> Expression | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
     if interval := value.parts.get(sql_types.INTERVAL):
@@ -142,6 +164,8 @@ def json(value: Value) -> Expression:
         return tree.first_of(nodes)
     if value.type.decimals:
         return fill_template(_JSON_OF_DECIMALS, value.node)
+    if has_hidden_forms(value):
+        return exact_numbers.per_form(value, json)
     return tree.cast(value.node, "JSON") if value.type.is_dynamic else _to_json(value.node)
 
 
@@ -162,7 +186,9 @@ def text(value: Value) -> Expression:
         return text(narrow_type(value))
     if value.parts:
         parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
-        return tree.first_of([text(one) for one in parts])
+        return merge_columns([text(one) for one in parts], sql_types.VARCHAR)
+    if has_hidden_forms(value):
+        return exact_numbers.per_form(value, text)
     if value.kind is Kind.MIXED and not value.type.explicit:
         return fill_template(_JSON_TEXT, json(value))
     return tree.cast(value.node, "VARCHAR")
@@ -191,7 +217,7 @@ def _parse_parts(
         return fill_template(template(origins), string)
     found = [tree.cast(one, sql_type) for one in parts_of(value, kind).values()]
     found += [fill_template(template(origins), one) for one in parts_of(value, Kind.TEXT).values()]
-    return tree.first_of(found or [null(sql_type)])
+    return merge_columns(found or [null(sql_type)], sql_type)
 
 
 def number(value: Value) -> Expression:
@@ -199,21 +225,16 @@ def number(value: Value) -> Expression:
     return _parse_parts(value, Kind.NUMBER, "DOUBLE", lambda _: NUMBER_OF_TEXT)
 
 
-def exact_integer(value: Value) -> Expression:
-    """The value as a HUGEINT, if it is an integer. Large integers lose no digits."""
-    return fill_template(_INTEGER_OF_TEXT, text(value))
-
-
 def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
     """The value as an integer of this type, if it is a whole number."""
-    if not (is_flexible(value) or value.type.coerced):
+    exact = exact_numbers.of_value(value, reads_text=True)
+    if not (is_flexible(value) or exact):
         return value.node
     if value.type.scalar == sql_types.BIGINT:
         return tree.cast(narrow_type(value).node, sql_type, attempt=True)
+    forms = [one.node for one in (exact.read() if exact else ()) if one.type.sql.is_integer]
     whole = fill_template(_WHOLE.format(sql_type), number(value))
-    if value.type.coerced:
-        return whole
-    return tree.first_of([tree.cast(exact_integer(value), sql_type, attempt=True), whole])
+    return tree.first_of([*(tree.cast(one, sql_type, attempt=True) for one in forms), whole])
 
 
 def time(context: Context, value: Value, exact: bool = False) -> Value:
@@ -246,10 +267,10 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
         # This lets the planner derive a range of strings from a range of times.
         node = TextTime(node.sql, node.arguments)
     if not is_zoned:
-        return _guard(context, value, Value(node, known))
+        return guard(context, value, Value(node, known))
     is_finite = not (exact or parts_of(value, Kind.TIME))
     zoned = Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
-    return _guard(context, value, zoned)
+    return guard(context, value, zoned)
 
 
 def boolean(value: Value) -> Expression:
@@ -265,10 +286,10 @@ def as_list(context: Context, value: Value) -> Value:
         return value
     listed = types.list_of(value.type.extracted)
     node = tree.cast(json(value), "JSON[]", attempt=True)
-    return _guard(context, value, Value(node, listed, elements=value.elements))
+    return guard(context, value, Value(node, listed, elements=value.elements))
 
 
-def _guard(context: Context, value: Value, coerced: Value) -> Value:
+def guard(context: Context, value: Value, coerced: Value) -> Value:
     """In a new value of an UPDATE, makes a coercion fail where it would turn a value into NULL."""
     if context.guarded_coercions is None:
         return coerced
@@ -316,7 +337,7 @@ def to(context: Context, value: Value, target: Type) -> Value:
         return context.mapped(listed, lambda one: to(context, one, element))
     if target.sql.is_integer:
         node = integer(value, target.sql)
-        return value if node is value.node else _guard(context, value, Value(node, target))
+        return value if node is value.node else guard(context, value, Value(node, target))
     if target.kind is Kind.TEXT and value.kind not in {Kind.TEXT, Kind.NULL}:
         return Value(text(value), types.TEXT)
     if target.kind is Kind.INTERVAL and value.as_interval is not None:
@@ -327,11 +348,11 @@ def to(context: Context, value: Value, target: Type) -> Value:
         case Kind.NUMBER if value.type.wide and value.type.scalar:
             return narrow_type(value)
         case Kind.NUMBER:
-            coerced = sql_types.DOUBLE not in value.parts or value.type.schema is not None
-            known = Type(Kind.NUMBER, sql_types.DOUBLE, coerced=coerced)
-            return _guard(context, value, Value(number(value), known))
+            exact = exact_numbers.of_value(value, reads_text=True)
+            known = replace(types.DOUBLE, has_integers=bool(exact and not exact.has_decimals))
+            return replace(guard(context, value, Value(number(value), known)), exact=exact)
         case Kind.TIME:
             return time(context, value, exact=target.sql.has_nanoseconds)
         case Kind.BOOLEAN if value.type.is_dynamic:
-            return _guard(context, value, Value(boolean(value), target))
+            return guard(context, value, Value(boolean(value), target))
     return value

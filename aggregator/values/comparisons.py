@@ -23,7 +23,7 @@ from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import And, Between, Expression, Operator
+from alder_common.syntax.nodes import And, Between, Case, Expression, Operator, When
 
 EQUAL: Final = "="
 AT_LEAST: Final = ">="
@@ -37,9 +37,9 @@ _EQUAL_JSON: Final = (
     f"CASE WHEN {ordering.IS_JSON_FLOAT} THEN "
     f"{ordering.EQUAL_DOUBLE.replace('a0', 'CAST(a0 AS DOUBLE)')} ELSE a0 ->> '$' END"
 )
-_IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
-_JSON_NUMBER: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN a0 END"
-_JSON_DOUBLE: Final = f"CASE WHEN {_IS_JSON_NUMBER} THEN try_cast(a0 ->> '$' AS DOUBLE) END"
+_JSON_DOUBLE: Final = (
+    f"CASE WHEN {coercions.IS_JSON_NUMBER} THEN try_cast(a0 ->> '$' AS DOUBLE) END"
+)
 _USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
 
 
@@ -67,6 +67,8 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
+    if Kind.NUMBER in (left.kind, right.kind):
+        left, right = map(coercions.days_of, (left, right))
     if left.is_string_literal:
         return compare_values(context, _MIRRORED.get(operator, operator), right, left)
     if operator not in _NULL_SAFE and (others := _without_objects(left, [right], operator)):
@@ -88,8 +90,9 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         return tree.comparison(operator, equal, tree.TRUE)
     if right.literal is not None:
         return _with_literal(context, operator, left, right.literal)
-    if left.kind is right.kind is Kind.MIXED and not is_equality(operator):
-        return _both_mixed(context, operator, left, right)
+    kinds = {left.kind, right.kind}
+    if Kind.MIXED in kinds <= {Kind.MIXED, Kind.TEXT} and not is_equality(operator):
+        return _order_mixed(context, operator, left, right)
     return by_keys(context, operator, left, right, as_one=False)
 
 
@@ -303,27 +306,38 @@ def _equal_text(value: Value) -> Expression:
     return ordering.number_text(value.type.sql, value.node) or coercions.text(value)
 
 
-def _both_mixed(context: Context, operator: str, left: Value, right: Value) -> Expression:
-    """Orders numbers with numbers, lists and objects by their elements, and the rest as strings."""
+def _order_mixed(context: Context, operator: str, left: Value, right: Value) -> Expression:
+    """Orders as numbers if either value is one, lists and objects by elements, else as strings."""
     if target := wide_numbers.comparison_type(context, left.type, right.type):
-        found = [wide_numbers.compare_keys(context, operator, left, right, target)]
+        numbers = wide_numbers.compare_keys(context, operator, left, right, target)
     else:
-        found = [tree.comparison(operator, *map(coercions.number, (left, right)))]
+        numbers = tree.comparison(operator, *map(coercions.number, (left, right)))
     if left.type.numeric or right.type.numeric:
-        return found[0]
-    rests = [coercions.sent_rest(one) for one in (left, right)]
+        return numbers
+    # In lists, strings that parse as numbers are ordered as numbers.
+    has_member = any(one.type.schema and one.type.schema.is_member for one in (left, right))
+    found = [numbers] * (has_member and left.kind is right.kind)
+    rests = [one.kind is Kind.MIXED and coercions.sent_rest(one) for one in (left, right)]
     if all(rests):
-        keys = (
-            ordering.rest_key(one, rest)
-            for one, rest in zip((left, right), rests, strict=True)
-            if rest
-        )
+        pairs = zip((left, right), rests, strict=True)
+        keys = (ordering.rest_key(one, rest) for one, rest in pairs if rest)
         found.append(tree.comparison(operator, *keys))
     strings = [
         Value(coercions.text(one), replace(types.TEXT, origins=one.type.origins))
         for one in (left, right)
     ]
-    return tree.first_of([*found, by_keys(context, operator, strings[0], strings[1])])
+    others = tree.first_of([*found, by_keys(context, operator, strings[0], strings[1])])
+    tests = [test for one in (left, right) for test in _number_tests(one)]
+    return Case((When(tree.disjunction(tests), numbers),), others) if tests else others
+
+
+def _number_tests(value: Value) -> list[Expression]:
+    """Conditions of which one holds where a value was sent as a number."""
+    if value.kind is not Kind.MIXED:
+        return []
+    sent = coercions.parts_of(value, Kind.NUMBER).values()
+    nodes = sent if value.parts else [coercions.sent_number(value).node]
+    return [tree.operation("IS NOT NULL", one) for one in nodes]
 
 
 def _among_literals(
@@ -352,8 +366,7 @@ def _among_literals(
 
 def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     """The template for the value's time key; "" if its bytes can be compared with these times."""
-    is_text_column = value.type.text_origins and not value.type.origins
-    if value.kind not in {Kind.TEXT, Kind.MIXED} or is_text_column:
+    if value.kind not in {Kind.TEXT, Kind.MIXED} or value.type.is_text_column:
         return ""
     origins = value.type.string_origins
     spellings = context.spellings(origins)
@@ -434,7 +447,7 @@ def _sent_numbers(value: Value, literals: Sequence[Value]) -> list[Value]:
         return [Value(node, types.named_type(sql)) for sql, node in parts]
     if all(wide_numbers.is_small(one.node) for one in literals):
         return [Value(fill_template(_JSON_DOUBLE, coercions.json(value)), types.DOUBLE)]
-    return [Value(fill_template(_JSON_NUMBER, coercions.json(value)), types.WIDE_NUMBERS)]
+    return [coercions.sent_number(value)]
 
 
 def _number(text: str) -> Value:

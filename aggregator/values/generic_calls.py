@@ -14,6 +14,9 @@ from aggregator.statement import instants
 from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
+    dates,
+    exact_numbers,
+    extremes,
     nested,
     nested_calls,
     ordering,
@@ -45,6 +48,11 @@ _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
 _BETWEEN: Final = (
     "CASE WHEN a3 IS NULL AND a1 <> a2 THEN strftime(a2, '%Y-%m-%dT%H:%M:%S.%fZ') ELSE a0 END"
 )
+_PICKS: Final = frozenset(
+    {"any_value", "first", "last", "first_value", "last_value", "nth_value", "lag", "lead", "mode"}
+    | {"min", "max", "arg_min", "arg_max", "quantile_disc", "greatest", "least"}
+)
+"""Functions that return one of the values that they get."""
 _KEY_COUNTS: Final = frozenset({"count", "approx_count_distinct", "entropy", "hash"})
 
 
@@ -57,7 +65,17 @@ def canonical_name(name: str) -> str:
 def coerce_call(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
     rule, arguments_min = _RULES.get(call.name, (time_calls.coerce_call, 0))
-    return (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
+    result = (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
+    if call.name not in _PICKS or not result.type.has_integers or result.exact:
+        return result
+    if call.distinct or not coercions.can_repeat(result.node):
+        return result
+    values = call.arguments if call.name in {"greatest", "least"} else call.arguments[:1]
+
+    def pick(forms: Sequence[Value]) -> Expression:
+        return rule(context, call.having(*forms)).node
+
+    return replace(result, exact=exact_numbers.of_pick(context, result, values, pick))
 
 
 def _first(context: Context, call: Call) -> Value:
@@ -127,7 +145,7 @@ def _extreme(context: Context, call: Call) -> Value:
         found = finish_call(context, call.having(key), types.list_of(key.type))
         return context.mapped(found, unpack)
     if value.kind is Kind.MIXED:
-        return ordering.extreme(
+        return extremes.extreme(
             context, value, lambda one: Value(call.build([one]), one.type), call.name == "max"
         )
     key, unpack = ordering.pack_sort_key(context, value)
@@ -156,6 +174,8 @@ def _quantile(context: Context, call: Call) -> Value:
         value = wide_numbers.as_numbers(context, value)
     else:
         value = _number_if_mixed(context, value)
+    if call.name == "median" and value.kind is Kind.NUMBER:
+        value = _interpolable(value)
     key, unpack = ordering.pack_sort_key(context, value)
     node = call.build([key, *call.arguments[1:]])
     if _has_no_schema(call.arguments[0]):
@@ -169,6 +189,21 @@ def _quantile(context: Context, call: Call) -> Value:
     if call.name == "median" and value.kind is Kind.TEXT:
         return _median_time(context, call, found)
     return found
+
+
+def _interpolable(value: Value) -> Value:
+    """A number in a type whose median may have a fraction. That of a decimal is rounded."""
+    if sql_types.BIGINT in value.parts and value.type.sql.is_decimal:
+        return Value(tree.cast(value.node, sql_types.HUGEINT), types.HUGEINT)
+    return Value(value.node, replace(value.type, has_integers=False))
+
+
+@_RULES.register("quantile_cont")
+def _interpolates_quantile(context: Context, call: Call) -> Value:
+    value = call.arguments[0]
+    return by_signature(
+        context, call.having(_interpolable(value)) if value.kind is Kind.NUMBER else call
+    )
 
 
 def _median_time(context: Context, call: Call, lower: Value) -> Value:
@@ -215,7 +250,8 @@ def _unless_only_strings(call: Call, result: Expression, any_value: Expression) 
 @_RULES.register("sum")
 def _sums(context: Context, call: Call) -> Value:
     """As in DuckDB, the sum of booleans counts those that are true."""
-    value = call.arguments[0]
+    value = coercions.without_objects(context, call.arguments[0])
+    call = call.having(value)
     if value.kind is Kind.INTERVAL and not call.distinct:
         parts = (Value(fill_template(one, value.node), types.BIGINT) for one in _INTERVAL_PARTS)
         return Value(fill_template(_INTERVAL, *(call.build([one]) for one in parts)), value.type)
@@ -225,9 +261,10 @@ def _sums(context: Context, call: Call) -> Value:
     number = coercions.to(context, value, types.NUMBER)
     json = value.parts.get(sql_types.JSON) or coercions.json(value)
     truth = fill_template("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
-    return by_signature(
-        context, call.having(Value(tree.first_of([number.node, truth]), number.type))
-    )
+    counted = Value(tree.first_of([number.node, truth]), number.type, exact=number.exact)
+    if counted.exact and wide_numbers.has_wide_forms(context, value):
+        counted = replace(counted, exact=replace(counted.exact, is_wide=True))
+    return by_signature(context, call.having(counted))
 
 
 @_RULES.register("geomean geometric_mean wavg weighted_avg")
@@ -288,7 +325,7 @@ def _keeping_origins(context: Context, value: Value, target: Type) -> Value:
 
 
 def _print_value(context: Context, value: Value) -> Value:
-    is_mixed = value.type.is_dynamic or value.parts
+    is_mixed = value.type.is_dynamic or value.parts or coercions.has_hidden_forms(value)
     return coercions.to(context, value, types.TEXT) if is_mixed else value
 
 
@@ -325,24 +362,33 @@ def _concatenates(context: Context, call: Call) -> Value:
         nodes, common = nested.unify_values(context, lists)
         return Value(call.build([Value(one, common) for one in nodes]), common)
     if call.name == "+":
-        return by_signature(context, call)
+        return dates.add_or_subtract(context, call)
     is_text = call.name == "concat" or any(one.kind is not Kind.OTHER for one in values)
     printed = [_print_value(context, one) for one in call.arguments]
     return finish_call(context, call.having(*printed), types.TEXT if is_text else None)
 
 
-@_RULES.register("//", 2)
-def _divides(context: Context, call: Call) -> Value:
-    """Coerced numbers are DOUBLE, but those that were sent as integers divide as integers."""
-    found = by_signature(context, call)
-    if not found.type.coerced:
+_RULES.register("-")(dates.add_or_subtract)
+
+
+@_RULES.register("hex bin")
+def _writes_digits(context: Context, call: Call) -> Value:
+    """These write the digits of an integer, but the bytes of a string."""
+    found, value = by_signature(context, call), call.arguments[0]
+    if value.kind is not Kind.MIXED:
         return found
-    numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
-    if not all(one.type.coerced or context.sql_type(one).is_integer for one in numbers):
-        return found
-    context.measure(found.node)
-    whole = "CASE WHEN a0 = trunc(a0) AND a1 = trunc(a1) THEN trunc(a0 // a1) ELSE a0 // a1 END"
-    return Value(fill_template(whole, *(one.node for one in numbers)), found.type)
+    integer = coercions.integer(coercions.sent_number(value))
+    return replace(
+        found, node=tree.first_of([call.build([Value(integer, types.BIGINT)]), found.node])
+    )
+
+
+@_RULES.register("to_json")
+def _to_json(context: Context, call: Call) -> Value:
+    found, value = by_signature(context, call), call.arguments[0]
+    return (
+        replace(found, node=coercions.json(value)) if coercions.has_hidden_forms(value) else found
+    )
 
 
 @_RULES.register("list_aggregate", 2)

@@ -11,7 +11,14 @@ from typing import Final
 
 from aggregator.statement import templates
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, number_columns, time_zones, types, wide_numbers
+from aggregator.values import (
+    coercions,
+    exact_numbers,
+    number_columns,
+    time_zones,
+    types,
+    wide_numbers,
+)
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type, position_of
 from aggregator.values.value import Elements, Value
@@ -279,11 +286,18 @@ def one_of(
     """The result of CASE or COALESCE, which ``build`` makes from values of one type."""
     nodes, common = unify_values(context, values)
     node = build(nodes)
-    if not (common.scalar and coercions.can_repeat(node)):
+    exact = None
+    if common.kind in {Kind.NUMBER, Kind.MIXED}:
+        exact = exact_numbers.of_choice(context, values, lambda own: build([o.node for o in own]))
+    if not (common.scalar or exact) or not coercions.can_repeat(node):
         return Value(node, common)
+    if exact and any(wide_numbers.has_wide_forms(context, one) for one in values):
+        exact = replace(exact, is_wide=True)
+    if not common.scalar:
+        return Value(node, common, exact=exact)
     typed = build([tree.cast(coercions.narrow_type(one).node, common.scalar) for one in values])
     context.measure(typed)
-    return Value(node, common, typed=typed)
+    return Value(node, common, typed=typed, exact=exact)
 
 
 def size_numbers(context: Context, value: Value) -> Value:

@@ -16,7 +16,6 @@ from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder.catalog.sql_types import SqlType
-from alder_common.catalog.members import LIST, OBJECT
 from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Order
@@ -51,7 +50,7 @@ _CANONICAL_DECIMAL: Final = (
     f"ELSE {_CANONICAL_JSON} END"
 )
 """Keeps the digits of a fraction, which need not be those of a DOUBLE."""
-_TO_VARIANT: Final = (
+TO_VARIANT: Final = (
     f"CASE WHEN json_type(a0) = 'DOUBLE' AND NOT ({IS_JSON_FLOAT}) "
     "THEN a0::VARCHAR::BIGNUM::VARIANT ELSE a0::VARIANT END"
 )
@@ -207,39 +206,6 @@ def pack_sort_key(
     return Value(tree.when(_is_present(value), pair), types.OTHER), unpack
 
 
-def extreme(
-    context: Context, value: Value, aggregate: Callable[[Value], Value], greatest: bool
-) -> Value:
-    """The least or greatest of mixed values: a number if any, else a string, else another value.
-
-    ``aggregate`` applies ``max`` to an expression if ``greatest`` is true, else ``min``.
-    """
-    if not value.type.ordered.is_dynamic:
-        key, unpack = pack_sort_key(context, coercions.narrow_type(value))
-        return coercions.from_typed(
-            unpack(aggregate(key)).node, replace(value.type, sql=sql_types.VARIANT)
-        )
-    found = [wide_numbers.extreme(context, value, aggregate, greatest)]
-    if string := coercions.sent_string(value):
-        key, unpack = pack_sort_key(context, string)
-        found.append(unpack(aggregate(key)).node)
-    if rest := coercions.sent_rest(value):
-        key_and_text = "CASE WHEN a1 IS NOT NULL THEN row(a0, a1::VARCHAR) END"
-        pair = fill_template(key_and_text, rest_key(value, rest), rest)
-        found.append(fill_template("a0[2]::JSON", aggregate(Value(pair, types.OTHER)).node))
-    return Value(tree.first_of([tree.cast(one, "VARIANT") for one in found]), _variant(value))
-
-
-def _variant(value: Value) -> types.Type:
-    """The type of the least or greatest value. A string may have become a number."""
-    if value.type.tags and value.type.tags <= {OBJECT, LIST}:
-        return replace(value.type, sql=sql_types.VARIANT)
-    known = value.type
-    return replace(
-        types.VARIANT, origins=known.origins, numeric=known.numeric, decimals=known.decimals
-    )
-
-
 def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     """The value in a form that is the same for equal values: 12 and 12.0, but not '12'.
 
@@ -249,7 +215,7 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
         if keep_type and value.type.sql == sql_types.VARIANT and not value.type.decimals:
-            return Value(fill_template(_TO_VARIANT, node), value.type)
+            return Value(fill_template(TO_VARIANT, node), value.type)
         return Value(node, replace(value.type, sql=sql_types.JSON), typed=value.typed)
     if value.kind is Kind.LIST and value.type.has_dynamic:
         return context.mapped(value, lambda one: group_key(context, one, True))
@@ -257,7 +223,9 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
         members = nested.members(context, value).items()
         keys = {name: group_key(context, one, True) for name, one in members}
         value = coercions.pack_struct(keys, value)
-    is_whole = not (value.parts or value.member or value.as_interval)
+    is_whole = not (
+        value.parts or value.member or value.as_interval or value.as_days or value.exact
+    )
     return value if is_whole else Value(value.node, value.type)
 
 

@@ -29,6 +29,8 @@ def coerce_call(context: Context, call: Call) -> Value:
             # A time in a string is an instant, so AT TIME ZONE gives the local time there.
             time = coercions.time(context, value)
             call = call.having(zone, time if context.zone else time_zones.as_timestamptz(time))
+        case "timezone", [zone, value] if value.type.is_instant and not context.zone:
+            call = call.having(zone, time_zones.as_timestamptz(value))
         case "strftime", [pattern, time] if context.zone and _has_format_first(pattern, time):
             # In this order, DuckDB 2.0 ignores the zone.
             call = call.having(time, pattern)
@@ -54,6 +56,8 @@ def _has_format_first(first: Value, second: Value) -> bool:
 def _has_known_times(context: Context, value: Value) -> bool:
     if not coercions.is_flexible(value):
         return False
+    if coercions.parts_of(value, Kind.TIME):
+        return True
     spellings = context.spellings(value.type.origins)
     return text_times.has_times(spellings) and spellings != text_times.ANY
 

@@ -180,7 +180,7 @@ def has_instants(context: Context, value: Value) -> bool:
 
 def literals_for(context: Context, value: Value, texts: Sequence[str]) -> Sequence[str]:
     """The literals to compare a string or mixed value with: local times are rewritten in UTC."""
-    if not context.zone or value.kind not in {Kind.TEXT, Kind.MIXED}:
+    if not context.zone or value.kind not in {Kind.TEXT, Kind.MIXED} or value.type.is_text_column:
         return texts
     times = [one for one in texts if text_times.key_of(one)]
     if not times:

@@ -62,11 +62,10 @@ class Type:
     or union also has fields, for the types that it contains.
 
     ``origins``: strings with an origin are times if they parse as times. Strings that a function
-    computed have no origin, and are plain text. ``coerced``: a DOUBLE that stands for values that
-    may have been sent as integers. ``made``: JSON that the statement made with a cast or a JSON
-    function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a subscript,
-    whose text and equality are also those of the JSON text. ``members``: the number of types
-    inside a struct.
+    computed have no origin, and are plain text. ``made``: JSON that the statement made with a cast
+    or a JSON function, whose subscripts are DuckDB's. ``explicit``: such JSON from ``->`` or a
+    subscript, whose text and equality are also those of the JSON text. ``members``: the number of
+    types inside a struct.
 
     ``integers``: the keys under which leaves report on all integers among the values; None if there
     are others, and empty if all are below 2^53 anyway. ``numeric``: mixed values that are all
@@ -76,6 +75,9 @@ class Type:
     known about them and their members. ``scalar``: the SQL type that all of them have, if any.
     ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
     were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
+
+    ``has_integers``: a DOUBLE that stands for values of which some were sent as integers.
+    ``is_instant``: timestamps in UTC that come from a column declared with a time zone.
 
     ``column``: the column of a database table whose own rules compare these values.
     ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
@@ -87,7 +89,8 @@ class Type:
     element: "Type | None" = None
     fields: Callable[[], Mapping[str, "Type"]] = _no_fields
     origins: frozenset[Origin] = frozenset()
-    coerced: bool = False
+    has_integers: bool = False
+    is_instant: bool = False
     made: bool = False
     explicit: bool = False
     members: int = 0
@@ -146,6 +149,11 @@ class Type:
         """True if the values, or values inside them, are strings with the rules of a column."""
         is_own = self.column is not None and self.kind is Kind.TEXT
         return is_own or any(one.has_column for one in self._inner())
+
+    @property
+    def is_text_column(self) -> bool:
+        """True if the strings compare as text, even with a literal that is a time."""
+        return bool(self.text_origins and not self.origins)
 
     @property
     def string_origins(self) -> frozenset[Origin]:
@@ -261,6 +269,7 @@ NULL: Final = Type(Kind.NULL)
 NUMBER: Final = Type(Kind.NUMBER)
 BIGINT: Final = Type(Kind.NUMBER, sql_types.BIGINT)
 _NARROW_BIGINT: Final = replace(BIGINT, integers=frozenset())
+HUGEINT: Final = Type(Kind.NUMBER, sql_types.HUGEINT)
 DOUBLE: Final = Type(Kind.NUMBER, sql_types.DOUBLE)
 TEXT: Final = Type(Kind.TEXT, sql_types.VARCHAR)
 TIMESTAMP: Final = Type(Kind.TIME, sql_types.TIMESTAMP)
@@ -427,11 +436,15 @@ def common_type(types: Iterable[Type]) -> Type:
         return replace(struct_of(paired_fields(known, common_type)), sql=sql)
     if len(kinds) == 1:
         origins = origins if all(one.origins for one in known) else frozenset()
-        coerced = any(one.coerced for one in known)
         # What is known about the keys and values of one map does not hold for the others.
         first = known[0]._as_stored() if known[0].has_members else known[0]
         first = replace(first, column=next((c.column for c in known if c.column and sql), None))
-        return replace(first, sql=sql, origins=origins, coerced=coerced, integers=_integers(known))
+        first = replace(
+            first,
+            has_integers=any(one.has_integers for one in known),
+            is_instant=any(one.is_instant for one in known),
+        )
+        return replace(first, sql=sql, origins=origins, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.
     others = [one for one in known if one.kind not in {Kind.TEXT, Kind.BOOLEAN}]
     return replace(others[0], sql=sql_types.UNKNOWN).made_from(others) if others else OTHER

@@ -1,7 +1,8 @@
 """A bound expression together with its type."""
 
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cache
 
 from aggregator.statement.placeholders import Placeholder
 from aggregator.values.subtrees import Subtree
@@ -19,8 +20,11 @@ class Value:
     an object or struct without reading the whole; None if it has no such member. ``literal``: the
     text, if the expression is a string literal. ``as_interval``: the difference of two values that
     may be numbers or times is a number, unless its context needs this expression instead.
+    ``as_days``: likewise, an interval between dates in strings as a number of days.
     ``source``: a cheaper value that this one was converted from without loss. ``ratio``: an
-    integer and a positive divisor whose quotient this number is.
+    integer and a positive divisor whose quotient this number is. ``exact``: the forms of a computed
+    number in which integers and decimals keep their types. ``sent``: the value as it was sent, if
+    it has been converted to a declared type that some values don't fit.
 
     The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
     ``elements``: returns the member columns of a list's elements; None if there are none.
@@ -35,12 +39,15 @@ class Value:
     member: "Callable[[str], Value | None] | None" = None
     literal: str | None = None
     as_interval: Expression | None = None
+    as_days: Expression | None = None
     typed: Expression | None = None
     elements: "Callable[[], Elements | None] | None" = None
     present: Expression | None = None
     ratio: "tuple[Value, int] | None" = None
     source: "Value | None" = None
     stored: Subtree | None = None
+    exact: "Exact | None" = None
+    sent: "Value | None" = None
 
     @property
     def subtree(self) -> Subtree | None:
@@ -74,6 +81,7 @@ class Value:
         return Value(
             parts={sql: move(part) for sql, part in self.parts.items()},
             as_interval=self.as_interval and move(self.as_interval),
+            as_days=self.as_days and move(self.as_days),
             node=(node := move(self.node)),
             type=self.type,
             member=inner and member,
@@ -81,7 +89,27 @@ class Value:
             elements=self.elements and elements,
             present=self.present and move(self.present),
             stored=self.subtree and self.subtree.moved(move, node),
+            exact=self.exact and self.exact.moved(move),
         )
+
+
+@dataclass(frozen=True, slots=True)
+class Exact:
+    """The exact forms of a number (:mod:`aggregator.values.exact_numbers`).
+
+    ``read`` returns the value where it is an integer, then where it is an integer or a decimal;
+    either may be missing. ``is_complete``: no floats or strings are among the stored values.
+    ``has_decimals``: stored decimals are. ``is_wide``: so are integers that a DOUBLE would round.
+    """
+
+    read: Callable[[], Sequence[Value]]
+    is_complete: bool = False
+    has_decimals: bool = False
+    is_wide: bool = False
+
+    def moved(self, move: Callable[[Expression], Expression]) -> "Exact":
+        """The same forms in another scope."""
+        return replace(self, read=cache(lambda: [one.moved(move) for one in self.read()]))
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ compared by a *key*: the DOUBLE, then the whole integer if it is *wide*, which i
 magnitude. Leaves report which fields have wide integers, so other fields are compared directly.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from decimal import Decimal
 from typing import Final
@@ -22,7 +22,7 @@ from alder.catalog import sql_types
 from alder.common_errors import over_limit
 from alder_common.catalog.members import ELEMENTS, OTHER
 from alder_common.sql import text_times
-from alder_common.sql.integer_widths import WIDE_MIN
+from alder_common.sql.integer_widths import WIDE_MIN, numbers_path
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Cast, Expression, Or
 
@@ -240,31 +240,6 @@ def key(context: Context, value: Value, target: Type) -> Value:
     return Value(fill_template("a0[1]", context.mapped(listed, packed).node), types.OTHER)
 
 
-def extreme(
-    context: Context, value: Value, aggregate: Callable[[Value], Value], greatest: bool
-) -> Expression:
-    """The least or greatest number among mixed values. ``aggregate`` is ``min`` or ``max``."""
-    target = own_type(context, value.type)
-    if not target:
-        return aggregate(Value(coercions.number(value), types.NUMBER)).node
-    # A column of numbers has the right order, so only its extreme needs a key.
-    keys = [
-        key(context, aggregate(one), target).node
-        if one.kind is Kind.NUMBER
-        else aggregate(key(context, one, target)).node
-        for one in _parts(value)
-    ]
-    return _of_key(tree.function("greatest" if greatest else "least", *keys), target)
-
-
-def _of_key(node: Expression, target: Type) -> Expression:
-    """The number that a key stands for, as a VARIANT."""
-    if target.sql != _DECIMAL_KEY.sql:
-        return fill_template(_OF_KEY, node)
-    is_long = "a0['i'] = 0::BIGNUM AND a0['f'] <> a0['d']::VARCHAR::DECIMAL(38,22)"
-    return fill_template(f"CASE WHEN {is_long} THEN a0['f']::VARIANT ELSE {_OF_KEY} END", node)
-
-
 def compare_keys(
     context: Context, operator: str, left: Value, right: Value, target: Type
 ) -> Expression:
@@ -319,6 +294,15 @@ def is_wide(context: Context, known: Type) -> bool:
     return known.wide or context.has_wide_integers(known) is True
 
 
+def has_wide_forms(context: Context, value: Value) -> bool:
+    """True if some values are known to be wide integers that were sent as numbers."""
+    known = value.type
+    if known.integers:
+        known = known.holding(frozenset(one for one in known.integers if numbers_path(one[1])))
+    is_stored_long = value.type.sql == sql_types.LONG_INTEGER and known.integers is not None
+    return is_stored_long or (value.kind is Kind.MIXED and is_wide(context, known))
+
+
 def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
     """Warns if arithmetic whose last digits matter reads wide integers as DOUBLE."""
     for value in values:
@@ -355,5 +339,6 @@ def convert_exactly(context: Context, value: Value, target: Type) -> Value | Non
 
 def as_numbers(context: Context, value: Value) -> Value:
     """A string or mixed value where it is a number or parses as one, with all its digits."""
-    node = _of_key(key(context, value, _INTEGER_KEY).node, _INTEGER_KEY)
-    return Value(tree.cast(node, "JSON"), types.WIDE_NUMBERS)
+    node = fill_template(_OF_KEY, key(context, value, _INTEGER_KEY).node)
+    sent = [coercions.sent_number(value).node] * (value.kind is Kind.MIXED)
+    return Value(tree.first_of([*sent, tree.cast(node, "JSON")]), types.WIDE_NUMBERS)

@@ -41,7 +41,7 @@ class Schema:
     ``declared`` has the types of the declared columns that have no value yet. Those that
     documents have in another letter case are not among the ``fields``. ``only_declared``: there
     are no other fields, and no row has had even these. ``followed`` has the columns of a database
-    table, by path.
+    table, by path. ``column_types`` has the SQL type of each column of CREATE TABLE, by path.
     """
 
     version: int = 0
@@ -51,6 +51,7 @@ class Schema:
     declared: Mapping[str, frozenset[str]] = field(default_factory=dict)
     only_declared: bool = False
     followed: Mapping[str, TableColumn] = field(default_factory=dict)
+    column_types: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def is_empty(self) -> bool:
@@ -125,11 +126,12 @@ class Schema:
             below.setdefault(paths.split(path)[0], []).append(path)
         undeclared = below.keys() - columns
         fields: dict[str, frozenset[str]] = {}
-        declared = {}
+        declared, column_types = {}, {}
         for name, sql_type in columns.items():
             own = paths.join([name])
             stored = below.get(name) or below.get(paths.matching(name, undeclared) or "", [])
             fields |= {path: self.fields.get(path, frozenset()) for path in stored or [own]}
+            column_types[paths.join(paths.split(stored[0])[:1]) if stored else own] = sql_type
             # Beyond the field limit, a field without a column may still have values.
             if not (self.overflow or self.fields.get(own) or set(below.get(name, ())) - {own}):
                 declared[own] = declared_tags(sql_type)
@@ -140,12 +142,14 @@ class Schema:
             first_seen=first_seen,
             declared=declared,
             only_declared=not self.fields,
+            column_types=column_types,
         )
 
     def with_followed(self, columns: Sequence[TableColumn]) -> "Schema":
         """Returns the schema as queries see it, given the columns of a database table."""
         found = self.with_declared({one.name: one.sql_type for one in columns})
-        return replace(found, followed={paths.join([one.name]): one for one in columns})
+        followed = {paths.join([one.name]): one for one in columns}
+        return replace(found, followed=followed, column_types={})
 
     def merged(self, other: "Schema") -> "Schema":
         """Returns the union of two schemas.

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
-from alder_common.sql import integer_widths
+from alder_common.sql import declared_types, integer_widths
 from alder_common.sql.spellings import DIGIT, NONE, NUMBER, Spellings, merged, spellings_of
 from alder_common.sql.time_formats import BYTES_MAX
 
@@ -56,7 +56,12 @@ def structure_path(key: str) -> str:
 
 def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
     """Combines what two sets of rows have under a key."""
-    return a | b if structure_path(key) or integer_widths.is_key(key) else merged(a, b)
+    return a | b if structure_path(key) or is_about_values(key) else merged(a, b)
+
+
+def is_about_values(key: str) -> bool:
+    """True for a key whose flags are about the size of integers, or about a declared type."""
+    return integer_widths.is_key(key) or declared_types.is_key(key)
 
 
 def is_inner(key: str) -> bool:

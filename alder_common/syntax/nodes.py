@@ -70,7 +70,7 @@ class Query(Node, frozen=True, kw_only=True):
     ``distinct``: the expressions of DISTINCT ON; empty for a plain DISTINCT. ``is_postgres``: the
     dialect of a statement or view; None inside one. ``is_view``: this is the query of a view.
     ``is_strict``: it must fail if one of its names is ambiguous. ``is_write``: it selects the rows
-    that a statement changes.
+    that a statement changes. ``is_stored``: a statement writes the values of its columns.
     """
 
     ctes: "tuple[Cte, ...]" = ()
@@ -81,6 +81,7 @@ class Query(Node, frozen=True, kw_only=True):
     is_view: bool = False
     is_strict: bool = False
     is_write: bool = False
+    is_stored: bool = False
 
     @property
     def has_modifiers(self) -> bool:

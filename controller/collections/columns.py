@@ -1,4 +1,4 @@
-"""Computes the catalog change that declares further columns of a collection. Does no I/O."""
+"""Computes the catalog change that declares columns of a collection. Does no I/O."""
 
 from collections.abc import Sequence
 from dataclasses import replace
@@ -15,7 +15,7 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 def added(
     snapshot: Snapshot, serving: Collection, request: catalog_pb2.AddColumnsRequest
 ) -> Sequence[Change]:
-    """Adds the columns to a collection, and to the copy that a running rebuild will swap in.
+    """Declares the columns in a collection, and in the copy that a running rebuild will swap in.
 
     Raises AlderError(ALREADY_EXISTS, CONFLICT, INVALID_ARGUMENT, LIMIT).
     """
@@ -26,11 +26,12 @@ def added(
     if len(columns) + len(request.columns) > COLUMNS_MAX:
         raise over_limit(f"a table may declare at most {COLUMNS_MAX} columns")
     names = {one.name.lower() for one in columns}
+    for column in (*request.columns, *request.altered):
+        if max(len(column.name), len(column.sql_type)) > TEXT_CHARACTERS_MAX:
+            raise over_limit(f"a column's name or type has over {TEXT_CHARACTERS_MAX} characters")
     for column in request.columns:
         if column.required:
             raise invalid(f"the new column {column.name} can't be NOT NULL")
-        if max(len(column.name), len(column.sql_type)) > TEXT_CHARACTERS_MAX:
-            raise over_limit(f"a column's name or type has over {TEXT_CHARACTERS_MAX} characters")
         if column.name.lower() in names:
             raise AlderError(
                 Reason.ALREADY_EXISTS,
@@ -39,6 +40,12 @@ def added(
             )
         names.add(column.name.lower())
         columns.append(DeclaredColumn(column.name, column.sql_type))
+    altered = {one.name.lower(): one.sql_type for one in request.altered}
+    if unknown := altered.keys() - names:
+        raise invalid(f"{serving.name} has no declared column {min(unknown)}; use ADD COLUMN")
+    columns = [
+        replace(one, sql_type=altered.get(one.name.lower(), one.sql_type)) for one in columns
+    ]
     return [
         PutCollection(replace(one, settings=replace(one.settings, columns=tuple(columns))))
         for one in snapshot.collections.values()

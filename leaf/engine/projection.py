@@ -9,6 +9,7 @@ types are read too, and are called watched columns. A value in a watched column 
 plan is out of date, and makes the aggregator plan the query again.
 """
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -26,6 +27,7 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY, UNNEST
+from alder_common.sql import long_fractions
 from alder_common.sql.integer_ranges import with_range
 from leaf.snapshot.selection import ORDINAL, ColumnNeeds, MemberColumn, list_paths
 
@@ -135,7 +137,7 @@ def projection(
     for name, own in (bounds or {}).items():
         known_as[name] = with_range(known_as[name], own)
     terms = [
-        f"{_expression(binding, tags, keyed, known_as)} AS {quote(binding.name)}"
+        f"{_expression(binding, tags, keyed, known_as, fields)} AS {quote(binding.name)}"
         for binding, tags in reads
     ]
     select_list = ", ".join(terms) or "1 AS one"
@@ -175,6 +177,7 @@ def _expression(
     present: Sequence[str],
     keyed: bool,
     known_as: Mapping[str, str],
+    fields: Mapping[str, Iterable[str]],
 ) -> str:
     if reads_lists(binding):
         value = known_as.get(binding.name, "true")
@@ -191,6 +194,8 @@ def _expression(
         return f"{known_as[derived.name]}::{single_sql_type(derived.tag)}"
     if binding.path not in SYSTEM_FIELDS:
         value = _document_value(binding.path, known_as["_doc"])
+        if _may_have_fractions(binding.path, fields):
+            value = long_fractions.extract(known_as["_doc"], pointer_literal(binding.path))
         value = f"nullif({value}, 'null'::JSON)"
         return value if binding.sql_type == "JSON" else f"{value}::{binding.sql_type}"
     if binding.path == "_id" and not keyed:
@@ -211,6 +216,12 @@ def pointer_literal(path: str) -> str:
     except ValueError as error:
         raise invalid(str(error)) from error
     return f"'{pointer}'"
+
+
+def _may_have_fractions(path: str, fields: Mapping[str, Iterable[str]]) -> bool:
+    """False if the columns at and below a path show that it has only integers and strings."""
+    own = [tags for one, tags in fields.items() if f"{one}.".startswith(f"{path}.")]
+    return not own or any(_FRACTIONS.search(tag) for tags in own for tag in tags)
 
 
 def _document_value(path: str, document: str) -> str:
@@ -248,6 +259,7 @@ def _overflowed(binding: leaf_pb2.ColumnBinding, document: str) -> str:
 _MEMBER_TAGS: Final = frozenset(
     {*members.SCALARS, members.LIST, members.OBJECT, members.TEXT, ORDINALITY}
 )
+_FRACTIONS: Final = re.compile("float|decimal|json")
 _ID: Final = ("_source", "_partition", "_offset", ORDINAL)
 _FROM_ROW_IDS: Final = frozenset({*_ID, CAUSES})
 _OVERFLOWED: Final[Mapping[str, tuple[str | None, str]]] = {

@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from alder.catalog.field_types import column_name
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder_common.catalog import members
+from alder_common.fragments.merged_paths import field_path, merged_path
 from alder_common.sql import text_search
 from leaf.compiled import page_loops
 from leaf.compiled.page_loops import Malformed
@@ -205,7 +206,8 @@ def _candidate_rows(
 def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | None:
     """The check for an equality on a path with only strings, integers or booleans."""
     columns = columns_of(condition.path, scope)
-    if condition.operator not in {"=", "in"} or condition.path == "_time" or len(columns) != 1:
+    is_plain = len(columns) == 1 and condition.path != "_time" and not merged_path(condition.path)
+    if condition.operator not in {"=", "in"} or not is_plain:
         return None
     ((name, tag),) = columns.items()
     values = stored_values(condition, tag, False) if tag in {"string", "int", "bool"} else None
@@ -240,18 +242,23 @@ def _match_condition(
         return None
     if condition.operator in NULL_TESTS:
         return _match_null(segment, condition, columns, scope)
-    found, mixed = [], len(columns) > 1
+    found, mixed, merged = [], len(columns) > 1, merged_path(path)
     for name, tag in columns.items():
-        values = values_for(condition, tag, mixed)
-        if values is None:
+        values, operator = values_for(condition, tag, mixed), condition.operator
+        if values is None and not merged:
             return None
-        if values and segment.has(name):
-            one = _of_several(segment, name, values, scope) if condition.operator == "in" else None
-            one = one or match_column(segment.indexes(name), condition.operator, values, scope)
+        if (values is None or values) and segment.has(name):
+            indexes = segment.indexes(name)
+            if values is None:
+                one = match_column(indexes[-1:], "not null", (), scope)
+            else:
+                one = _of_several(segment, name, values, scope) if operator == "in" else None
+                one = one or match_column(indexes, operator, values, scope)
             if one is None:
                 return None
             found.append(one)
-    return _match_any_column(path, found, scope)
+    match = _match_any_column(field_path(path), found, scope)
+    return replace(match, exact=False) if match and merged else match
 
 
 def _of_several(
@@ -342,6 +349,7 @@ def columns_of(path: str, scope: IndexScope) -> dict[str, str]:
     """The stored columns of a path in a shard, each with its type."""
     if path == "_id":
         return {"_key": "string"} if scope.keyed else {}
+    path = field_path(path)
     return {column_name(tag, path): tag for tag in scope.fields.get(path, ())}
 
 

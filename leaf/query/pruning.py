@@ -9,6 +9,7 @@ from functools import reduce
 
 import numpy as np
 
+from alder_common.fragments.merged_paths import field_path, merged_path
 from leaf.indexes import zones
 from leaf.query.index_filter import ABSENT, BIRTHS, IndexScope, columns_of
 from leaf.rows.tombstones import Mask
@@ -52,8 +53,11 @@ def _possible(
     possible, present, mixed = segments.none, False, len(columns) > 1
     for name, tag in columns.items():
         values = () if operator in NULL_TESTS else values_for(condition, tag, mixed)
-        if values is None:
+        if values is None and not merged_path(path):
             return None
+        if values is None:
+            possible = possible | (segments.bounds(name).nulls < segments.bounds(name).sizes)
+            continue
         whole, common, is_filled = segments.extent(name)
         outcome = zones.outcome(whole, common, operator, values) if values else None
         if outcome and is_filled:
@@ -64,4 +68,4 @@ def _possible(
             bounds = segments.bounds(name)
             possible = possible | (own := zones.matches(bounds, operator, values)[0])
             present = present or bool(((bounds.nulls < bounds.sizes) > own).any())
-    return possible, [f"{zones.PATH if present else ABSENT}({path})"]
+    return possible, [f"{zones.PATH if present else ABSENT}({field_path(path)})"]

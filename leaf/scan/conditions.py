@@ -12,16 +12,19 @@ from typing import Final
 
 import orjson
 
+from alder.catalog import sql_types
 from alder.catalog.field_types import EMPTY_LIST
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY
+from alder_common.fragments.merged_paths import merged_path
 from alder_common.sql import alternatives, geo_points, text_search
 from leaf.engine.projection import with_members
 from leaf.indexes import ngrams
 from leaf.indexes.search_values import SearchValues
+from leaf.scan.merged_values import as_lookups, convert_values
 
 Scalar = str | int | float | bool
 EXACT_INT_MAX: Final = 1 << 53
@@ -108,6 +111,12 @@ def _conditions(
             fits = values and (term.operator in _SEVERAL or len(values) == 1)
         else:
             fits = term.operator in NULL_TESTS and not values
+        if merged := merged_path(term.path):
+            lookups = (
+                as_lookups(merged, term.operator, values) if fits and scalars and values else ()
+            )
+            found += [Condition(term.path, sign, SearchValues(own)) for sign, own in lookups]
+            continue
         is_member = members.is_member(term.path)
         tags = _member_tags(fragment, term, values) if is_member else ()
         usable = searchable if term.operator == text_search.OPERATOR else comparable
@@ -145,7 +154,11 @@ def values_for(condition: Condition, tag: str, mixed: bool) -> SearchValues | No
     given = SearchValues.of(condition.values)
     if condition.path == "_time":
         return given.converted("_time", partial(microseconds, given))
-    return given.converted((tag, mixed), partial(stored_values, condition, tag, mixed))
+    convert = partial(stored_values, condition, tag, mixed)
+    if merged := merged_path(condition.path):
+        own = partial(stored_values, condition, tag, merged.sql_type == sql_types.DOUBLE)
+        convert = partial(convert_values, merged, condition.operator, condition.values, tag, own)
+    return given.converted((tag, mixed), convert)
 
 
 def stored_values(

@@ -18,6 +18,7 @@ from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import numbers_of, single_array, validity
 from alder_common.fragments.derived_columns import derived_column
+from alder_common.sql import long_fractions
 from leaf.compiled.page_source import ROW_BITS
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, is_stored, pointer_literal
@@ -147,7 +148,8 @@ def objects_at(
     if not paths:
         return []
     pointers = ", ".join("'$'" if one == DOCUMENTS else pointer_literal(one) for one in paths)
-    extracting = f"SELECT json_extract(document, [{pointers}]) AS found FROM {TABLE}"
+    found_sql = long_fractions.extract("document", f"[{pointers}]", is_list=True)
+    extracting = f"SELECT {found_sql} AS found FROM {TABLE}"
     table = pa.table({"document": documents})
     lists = engine.map_rows(table, extracting, "found", cancellation).column(0)
     found = [pc.list_element(lists, pa.scalar(place, pa.int32())) for place in range(len(paths))]

@@ -12,13 +12,15 @@ from typing import Final, NamedTuple
 
 import pyarrow as pa
 
-from alder.catalog.field_types import EMPTY_LIST, column_name, split_column_name
+from alder.catalog import sql_types
+from alder.catalog.field_types import EMPTY_LIST, column_name, single_sql_type, split_column_name
+from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
-from alder_common.sql import integer_widths
+from alder_common.sql import declared_types, integer_widths
 from alder_common.sql.inner_strings import (
     columns_of,
     inner_key,
@@ -31,6 +33,7 @@ from alder_common.sql.inner_strings import (
 )
 from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
 from alder_common.telemetry.metrics import Cache
+from leaf.indexes.text import evaluated
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
@@ -38,7 +41,10 @@ from leaf.snapshot.view import ShardView
 
 _PARSED: Final = frozenset({"json", EMPTY_LIST})
 _WIDTH: Final = "]"
-"""In place of a member, whose name can't have this character: the width of the integers."""
+"""In place of a member, whose name can't have this character: the width of the integers.
+
+Before an SQL type, it stands for the flags of a conversion to that type.
+"""
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _MEMBERS_MAX: Final = 65_536
@@ -71,6 +77,9 @@ class StoredSpellings:
         for view in views:
             if integer_widths.is_key(key):
                 found.update(self._widths(view, key))
+                continue
+            if declared_types.is_key(key):
+                found.update(self._conversions(view, key))
                 continue
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
@@ -128,6 +137,15 @@ class StoredSpellings:
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
 
+    def _conversions(self, view: ShardView, key: str) -> Iterator[Spellings]:
+        path, target = declared_types.split_key(key)
+        for tag in sorted(view.schema.fields.get(path, ()) if target else ()):
+            if single_sql_type(tag) != target:
+                column, member = column_name(tag, path), _WIDTH + target
+                of_segment = partial(self._of_segment, column=column, member=member)
+                yield from _of_segments(view, _note_of(column, member), [column], of_segment)
+                yield from (one.spellings for one in self._of_tail(view, column, member))
+
     def _widths_of_segments(self, view: ShardView, column: str) -> Iterable[Spellings]:
         if column.startswith("int:"):
             bounds = view.segments.bounds(column)
@@ -179,6 +197,11 @@ class StoredSpellings:
 def _examined(column: str, values: pa.Array | pa.ChunkedArray, member: str) -> Spellings:
     if member == _WIDTH:
         return integer_widths.of_values(values)
+    if member.startswith(_WIDTH):
+        tag, target = split_column_name(column)[0], SqlType(member.removeprefix(_WIDTH))
+        source = sql_types.JSON if tag in _PARSED else single_sql_type(tag)
+        flags = evaluated(declared_types.flags_sql(source, target, "t"), values)
+        return frozenset(filter(None, flags[0].as_py()))
     is_text = column.startswith("string:")
     return spellings_of(values) if is_text else spellings_inside(column, values, member)
 
@@ -258,6 +281,8 @@ def check_assumptions(
                 what = f"the lists in {members.field_path(path)!r} have members or types"
             elif integer_widths.is_key(key):
                 found, what = stored(key), "a field has integers of a size"
+            elif declared_types.is_key(key):
+                found, what = stored(key), "a declared column has values of a form"
             else:
                 found, name = stored(key), members.shown(split_key(key)[0])
                 what = f"the strings in {name!r} include times or numbers in a format"

@@ -82,20 +82,6 @@ class Fields:
             return Target()
         return Target(plain_type(field.sql_type))
 
-    def casts_to_declared(self) -> dict[str, str]:
-        """A cast of NULL for each declared column in which appends have stored strings or floats.
-
-        Without the cast, arithmetic on the column would give NULL, or round.
-        """
-        casts = {}
-        for name, declared in self.declared.items():
-            others = self.schema.fields.get(paths.join([name]), frozenset()) - declared_tags(
-                declared
-            )
-            if others and re.fullmatch(r"DATE|TIME|INTERVAL|DECIMAL\(.*\)", declared):
-                casts[name] = f"CAST(NULL AS {declared})"
-        return casts
-
     def of_keys(self, keys: Sequence[str]) -> list[Target]:
         """The target for each top-level key. The name ``_doc`` stands for whole documents."""
         return [AS_JSON if key == "_doc" else self.at(paths.join([key])) for key in keys]

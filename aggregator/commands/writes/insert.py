@@ -89,6 +89,8 @@ class Insert:
             assert isinstance(query, Select)
             table = Values(tuple(Row(tuple(row)) for row in written.rows), alias=query.source.alias)
             run_instead(run, query, query.replace(source=table))
+        elif not values:
+            run_instead(run, query, query.replace(is_stored=True))
         source = await source_rows(run, server, self.sql)
         if written:
             keys, targets = [keys[place] for place in written.places], written.targets

@@ -35,7 +35,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cast, Constant, Expression, Lambda, Select, Subquery
+from alder_common.syntax.nodes import Constant, Expression, Select
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
 _MISREAD: Final = frozenset({Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT})
@@ -84,7 +84,7 @@ class Update:
         fields, request = await fields_of(run, server, collection), run.request
         plan = await self._plan(run, server, collection, query, fields)
         while True:
-            run_instead(run, query, query.replace(items=[*plan.items]))
+            run_instead(run, query, query.replace(items=[*plan.items], is_stored=True))
             try:
                 rows, refusal = await delete.matching_rows(run, server, collection, self.sql), None
             except AlderError as error:
@@ -143,12 +143,6 @@ class Update:
             [values], list(map(fields.at, changed)), run.request.parameters
         )
         values = [*written]
-        if casts := fields.casts_to_declared():
-            parsed = await server.queries.statement(f"SELECT {', '.join(casts.values())}")
-            assert isinstance(parsed.statement.node, Select)
-            typed = [item for item in parsed.statement.node.items if isinstance(item, Cast)]
-            nodes = dict(zip(casts, typed, strict=True))
-            values = [_with_casts(one, alias, nodes) for one in values]
         kept = KeptTypes.of(fields.schema, changed)
         system = (tree.column(SYSTEM, name) for name in ("_doc", "_log_time"))
         guards = (
@@ -171,17 +165,6 @@ class Update:
         changed = [fields.path_of(one, query.source.alias) for one in self.listed]
         items = query.items[: len(changed)]
         return columns.parameter_types([items], list(map(fields.at, changed)))
-
-
-def _with_casts(node: Expression, alias: str, casts: Mapping[str, Cast]) -> Expression:
-    """Puts the table's own columns into their casts."""
-    if isinstance(node, Subquery | Lambda):
-        return node
-    *table, name = tree.names_of(node) or [""]
-    key = paths.matching(name, casts)
-    if key and [one.lower() for one in table] in ([], [alias.lower()]):
-        return Cast(tree.named(node, ""), casts[key].type, alias=node.alias)
-    return tree.map_operands(node, lambda child: _with_casts(child, alias, casts))
 
 
 def _check_commas(path: str, value: Expression) -> None:

@@ -73,12 +73,12 @@ def test_a_member_with_integers_beyond_64_bits_is_compared_as_a_number(admin, me
     assert dict(found) == {"3": True, str(2**64): True, "word": None, str(2**64 + 1): False}
 
 
-def test_long_integers_in_a_list_are_mixed_values_once_strings_join_them(admin):
+def test_long_integers_in_a_list_stay_numbers_once_strings_join_them(admin):
     admin.execute("CREATE TABLE late_lists")
     sql = "SELECT s < ns[1] FROM late_lists ORDER BY s"
     for document, expected in [
         ({"s": "3", "ns": [2**64]}, [(True,)]),
-        ({"s": "a", "ns": ["b"]}, [(False,), (True,)]),
+        ({"s": "a", "ns": ["b"]}, [(True,), (True,)]),
     ]:
         positions = admin.append("late_lists", [document])
         assert admin.execute(sql, min_positions=positions).fetchall() == expected
@@ -131,13 +131,13 @@ def test_mixed_values_without_wide_integers_are_ordered_as_doubles(admin):
     assert ordered() == (["404", "500", "n/a"], False)
     token = admin.append("codes", [{"code": f"{ID + 1}"}, {"code": f"{ID}"}])
     admin.execute("SELECT count(*) FROM codes", min_positions=token)
-    assert admin.execute("SELECT max(code) FROM codes").fetchall() == [(ID + 1,)]
+    assert admin.execute("SELECT max(code) FROM codes").fetchall() == [(str(ID + 1),)]
     assert ordered() == (["404", "500", f"{ID}", f"{ID + 1}", "n/a"], True)
 
 
 def test_arithmetic_warns_where_it_rounds(admin):
     for sql, count in {
-        "m % 2": 1,
+        "m % 2": 0,
         "abs(s)": 1,
         "k % 2": 0,
         "TRY_CAST(m AS HUGEINT) % 2": 0,
@@ -145,6 +145,7 @@ def test_arithmetic_warns_where_it_rounds(admin):
         cursor = admin.execute(f"SELECT {sql} FROM t")
         cursor.fetchall()
         assert len(cursor.trailer.warnings) == count
+    assert admin.execute("SELECT m % 2 FROM t ORDER BY id").fetchall() == [(1,), (0,), (1.5,)]
 
 
 def test_declared_columns_exist_before_their_first_value(server, admin):

@@ -190,7 +190,7 @@ def test_the_dialect_of_postgres_has_the_same_rule(server, events):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ("due = due + 30 WHERE id = 1", '"2026-01-31" in due'),
+        ("due = due + 30", '"" in due'),
         ("due = due + INTERVAL 1 DAY", "TRY_CAST(due AS TIMESTAMP)"),
         ("ms = 5 AND name = 'x'", "with commas"),
         ("ms = ms * 2", '"timeout" in ms'),
@@ -200,7 +200,7 @@ def test_the_dialect_of_postgres_has_the_same_rule(server, events):
         ("name = {'twice': [ms * 2]}", '"timeout"'),
         ("tags = list_append(tags, 'c')", '"b" in tags'),
         ("tags = tags[1]", '"b" in tags'),
-        ("o.ts = o.ts - 1", '"2026-01-31"'),
+        ("o.ts = o.ts / 2", '"2026-01-31"'),
         ("items = list_transform(items, lambda i: i.ts * 2)", '"2026-01-31"'),
         ("name = (SELECT cutoff + 1 FROM other)", '"Invalid Date"'),
     ],

@@ -32,7 +32,7 @@ def cluster():
         ("FROM c WHERE ts < 'yesterday'", "times in ts are ordered against 'yesterday'"),
         ("FROM c WHERE ts < '31.12.2019'", "which is no time"),
         ("FROM c WHERE ts < 'z'", "CAST(ts AS VARCHAR)"),
-        ("SELECT ts + 30 FROM c", "CAST(ts AS DATE)"),
+        ("SELECT ts * 30 FROM c", "CAST(ts AS DATE)"),
         ("FROM c WHERE EXISTS (FROM (SELECT time FROM c) d WHERE ts IS NULL)", "d.ts or c.ts"),
         ("FROM c WHERE ts < '7 days ago'", "now() - INTERVAL"),
         ("FROM c WHERE ts IN (SELECT ts FROM (SELECT time FROM c) d)", "write d.ts or c.ts"),

@@ -128,7 +128,7 @@ def test_large_integers_stay_exact_beside_an_integer_literal(cluster, values):
 def test_what_is_known_about_one_value_is_not_assumed_of_the_others(cluster):
     one, other = "map([1], [items[1].qty])", "map([1], [items[1].sku])"
     sql = f"SELECT max(length((CASE WHEN id = 1 THEN {one} ELSE {other} END)[1] + 1 || '')) FROM c"
-    assert cluster.rows(sql) == [(4,)]
+    assert cluster.rows(sql) == [(2,)]
     unknown = """coalesce(items, '[{"qty": "many"}]'::JSON)"""
     assert cluster.rows(f"SELECT sum(i.qty), count(i.qty) FROM c, unnest({unknown}) t(i)") == [
         (32, 3)
@@ -165,7 +165,7 @@ def test_a_recursion_has_the_members_of_all_levels_that_it_reaches():
         assert cluster.rows(THREAD) == [(3, "eeee", WIDE + 2)]
         assert not cluster.ask(THREAD)[1].warnings
         cluster.append("c", thread(5, {"id": "ffff", "ns": "many"}))
-        assert cluster.rows(THREAD) == [(8, "ffff", float(WIDE))]
+        assert cluster.rows(THREAD) == [(8, "ffff", str(WIDE + 6))]
 
 
 def test_a_recursion_whose_types_do_not_settle_reads_mixed_values():

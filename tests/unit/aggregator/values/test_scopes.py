@@ -26,7 +26,7 @@ TRIPS = [
         "driver": {"name": "max", "years": 11, "home": {"floor": 3}},
         "left": "2026-05-04T08:00:00.000000002Z", "back": "Mon, 4 May 2026 09:00:00 GMT",
         "stops": [{"town": "Chur", "wait": 100, "due": "2026-05-05T00:00:00Z", "paid": True,
-                   "at": "2026-05-05"}],
+                   "at": "2026-05-05 10:00"}],
     },
     {
         "id": 3, "line": "North", "fare": "2", "seats": "none",

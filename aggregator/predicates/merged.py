@@ -1,0 +1,83 @@
+"""The rule for a field with several stored types that is compared with literals as one type."""
+
+from collections.abc import Sequence
+
+from aggregator.predicates import comparisons, equalities
+from aggregator.predicates.model import Columns
+from aggregator.statement.merged_columns import MergedColumns
+from aggregator.statement.names import Field
+from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
+from alder.v1.leaf_pb2 import Term
+from alder_common.catalog import members
+from alder_common.fragments.merged_paths import MergedPath, merged_path
+from alder_common.sql.spellings import begins_with_date
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import ColumnRef, Comparison, Expression, Operator
+
+
+def _as_field(node: MergedColumns, columns: Columns) -> Field | None:
+    """A field that stands for the merged columns; None unless they are those of one path."""
+    fields = [columns.field_of(one.names[-1]) for one in tree.find_all(ColumnRef, node)]
+    paths = {one.path if one and not one.overflow else "" for one in fields} - {"_doc"}
+    if any(map(members.is_member, paths)):
+        return None
+    if len(paths) != 1 or not all(one and (one.types or one.path == "_doc") for one in fields):
+        return None
+    path, sql = paths.pop(), SqlType(node.sql_type)
+    strings = (columns.spellings_of(one) for one in fields if one and "string" in one.types)
+    if (sql.is_timestamp or sql == sql_types.DATE) and not all(map(begins_with_date, strings)):
+        return None
+    # Leaves look up decimals among integers and floats.
+    compared = {sql_types.UUID: sql_types.VARCHAR}.get(sql, "DOUBLE" if sql.is_decimal else sql)
+    return Field(MergedPath(path, sql, node.is_declared).text, compared) if path else None
+
+
+def find_hints(conditions: Sequence[Expression], columns: Columns) -> list[Term]:
+    """Terms that follow from the AND of some conditions, for the merged columns in them."""
+    fields: dict[str, Field] = {}
+
+    def as_column(node: MergedColumns) -> Expression:
+        if (field := _as_field(node, columns)) is None:
+            return node
+        fields[field.path] = field
+        return tree.column(field.path)
+
+    own = [
+        tree.replace_outermost(_as_text_test(one), MergedColumns, as_column)
+        for one in conditions
+        if tree.contains(one, MergedColumns)
+    ]
+    merged = Columns(fields.get)
+    terms = [
+        term
+        for one in own
+        if (own_terms := comparisons.look_up(one, merged))
+        for term in own_terms.terms
+    ]
+    terms += equalities.find_hints(own, terms, merged)
+    terms = [one for one in terms if merged_path(one.path) and one.values_json]
+    for term in terms:
+        term.is_hint = True
+    return terms
+
+
+def _as_text_test(node: Expression) -> Expression:
+    """The last test of ``x = '42'``, which first compares the columns of numbers with 42.
+
+    A leaf looks up a string that parses as a number in those columns too.
+    """
+    match node:
+        case Operator("COALESCE", [*numbers, text]) if _tested(text, MergedColumns):
+            stored = {*tree.find_all(ColumnRef, text)}
+            if all(_tested(one, ColumnRef) in stored for one in numbers):
+                return text
+    return node
+
+
+def _tested(node: Expression, kind: type[Expression]) -> Expression | None:
+    """The operand of an equality with literals, if it is of this kind."""
+    match node:
+        case Comparison("=", operand, _) | Operator("IN", [operand, *_]):
+            return operand if isinstance(operand, kind) else None
+    return None

@@ -1,0 +1,23 @@
+"""The value of a field with several stored types, once each of its columns has one SQL type."""
+
+from collections.abc import Sequence
+
+from alder_common.syntax.nodes import Expression, Operator
+
+
+class MergedColumns(Operator, frozen=True, kw_only=True):
+    """A COALESCE of a field's stored columns, each of them converted to ``sql_type``.
+
+    Leaves know these conversions, so they can look up the values in each column's own index.
+    ``is_declared``: the conversions are those of a declared type, not the usual coercions.
+    """
+
+    sql_type: str
+    is_declared: bool = False
+
+
+def merge_columns(nodes: Sequence[Expression], sql_type: str) -> Expression:
+    """The first of some coerced columns that is not NULL."""
+    if len(nodes) == 1:
+        return nodes[0]
+    return MergedColumns("COALESCE", tuple(nodes), sql_type=str(sql_type))
