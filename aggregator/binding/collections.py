@@ -16,7 +16,6 @@ from aggregator.statement.names import (
     Names,
     did_you_mean,
     nearest_of,
-    stored_column,
 )
 from aggregator.statement.scope import MISFITS, Bindings, Reference
 from aggregator.statement.templates import fill_template
@@ -31,9 +30,9 @@ from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
 from alder_common.sql import declared_types
-from alder_common.sql.inner_strings import JSON_SCALARS, inner_key
+from alder_common.sql.inner_strings import JSON_SCALARS, inner_key, maps_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
-from alder_common.sql.spellings import NONE
+from alder_common.sql.spellings import ISO, NONE, spellings_of_text
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
@@ -43,6 +42,11 @@ _FROM_JSON: Final = frozenset(
 """Stored types in which every string inside a value has known spellings."""
 _JSON_TAGS: Final = frozenset({"string", "int", "float", "bool", "json"})
 _NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
+_SPELLINGS: Final = {
+    "date": spellings_of_text("2026-03-01"),
+    "time": spellings_of_text("08:00:00"),
+    **dict.fromkeys(("timestamp", "timestamp_ns"), frozenset({ISO})),
+}
 _TYPES_MAX: Final = 4096
 _FLOAT: Final = "try_cast(a0::VARCHAR AS DOUBLE)"
 _INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
@@ -175,17 +179,9 @@ class CollectionTable(Table):
         result = declared_types.result_of(target)
         if flags == NONE and not members and entry.sql == result:
             return self._stored_value(entry)  # All UUIDs are in their canonical form.
-        if self._names.overflow or not tags or (members and result == sql_types.VARCHAR):
-            stored = {sql_types.JSON: Field(path, "JSON")}
-        else:
-            # An empty list is converted like any other JSON.
-            each = (stored_column(path, tag, tags) for tag in sorted(tags))
-            each = (
-                replace(one, sql_type="JSON") if EMPTY_LIST in one.types else one for one in each
-            )
-            stored = {}
-            for one in each:
-                stored[one.sql] = _joined(stored[one.sql], one) if one.sql in stored else one
+        stored = declared.stored_columns(path, frozenset() if self._names.overflow else tags)
+        if not stored or (members and result == sql_types.VARCHAR):
+            stored[sql_types.JSON] = Field(path, "JSON")
         columns = {sql: self._column(one) for sql, one in stored.items()}
         spellings = partial(self._bindings.spellings, collection, path)
         node = declared.merge_converted(columns, target, spellings)
@@ -214,6 +210,8 @@ class CollectionTable(Table):
         return replace(time_zones.from_utc(value), sent=value.sent) if self._zoned else value
 
     def _stored_value(self, entry: Field) -> Value:
+        if entry.types and not entry.others and self._is_in_maps(entry):
+            return Value(self._column(Field(entry.path, "JSON")), types.JSON)
         entry = self._avoid_rounding(entry)
         known, node = self._type(entry), self._column(entry)
         if entry.overflow and known.sql == sql_types.VARIANT:
@@ -224,6 +222,14 @@ class CollectionTable(Table):
         parts = {}
         if len(entry.types) > 1 and not entry.overflow and known.sql != sql_types.JSON:
             parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
+        elif others := self._others_with_parts(entry):
+            # Only objects are read from the document.
+            scalars = [one for sql, one in others.parts.items() if sql != sql_types.JSON]
+            is_rest = tree.conjunction([tree.operation("IS NULL", one) for one in scalars])
+            parts = {**others.parts, sql_types.JSON: tree.when(is_rest or tree.TRUE, node)}
+            own = others.type
+            known = replace(known, origins=own.origins, stored=own.stored | {sql_types.JSON})
+            known = replace(known, integers=own.integers, decimals=own.decimals)
         has_members = known.is_dynamic or known.kind is Kind.NULL
         found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
@@ -248,6 +254,10 @@ class CollectionTable(Table):
         if self._zoned and not (column and column.source_type == LOCAL_TIME):
             found = time_zones.from_utc(found)
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
+
+    def _is_in_maps(self, entry: Field) -> bool:
+        flags = partial(self._bindings.assumptions.widths, self._reference.collection)
+        return any(flags(maps_key(path)) for path in self._names.possible_maps(entry))
 
     def _subtree(self, entry: Field | None, node: Expression) -> Subtree | None:
         """None if a leaf would miss values that have no column, or read fields that are hidden."""
@@ -285,18 +295,28 @@ class CollectionTable(Table):
             return Value(node, self._type(entry))
         return Value(node, replace(known, sql=sql_types.JSON, numeric=False), parts)
 
+    def _others_with_parts(self, entry: Field) -> Value | None:
+        """Like :meth:`_others`, if columns hold some numbers, strings or times beside objects."""
+        is_plain = entry.types or self._names.overflow or entry.path in self._names.followed
+        others = None if is_plain or self._names.hides_fields else self._others(entry)
+        return others if others and others.parts.keys() - {sql_types.JSON} else None
+
     def _with_exact_decimals(self, entry: Field, node: Expression) -> Expression:
         """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""
         tags = self._names.members(entry)[1]
         exact = [
             tree.cast(self._column(Field(entry.path, sql, (tag,), others=others)), "JSON")
             for tag in sorted(tags)
-            if wide_numbers.has_long_fractions(named_type(sql := single_sql_type(tag)))
+            if (sql := single_sql_type(tag)).is_long_fraction
             for others in [tuple(sorted(tags - {tag}))]
         ]
         return tree.first_of([*exact, node]) if exact else node
 
     def _avoid_rounding(self, entry: Field) -> Field:
+        if (common := entry.common_decimal) and not entry.overflow:
+            key = declared_types.key_of(entry.path, common)
+            fits = self._bindings.assumptions.widths(self._reference.collection, key) == NONE
+            return replace(entry, sql_type=common) if fits else entry
         if not entry.may_round:
             return entry
         key = numbers_key(entry.path)
@@ -359,7 +379,7 @@ class CollectionTable(Table):
         if entry.types and not members:
             origins = types.UNKNOWN_ORIGIN if entry.overflow else frozenset({JSON_SCALARS})
             element = types.WIDE_NUMBERS if _NUMBER_LISTS.issuperset(entry.types) else types.JSON
-            return replace(types.JSON, origins=origins, element=element)
+            return replace(types.JSON, origins=origins, element=element, stored=_lists_in(tags))
         if not members:
             # A field with stored columns is read from the document if it has very long numbers.
             return (
@@ -379,13 +399,19 @@ class CollectionTable(Table):
         if not (tags or self._names.overflow):
             return Type(Kind.OBJECT, sql_types.JSON, fields=fields)
         has_lists = any(tag.startswith("list") for tag in tags)
-        return replace(types.JSON, fields=fields, element=types.JSON if has_lists else None)
+        return replace(
+            types.JSON,
+            fields=fields,
+            element=types.JSON if has_lists else None,
+            stored=_lists_in(tags),
+        )
 
 
-def _joined(one: Field, other: Field) -> Field:
-    """One column for the stored columns of two fields with the same path and SQL type."""
-    others = tuple(sorted({*one.others} - {*other.types}))
-    return replace(one, types=one.types + other.types, others=others)
+def _lists_in(tags: frozenset[str]) -> frozenset[SqlType]:
+    """The stored types of a field that is read as JSON, if it has typed lists and no scalars."""
+    own = frozenset(map(single_sql_type, tags - {EMPTY_LIST}))
+    has_only_lists = all(one.is_list or one == sql_types.JSON for one in own)
+    return own if has_only_lists and own - {sql_types.JSON} else frozenset()
 
 
 @lru_cache(_TYPES_MAX)
@@ -399,8 +425,9 @@ def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
     stored = [named_type(single_sql_type(tag)) for tag in entry.types]
     if known.sql == sql_types.VARIANT:
         numeric = all(one.kind is Kind.NUMBER for one in stored)
-        are_long = any(map(wide_numbers.has_long_fractions, stored))
+        are_long = any(one.sql.is_long_fraction for one in stored)
         known = replace(known, numeric=numeric, decimals=are_long)
+        known = known if entry.overflow else replace(known, stored=frozenset(o.sql for o in stored))
     names = {one.sql for one in stored}
     if known.sql == sql_types.DOUBLE and any(one.is_exact and not one.scale for one in names):
         known = replace(known, has_integers=True)
@@ -424,10 +451,12 @@ def _stored_type(collection: str, entry: Field) -> Type:
         return known.with_origins(_inner_origins(collection, entry))
     if entry.overflow:
         return known.with_origins(types.UNKNOWN_ORIGIN)
-    if known.kind is Kind.MIXED and any(tag.startswith(("time", "date")) for tag in entry.types):
-        return known
-    if "string" in entry.types:
-        return replace(known, origins=frozenset({(collection, entry.path)}))
+    origins: set[types.Origin] = {(collection, entry.path)} if "string" in entry.types else set()
+    if known.kind is Kind.MIXED:
+        # Stored times may be read as their text.
+        origins |= {_SPELLINGS[tag] for tag in entry.types if tag in _SPELLINGS}
+    if origins:
+        return replace(known, origins=frozenset(origins))
     return replace(known, origins=known.origins and types.NUMBER.string_origins)
 
 

@@ -8,11 +8,13 @@ from typing import Final
 import orjson
 
 from aggregator.statement.merged_columns import MergedColumns
+from aggregator.statement.names import Field, stored_column
 from aggregator.statement.templates import fill_template
 from aggregator.values import followed, types
 from aggregator.values.types import named_type
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
+from alder.catalog.field_types import EMPTY_LIST
 from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import UUID, TableColumn
 from alder_common.sql import declared_types
@@ -31,6 +33,15 @@ DuckDB's JSON functions would round it.
 """
 
 
+def stored_columns(path: str, tags: frozenset[str]) -> dict[SqlType, Field]:
+    """The columns of a field, by their types. An empty list is converted like any other JSON."""
+    as_json = tuple(sorted(tags & {EMPTY_LIST, "json"}))
+    columns = [stored_column(path, tag, tags) for tag in sorted(tags.difference(as_json))]
+    if as_json:
+        columns.append(Field(path, "JSON", as_json, others=tuple(sorted(tags.difference(as_json)))))
+    return {one.sql: one for one in columns}
+
+
 def merge_converted(
     columns: Mapping[SqlType, Expression], target: SqlType, spellings: Callable[[], Spellings]
 ) -> MergedColumns:
@@ -41,7 +52,7 @@ def merge_converted(
         template = declared_types.conversion(source, target, *[spellings()] if has_times else ())
         return columns[source] if template == "a0" else fill_template(template, columns[source])
 
-    nodes = map(convert, sorted(columns, key=lambda source: source != target))
+    nodes = map(convert, sorted(columns, key=lambda one: (one != target, one == sql_types.JSON)))
     return MergedColumns("COALESCE", tuple(nodes), sql_type=str(target), is_declared=True)
 
 

@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
-from alder_common.sql import declared_types
 from aggregator.commands.model import Answer, Columns, Command, Server
 from aggregator.commands.parsing import only_table, reader_after
 from aggregator.execution.model import Run
@@ -16,6 +15,7 @@ from aggregator.statement.names import SYSTEM_TYPES, Names
 from alder.catalog.field_types import quote
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql.tokens import Token
+from alder_common.sql import declared_types
 from alder_common.sql.inner_strings import structure_key
 from alder_common.sql.integer_widths import numbers_key
 
@@ -84,7 +84,8 @@ class Describe:
             for path, entry in entries:
                 if known and entry.may_round:
                     entry = entry.unrounded(known.paths[numbers_key(path)])
-                sql_type = declared_types.result_of(names.conversion(entry)) or entry.sql_type
+                sql_type = declared_types.result_of(names.conversion(entry))
+                sql_type = sql_type or entry.common_decimal or entry.sql
                 found.append((path, sql_type.strip('"'), sorted(fields[path])))
                 if known is not None and path in keys:
                     found += member_schema.described(known.paths[keys[path]], path)

@@ -105,6 +105,11 @@ class Run:
     """The value of now(); None for the current time."""
     shape_id: int = 0
     """Equal for statements that differ only in their values; set when the statement is planned."""
+    sorted_numbers: frozenset[str] | None = None
+    """The fields that had numbers among their sorted rows in earlier attempts.
+
+    See :mod:`aggregator.statement.sorted_numbers`.
+    """
     inserted: query_pb2.Inserted | None = None
     """What an INSERT has stored, if later queries wait for its rows by themselves."""
 

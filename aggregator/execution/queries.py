@@ -45,7 +45,7 @@ from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import State
-from aggregator.statement import published, views
+from aggregator.statement import published, sorted_numbers, views
 from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Keys, Names
@@ -379,8 +379,16 @@ class Queries:
         async def attempt(collections: Mapping[str, Collection]) -> T:
             allowed.check(collections.values())
             at = await self._cut_selector.select(run, collections)
-            run.prepared = await self._subqueries.prepare(run, statement, at, runs)
-            return await step(run.prepared)
+            run.sorted_numbers = frozenset() if runs and not run.incremental else None
+            while True:
+                run.prepared = await self._subqueries.prepare(run, statement, at, runs)
+                try:
+                    return await step(run.prepared)
+                except AlderError as error:
+                    key = sorted_numbers.failed_key(error)
+                    if not key or run.sorted_numbers is None or key in run.sorted_numbers:
+                        raise
+                    run.sorted_numbers |= {key}
 
         is_trial = self.poison_statements.check(run.sql, time.monotonic())
         succeeded = False

@@ -130,6 +130,7 @@ class Subqueries:
             at.shares_memory,
             run.incremental,
             run.now_us,
+            run.sorted_numbers,
         )
         run.plan_us += since_us(begin)
         return plan

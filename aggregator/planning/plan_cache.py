@@ -93,6 +93,7 @@ class _PlanRequest:
     now_us: int
     shares_clock: bool
     user: reader_values.Value
+    sorted_numbers: frozenset[str] | None
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -155,12 +156,13 @@ class PlanCache:
         shares_memory: bool = False,
         incremental: bool = False,
         now_us: int | None = None,
+        sorted_numbers: frozenset[str] | None = None,
     ) -> Plan | Missing:
         """Plans a statement for the collections' current schemas. Raises AlderError.
 
         If the plan needs text statistics that are not in ``texts``, or spellings that are not in
         ``states``, returns what is missing instead of a plan. ``shares_memory``: all leaves are in
-        this process. ``incremental`` and ``now_us``: see :class:`aggregator.execution.model.Run`.
+        this process. The last three: see :class:`aggregator.execution.model.Run`.
         """
         zone = checked_zone(request.time_zone)
         is_large = sum(map(query_pb2.Parameter.ByteSize, request.parameters)) > VALUES_BYTES_MAX
@@ -193,6 +195,7 @@ class PlanCache:
             now_us,
             0 <= now_us < NOW_US_MAX,
             dict(parsed.reader).get(reader_values.BARE_USER),
+            sorted_numbers,
         )
         values = [
             given[value.name] if isinstance(value, Parameter) else value for value in parsed.values
@@ -208,6 +211,7 @@ class PlanCache:
             parsed.accelerated,
             spec.shares_clock,
             spec.user,
+            sorted_numbers,
             tuple(versions),
             frozenset(texts.items()),
             layouts,
@@ -238,7 +242,7 @@ class PlanCache:
 
     def _build(self, spec: _PlanRequest, fillings: Fillings) -> tuple[_Outcome, bool]:
         """Plans with a placeholder for each filling. Also returns whether that may be cached."""
-        assumptions = Assumptions(spec.known_spellings())
+        assumptions = Assumptions(spec.known_spellings(), sorted_numbers=spec.sorted_numbers)
         roles = {at: spec.parsed.shape.roles[at] for at in fillings}
         try:
             with self._threads.evaluator.in_zone(spec.zone):
@@ -342,10 +346,11 @@ class PlanCache:
         derived = tuple(
             name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
         )
-        key = id(schema), changes, derived
+        has_whole_maps = not collection.capabilities.maps_are_objects
+        key = id(schema), changes, derived, has_whole_maps
         found = self._names.get(key)
         if found is None:
-            found = schema, Names(schema, changes, derived)
+            found = schema, Names(schema, changes, derived, has_whole_maps)
             self._names.put(key, found)
         return found[1]
 

@@ -13,6 +13,10 @@ from alder_common.syntax import tree
 
 RULES: Final = Rules()
 _LENGTH: Final = "CASE WHEN a1 = 1 THEN nullif(len(a0), 0) END"
+_ARRAY_OR_JSONB = (
+    r"CASE WHEN regexp_matches(a0, '^\[\s*[\[{]') THEN json_extract(a0, a1) "
+    "WHEN a1 > 0 THEN json_extract(a0, a1 - 1) END"
+)
 
 
 def as_array(call: Call, value: Value, element: str = "") -> Value:
@@ -76,7 +80,11 @@ def _element(call: Call, value: Value, index: Value) -> Value:
             if warning := schema and schema.elements().warning(key):
                 call.context.warn(warning)
 
-        return replace(call.sql("json_extract(a0, a1)", value, index), member=warn_if_unknown)
+        template = "json_extract(a0, a1)"
+        if any(one.is_list for one in value.type.stored) and not value.type.column:
+            # Lists of scalars are arrays, which count from 1, whatever other rows have.
+            template = _ARRAY_OR_JSONB
+        return replace(call.sql(template, value, index), member=warn_if_unknown)
     if index.kind is Kind.NUMBER and not (constant_of(index) or "").isdecimal():
         index = call.sql("greatest(a0, 0)", index)  # DuckDB counts negative ones from the end.
     return nested.element(call.context, value, index)

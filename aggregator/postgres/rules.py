@@ -7,6 +7,7 @@ repeats the last parameter. An expression that no rule fits is bound as in Alder
 
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache
 from typing import Final
 
 from aggregator.postgres import (
@@ -22,12 +23,13 @@ from aggregator.postgres import (
 )
 from aggregator.postgres.calls import Call, Rule
 from aggregator.statement.security import Catalog
-from aggregator.values import coercions, types
+from aggregator.values import coercions, exact_numbers, time_zones, types
 from aggregator.values.types import Kind
-from aggregator.values.value import Value
+from aggregator.values.value import Exact, Value
 from alder.catalog import sql_types
 from alder.errors import AlderError, Reason
-from alder_common.syntax import nodes
+from alder_common.syntax import nodes, tree
+from alder_common.syntax.nodes import Case, When
 
 RULES: Final[dict[str, list[tuple[Sequence[str], Rule | str]]]] = {}
 for _module in (casts, comparisons, jsonb, arrays, times, numbers, formats, patterns, strings):
@@ -38,6 +40,8 @@ _INTEGERS: Final = {"int2", "int4", "int8"}
 _NUMBERS: Final = {*_INTEGERS, "numeric", "float4", "float8"}
 _TIMES: Final = {"date", "timestamp", "timestamptz"}
 _UNTYPED: Final = {"unknown", "null", "mixed"}
+_ARITHMETIC: Final = frozenset({"+", "-", "*", "/", "%", "mod", "abs"})
+_PRINTED: Final = frozenset({Kind.NUMBER, Kind.TIME})
 _GROUPS: Final = {
     "int": _INTEGERS,
     "exact": {*_INTEGERS, "numeric"},
@@ -56,6 +60,48 @@ _GROUPS: Final = {
 
 def apply_rules(call: Call, operands: Sequence[Value]) -> Value:
     """Binds an expression in PostgreSQL's dialect. Raises AlderError."""
+    result = _apply(call, operands)
+    if not coercions.can_repeat(result.node):
+        return result
+    if call.name in _ARITHMETIC and result.kind is Kind.NUMBER and not result.exact:
+        return _with_integers(call, operands, result)
+    first = operands[0] if operands else result
+    if call.name in {"::", "to_char"} and result.kind is Kind.TEXT and first.parts:
+        # Each stored type is printed as it is in a field that has no other.
+        branches = [
+            When(tree.operation("IS NOT NULL", one.node), _apply(call, [one, *operands[1:]]).node)
+            for sql, node in first.parts.items()
+            if (one := time_zones.from_utc(Value(node, types.named_type(sql)))).kind in _PRINTED
+        ]
+        return Value(Case(tuple(branches), result.node), result.type) if branches else result
+    return result
+
+
+def _with_integers(call: Call, operands: Sequence[Value], result: Value) -> Value:
+    """Arithmetic in which the integers of a field with other values stay integers."""
+    stored = [
+        one.kind is Kind.NUMBER and bool(one.parts or coercions.has_hidden_forms(one))
+        for one in operands
+    ]
+    others = [one for one, is_stored in zip(operands, stored, strict=True) if not is_stored]
+    if not any(stored) or any(call.type_of(one) not in _INTEGERS for one in others):
+        return result
+
+    @cache
+    def read() -> list[Value]:
+        integers = [
+            exact_numbers.as_bigint(call.context, one) if is_stored else one
+            for one, is_stored in zip(operands, stored, strict=True)
+        ]
+        return [_apply(call, [*filter(None, integers)])] if all(integers) else []
+
+    node, known = result.node, result.type
+    if call.name == "/" and read():
+        node = tree.first_of([call.cast(read()[0], known.sql).node, node])
+    return Value(node, replace(known, has_integers=known.sql.is_float), exact=Exact(read))
+
+
+def _apply(call: Call, operands: Sequence[Value]) -> Value:
     operands = [_with_sql_type(call, one) for one in operands]
     given = [call.type_of(one) for one in operands]
     for parameters, rule in RULES[call.name]:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from aggregator.predicates import comparisons, equalities
 from aggregator.predicates.model import Columns
-from aggregator.statement.merged_columns import MergedColumns
+from aggregator.statement.merged_columns import MergedColumns, TestsByType
 from aggregator.statement.names import Field
 from alder.catalog import sql_types
 from alder.catalog.sql_types import SqlType
@@ -13,7 +13,7 @@ from alder_common.catalog import members
 from alder_common.fragments.merged_paths import MergedPath, merged_path
 from alder_common.sql.spellings import begins_with_date
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import ColumnRef, Comparison, Expression, Operator
+from alder_common.syntax.nodes import ColumnRef, Conjunction, Expression
 
 
 def _as_field(node: MergedColumns, columns: Columns) -> Field | None:
@@ -26,7 +26,8 @@ def _as_field(node: MergedColumns, columns: Columns) -> Field | None:
         return None
     path, sql = paths.pop(), SqlType(node.sql_type)
     strings = (columns.spellings_of(one) for one in fields if one and "string" in one.types)
-    if (sql.is_timestamp or sql == sql_types.DATE) and not all(map(begins_with_date, strings)):
+    is_time = node.is_declared and (sql.is_timestamp or sql == sql_types.DATE)
+    if is_time and not all(map(begins_with_date, strings)):
         return None
     # Leaves look up decimals among integers and floats.
     compared = {sql_types.UUID: sql_types.VARCHAR}.get(sql, "DOUBLE" if sql.is_decimal else sql)
@@ -44,9 +45,10 @@ def find_hints(conditions: Sequence[Expression], columns: Columns) -> list[Term]
         return tree.column(field.path)
 
     own = [
-        tree.replace_outermost(_as_text_test(one), MergedColumns, as_column)
+        tree.replace_outermost(part, MergedColumns, as_column)
         for one in conditions
         if tree.contains(one, MergedColumns)
+        for part in tree.conjuncts(_widest_tests(one))
     ]
     merged = Columns(fields.get)
     terms = [
@@ -62,22 +64,8 @@ def find_hints(conditions: Sequence[Expression], columns: Columns) -> list[Term]
     return terms
 
 
-def _as_text_test(node: Expression) -> Expression:
-    """The last test of ``x = '42'``, which first compares the columns of numbers with 42.
-
-    A leaf looks up a string that parses as a number in those columns too.
-    """
-    match node:
-        case Operator("COALESCE", [*numbers, text]) if _tested(text, MergedColumns):
-            stored = {*tree.find_all(ColumnRef, text)}
-            if all(_tested(one, ColumnRef) in stored for one in numbers):
-                return text
-    return node
-
-
-def _tested(node: Expression, kind: type[Expression]) -> Expression | None:
-    """The operand of an equality with literals, if it is of this kind."""
-    match node:
-        case Comparison("=", operand, _) | Operator("IN", [operand, *_]):
-            return operand if isinstance(operand, kind) else None
-    return None
+def _widest_tests(node: Expression) -> Expression:
+    """Replaces the comparisons by type that must be true by the one that stands for them all."""
+    if isinstance(node, TestsByType):
+        return node.operands[node.widest]
+    return tree.map_operands(node, _widest_tests) if isinstance(node, Conjunction) else node

@@ -32,6 +32,9 @@ class Assumptions:
 
     ``resolved``: the member paths that the statement reads by another spelling, and after a ``*``
     those that it expands. A view stores these, and they are ``published`` when it is read.
+
+    ``sorted_numbers``: see :class:`aggregator.execution.model.Run`. If it is None, the plan can't
+    be repeated, and so assumes that all fields have numbers among their sorted rows.
     """
 
     known: Mapping[str, KnownSpellings] = field(default_factory=dict)
@@ -41,6 +44,7 @@ class Assumptions:
     consulted: set[StringPath] = field(default_factory=set)
     resolved: dict[str, None] = field(default_factory=dict)
     published: set[str] = field(default_factory=set)
+    sorted_numbers: frozenset[str] | None = None
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings that the plan may assume for the strings at a path.

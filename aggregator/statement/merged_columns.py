@@ -16,6 +16,20 @@ class MergedColumns(Operator, frozen=True, kw_only=True):
     is_declared: bool = False
 
 
+class TestsByType(Operator, frozen=True, kw_only=True):
+    """A COALESCE of the comparisons of a field's types with literals.
+
+    A leaf that looks up the comparison at the position ``widest`` finds the rows of all of them.
+    """
+
+    widest: int
+
+
+def merge_tests(tests: Sequence[Expression], widest: int) -> Expression:
+    """The first of some comparisons that is not NULL."""
+    return tests[0] if len(tests) == 1 else TestsByType("COALESCE", tuple(tests), widest=widest)
+
+
 def merge_columns(nodes: Sequence[Expression], sql_type: str) -> Expression:
     """The first of some coerced columns that is not NULL."""
     if len(nodes) == 1:

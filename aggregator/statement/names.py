@@ -15,7 +15,13 @@ from typing import Final
 
 from alder.catalog import paths, sql_types
 from alder.catalog.definitions import BoundTable
-from alder.catalog.field_types import EMPTY_LIST, NULL_TYPE, declared_tags, sql_type
+from alder.catalog.field_types import (
+    EMPTY_LIST,
+    NULL_TYPE,
+    declared_tags,
+    single_sql_type,
+    sql_type,
+)
 from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
 from alder_common.catalog.schema import Schema
@@ -79,6 +85,14 @@ class Field:
         is_double = self.sql_type in _UNROUNDED and len({*self.types} - {EMPTY_LIST}) > 1
         return is_double or (self.sql == sql_types.VARIANT and "json" in self.types)
 
+    @property
+    def common_decimal(self) -> SqlType:
+        """For decimals of several types that a float can't print: one type for all digits."""
+        own = [*map(single_sql_type, self.types)] if self.sql == sql_types.VARIANT else []
+        if not (all(one.is_exact for one in own) and any(one.is_long_fraction for one in own)):
+            return sql_types.UNKNOWN
+        return sql_types.decimal(sql_types.DIGITS_MAX, max(one.scale for one in own))
+
     def unrounded(self, widths: Spellings | None) -> "Field":
         """A field that :attr:`may_round`, in a type that keeps the digits of these integers."""
         if self.sql == sql_types.VARIANT:
@@ -114,10 +128,17 @@ class Names:
     ``changes``: the collection is read by DIFF, and so has the extra column
     :data:`alder.catalog.paths.CAUSES`. ``derived``: the system columns that are read from the field
     of the same name, as under ``--key _id``. ``shadowed``: the other system columns whose names
-    the documents also use.
+    the documents also use. ``has_whole_maps``: its rules store a map as one JSON value.
     """
 
-    def __init__(self, schema: Schema, changes: bool = False, derived: Container[str] = ()) -> None:
+    def __init__(
+        self,
+        schema: Schema,
+        changes: bool = False,
+        derived: Container[str] = (),
+        has_whole_maps: bool = False,
+    ) -> None:
+        self._has_whole_maps = has_whole_maps
         self.overflow = schema.overflow
         self.are_open = schema.is_empty
         self.hides_fields = False
@@ -188,7 +209,7 @@ class Names:
             }
             schema = Schema(fields=fields, overflow=self.overflow, declared=self._schema.declared)
             schema = replace(schema, followed=self.followed, column_types=self.column_types)
-            names = Names(schema, self._changes, self._derived)
+            names = Names(schema, self._changes, self._derived, self._has_whole_maps)
             names._bound = bound
             names.hides_fields = len(fields) < len(self._paths)
             self._restricted[bound] = names
@@ -232,6 +253,12 @@ class Names:
         """The keys of the objects at a field's path, and the stored types of its other values."""
         key = self._key_of(entry)
         return ([], frozenset()) if key is None else (list(key.inside), key.types)
+
+    def possible_maps(self, entry: Field) -> list[str]:
+        """The paths above a field at which maps may hold values that its columns lack."""
+        keys = _tree_keys(entry.path) if self._has_whole_maps and self._key_of(entry) else []
+        outer = (keys[:end] for end in range(1, len(keys)))
+        return [_path(one) for one in outer if "json" in self._key(one).types]
 
     def stored_tags(self, entry: Field | None) -> list[tuple[frozenset[str], bool]]:
         """For each path at or below a field: its stored types, and whether it has members too.

@@ -145,6 +145,10 @@ def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Val
     pairs = zip(call.arguments, made, strict=True)
     numbers = [one for one, own in pairs if own.kind is Kind.NUMBER]
     is_arithmetic = call.name in exact_numbers.ARITHMETIC and result.kind is Kind.NUMBER
+    if context.is_postgres and all(
+        one.type.sql.is_exact and not (one.parts or one.exact) for one in made
+    ):
+        return result  # There, a decimal without a scale is no integer.
     is_division, exact = call.name == "//", None
     if is_arithmetic and coercions.can_repeat(result.node):
         exact = exact_numbers.of_arithmetic(context, call.name, made, call.build)
@@ -157,7 +161,7 @@ def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Val
         wide_numbers.warn_of_rounding(context, numbers)
     if exact is None:
         return result
-    if exact.is_complete and not (is_division or any(one.type.sql.is_float for one in made)):
+    if not (is_division or any(one.type.sql.is_float or one.type.has_integers for one in made)):
         return replace(result, exact=exact)
     return exact_numbers.settled(context, result, exact, is_division)
 
@@ -216,6 +220,7 @@ def _number_or_time(
         spellings = context.spellings(origins) if has_strings else frozenset()
         times = text_times.has_times(spellings) or coercions.parts_of(value, Kind.TIME)
         numbers = text_times.has_numbers(spellings) or coercions.parts_of(value, Kind.NUMBER)
+        numbers = numbers or (bool(value.type.stored) and value.type.may_hold(Kind.NUMBER))
         contents.append((bool(times), bool(numbers)))
     if not all(times for times, _ in contents):
         return _chosen(context, call, choices[0], None, False)

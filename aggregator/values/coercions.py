@@ -137,6 +137,14 @@ def sent_number(value: Value) -> Value:
     return Value(fill_template(f"CASE WHEN {IS_JSON_NUMBER} THEN a0 END", json(value)), known)
 
 
+def number_tests(value: Value) -> list[Expression]:
+    """Conditions of which one holds where a mixed value was sent as a number."""
+    if value.kind is not Kind.MIXED:
+        return []
+    nodes = parts_of(value, Kind.NUMBER).values() if value.parts else [sent_number(value).node]
+    return [tree.operation("IS NOT NULL", one) for one in nodes]
+
+
 def sent_rest(value: Value) -> Expression | None:
     """The JSON of a mixed value where it is no number, string or time; None if it never is."""
     if interval := value.parts.get(sql_types.INTERVAL):
@@ -216,7 +224,10 @@ def _parse_parts(
         string = value.node if is_text else fill_template(_UNQUOTED, json(value))
         return fill_template(template(origins), string)
     found = [tree.cast(one, sql_type) for one in parts_of(value, kind).values()]
-    found += [fill_template(template(origins), one) for one in parts_of(value, Kind.TEXT).values()]
+    if strings := value.parts.get(sql_types.VARCHAR):
+        # The other origins are those of the stored times.
+        own = frozenset(one for one in origins if isinstance(one, tuple))
+        found.append(fill_template(template(own if value.type.stored else origins), strings))
     return merge_columns(found or [null(sql_type)], sql_type)
 
 

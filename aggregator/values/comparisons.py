@@ -12,6 +12,7 @@ from typing import Final
 
 from aggregator.statement import instants, placeholders, templates
 from aggregator.statement.filters import FalseForSomeNulls
+from aggregator.statement.merged_columns import merge_tests
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
@@ -40,6 +41,7 @@ _EQUAL_JSON: Final = (
 _JSON_DOUBLE: Final = (
     f"CASE WHEN {coercions.IS_JSON_NUMBER} THEN try_cast(a0 ->> '$' AS DOUBLE) END"
 )
+_BOOLEANS: Final = frozenset({"t", "f", "true", "false", "y", "n", "yes", "no"})
 _USUAL_TYPES: Final = {Kind.INTERVAL: "INTERVAL", Kind.TIME_OF_DAY: "TIME"}
 
 
@@ -327,17 +329,8 @@ def _order_mixed(context: Context, operator: str, left: Value, right: Value) -> 
         for one in (left, right)
     ]
     others = tree.first_of([*found, by_keys(context, operator, strings[0], strings[1])])
-    tests = [test for one in (left, right) for test in _number_tests(one)]
+    tests = [test for one in (left, right) for test in coercions.number_tests(one)]
     return Case((When(tree.disjunction(tests), numbers),), others) if tests else others
-
-
-def _number_tests(value: Value) -> list[Expression]:
-    """Conditions of which one holds where a value was sent as a number."""
-    if value.kind is not Kind.MIXED:
-        return []
-    sent = coercions.parts_of(value, Kind.NUMBER).values()
-    nodes = sent if value.parts else [coercions.sent_number(value).node]
-    return [tree.operation("IS NOT NULL", one) for one in nodes]
 
 
 def _among_literals(
@@ -348,7 +341,8 @@ def _among_literals(
         return among(context, value, numbers)
     if not (coercions.is_flexible(value) or value.kind is Kind.NUMBER):
         return tree.one_of(value.node, options)
-    if value.type.explicit or sql_types.INTERVAL in value.parts:
+    has_booleans = any(_as_boolean(value, one) for one in texts)
+    if value.type.explicit or sql_types.INTERVAL in value.parts or has_booleans:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
     warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
@@ -361,7 +355,8 @@ def _among_literals(
     if times and (template := _time_key(context, value, list(times))):
         keys = [tree.string(one) for one in times.values()]
         found.append(tree.one_of(fill_template(template, string), keys))
-    return tree.first_of([*found, tree.one_of(string, options)])
+        return tree.first_of([*found, tree.one_of(string, options)])
+    return merge_tests([*found, tree.one_of(string, options)], len(found))
 
 
 def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
@@ -405,9 +400,20 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
         found += [compare_values(context, operator, one, _number(number)) for one in sent]
     string = coercions.text(value)
     as_text = tree.comparison(operator, string, literal)
+    if truth := _as_boolean(value, text):
+        found.append(tree.comparison(operator, truth, tree.cast(literal, "BOOLEAN")))
+    if moment and moment.endswith("000Z") and _has_typed_times(context, value):
+        time = coercions.time(context, value).node
+        found = [tree.comparison(operator, time, instants.time_literal(text, moment)), *found]
+        return merge_tests([*found, as_text], 0)
     template = moment and _time_key(context, value, [text])
     if not (moment and template):
-        return tree.first_of([*found, as_text])
+        is_listed = operator == EQUAL and not truth and sql_types.INTERVAL not in value.parts
+        return (
+            merge_tests([*found, as_text], len(found))
+            if is_listed
+            else tree.first_of([*found, as_text])
+        )
     as_time = fill_template(template, string)
     found.append(tree.comparison(operator, as_time, tree.string(moment)))
     exact = tree.first_of([*found, as_text])
@@ -415,6 +421,22 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
         return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact
     return exact
+
+
+def _as_boolean(value: Value, text: str) -> Expression | None:
+    """A field's booleans, if it has any and the text is a short spelling of one, such as ``t``."""
+    if sql_types.BOOLEAN not in value.type.stored or text.lower() not in _BOOLEANS:
+        return None
+    rest = None if text in {"true", "false"} else coercions.sent_rest(value)
+    return rest and tree.cast(tree.cast(rest, "VARCHAR"), "BOOLEAN", attempt=True)
+
+
+def _has_typed_times(context: Context, value: Value) -> bool:
+    """True for a field that has stored timestamps or dates, but no nanoseconds, read in UTC."""
+    stored = coercions.parts_of(value, Kind.TIME)
+    if context.zone or not stored or any(one.has_nanoseconds for one in stored):
+        return False
+    return not text_times.has_times(context.stored_spellings(value))
 
 
 def _is_json(text: str) -> bool:

@@ -102,6 +102,11 @@ class Context:
         found = {self._bindings.assumptions.widths(*one) for one in known.integers}
         return any(found) or (None if None in found else False)
 
+    def has_sorted_numbers(self, key: str) -> bool:
+        """False if the plan may assume that some fields have no number among their sorted rows."""
+        known = self._bindings.assumptions.sorted_numbers
+        return known is None or key in known
+
     def reads_nanoseconds(self) -> bool:
         """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""
         fields = (one for reference in self._bindings.references for one in reference.columns)

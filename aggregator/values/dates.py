@@ -10,6 +10,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, named_type
 from aggregator.values.value import Value
 from alder.catalog import sql_types
+from alder.catalog.sql_types import SqlType
 from alder_common.sql import text_times
 from alder_common.sql.spellings import layout_of
 from alder_common.syntax import tree
@@ -66,13 +67,16 @@ def _difference(context: Context, call: Call) -> Value:
             numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]
         each = call.build([*map(_as_date, call.arguments)]), call.build(numbers)
         return Value(tree.first_of(each), replace(types.DOUBLE, has_integers=True))
-    has_stored = any(sql_types.DATE in (one.type.sql, *one.parts) for one in call.arguments)
-    if are_dates and has_stored and Kind.MIXED in {one.kind for one in call.arguments}:
+    if are_dates and any(sql_types.DATE in one.type.stored for one in call.arguments):
         return Value(call.build([*dates]), types.BIGINT)
     found = by_signature(context, call)
     if are_dates and found.kind is Kind.INTERVAL:
         return replace(found, as_days=call.build([*map(_as_date, call.arguments)]))
     return found
+
+
+def _stored_types(value: Value) -> set[SqlType]:
+    return {value.type.sql, *value.parts, *value.type.stored}
 
 
 def _spellings(context: Context, value: Value) -> text_times.Spellings:
@@ -83,27 +87,33 @@ def _spellings(context: Context, value: Value) -> text_times.Spellings:
 
 
 def _has_times(context: Context, value: Value) -> bool:
-    stored = coercions.parts_of(value, Kind.TIME)
-    return bool(stored) or text_times.has_times(_spellings(context, value))
+    has_stored = any(named_type(one).kind is Kind.TIME for one in _stored_types(value))
+    return has_stored or text_times.has_times(_spellings(context, value))
 
 
 def _has_dates(context: Context, value: Value) -> bool:
-    if value.type.sql == sql_types.DATE or sql_types.DATE in value.parts:
+    if sql_types.DATE in _stored_types(value):
         return True
+    if value.type.wide and value.subtree and not value.parts:
+        # A field with very long numbers is read from the documents, so anything is possible.
+        return not value.subtree.extent().tags.isdisjoint({"date", "string"})
     spellings = _spellings(context, value)
     return text_times.has_times(spellings) and len(layout_of(spellings)) <= _DATE_LENGTH
 
 
 def _has_only_dates(context: Context, value: Value) -> bool:
     """True if none of a value's times has a time of day."""
-    if coercions.parts_of(value, Kind.TIME).keys() - {sql_types.DATE}:
+    if any(one.is_timestamp for one in _stored_types(value)):
         return False
     spellings = _spellings(context, value)
     return not text_times.has_times(spellings) or len(layout_of(spellings)) == _DATE_LENGTH
 
 
 def _has_numbers(context: Context, value: Value) -> bool:
-    if value.kind is Kind.MIXED and (not value.parts or coercions.parts_of(value, Kind.NUMBER)):
+    is_sent = (
+        coercions.parts_of(value, Kind.NUMBER) if value.parts else value.type.may_hold(Kind.NUMBER)
+    )
+    if value.kind is Kind.MIXED and is_sent:
         return True
     return text_times.has_numbers(_spellings(context, value))
 

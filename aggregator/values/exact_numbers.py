@@ -116,6 +116,12 @@ def _at_levels(context: Context, value: Value) -> tuple[Value | None, Value | No
     return forms[0] if forms[0].type.sql.is_integer else None, forms[-1]
 
 
+def as_bigint(context: Context, value: Value) -> Value | None:
+    """A number where it is an integer of up to 64 bits; None if it never is."""
+    integer = _at_levels(context, value)[0]
+    return integer and _cast(integer, sql_types.BIGINT)
+
+
 def _at_each_level(context: Context, values: Sequence[Value]) -> list[list[Value]]:
     """The arguments of a call as integers, and then as decimals, as far as all have that form."""
     levels = dict.fromkeys(zip(*(_at_levels(context, one) for one in values), strict=True))
@@ -220,10 +226,10 @@ def per_form(value: Value, convert: Callable[[Value], Expression]) -> Expression
 def settled(context: Context, result: Value, exact: Exact, must_differ: bool = False) -> Value:
     """A computed number with its exact forms, in a type that does not round them.
 
-    ``result`` was computed as DOUBLE, or as a decimal. It keeps that type unless it has stored
+    ``result`` was computed as DOUBLE. It keeps that type unless it has stored
     decimals, or integers beyond 2^53. ``must_differ``: it is wrong even for small integers.
     """
-    is_rounded = (exact.has_decimals or exact.is_wide) and not result.type.sql.is_exact
+    is_rounded = exact.has_decimals or exact.is_wide
     if not ((is_rounded or must_differ) and (forms := exact.read())):
         known = replace(result.type, has_integers=not exact.has_decimals)
         return Value(result.node, known, exact=exact)

@@ -109,6 +109,7 @@ def _result_type(known: Type) -> Type:
     return replace(
         types.VARIANT,
         origins=known.origins,
+        stored=known.stored,
         numeric=known.numeric,
         decimals=known.decimals,
         integers=known.integers,

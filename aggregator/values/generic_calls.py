@@ -34,7 +34,7 @@ from aggregator.values.value import Elements, Value
 from alder.catalog import sql_types
 from alder_common.sql import text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression
+from alder_common.syntax.nodes import Case, Expression, When
 
 _INTERVAL_PARTS: Final = (
     "year(a0) * 12 + month(a0)",
@@ -66,11 +66,18 @@ def coerce_call(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
     rule, arguments_min = _RULES.get(call.name, (time_calls.coerce_call, 0))
     result = (rule if len(call.arguments) >= arguments_min else by_signature)(context, call)
-    if call.name not in _PICKS or not result.type.has_integers or result.exact:
+    if (
+        call.name not in _PICKS
+        or result.kind is not Kind.NUMBER
+        or result.type.sql.is_integer
+        or result.exact
+    ):
         return result
     if call.distinct or not coercions.can_repeat(result.node):
         return result
     values = call.arguments if call.name in {"greatest", "least"} else call.arguments[:1]
+    if not any(map(exact_numbers.of_value, values)):
+        return result
 
     def pick(forms: Sequence[Value]) -> Expression:
         return rule(context, call.having(*forms)).node
@@ -124,6 +131,18 @@ def _groups(context: Context, call: Call) -> Value:
         return by_signature(context, call.having(_number_if_mixed(context, value)))
     if call.name == "count":
         return finish_call(context, call.having(ordering.distinct_key(context, value)), None)
+    if call.name == "hash" and len(call.arguments) == 1 and value.parts:
+        # Samples that are drawn by a hash must not change when the field gets another type.
+        each = [
+            When(
+                tree.operation("IS NOT NULL", one), call.build([Value(one, types.named_type(sql))])
+            )
+            for sql, one in value.parts.items()
+        ]
+        return Value(
+            Case(tuple(each), call.build([Value(tree.NULL, types.NULL)])),
+            types.named_type("UBIGINT"),
+        )
     if call.name in _KEY_COUNTS:
         keys = [ordering.group_key(context, one) for one in call.arguments]
         return finish_call(context, call.having(*keys), None)
@@ -167,7 +186,7 @@ def _by_extreme(context: Context, call: Call) -> Value:
 
 @_RULES.register("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
-    call = call.having(*_unless_numbers(call.arguments[:1]))
+    call = call.having(*_unless_numbers(context, call.arguments[:1]))
     value = call.arguments[0]
     is_exact = call.name != "median" and value.kind is Kind.MIXED
     if is_exact and wide_numbers.is_wide(context, value.type):
@@ -223,11 +242,20 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
     return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
 
 
-def _unless_numbers(values: Sequence[Value]) -> Sequence[Value]:
-    """Values from stored lists in their own type, if they are all strings or all booleans."""
+def _unless_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Mixed values in their own type, if they are times, strings or booleans but no numbers."""
+    values = [_without_numbers(context, one) for one in values]
     kinds = {one.type.ordered.kind for one in values} - {Kind.NULL}
     is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN})
     return [coercions.narrow_type(one) for one in values] if is_typed else values
+
+
+def _without_numbers(context: Context, value: Value) -> Value:
+    if not value.type.stored or value.type.may_hold(Kind.NUMBER):
+        return value
+    if value.type.may_hold(Kind.TIME):
+        return coercions.time(context, value)
+    return (value.type.may_hold(Kind.TEXT) and coercions.sent_string(value)) or value
 
 
 def _has_no_schema(value: Value) -> bool:
@@ -291,7 +319,7 @@ def _one_of(context: Context, call: Call) -> Value:
     for other in others:
         warn_of_mismatch(context, first, other)
         warn_of_mismatch(context, other, first)
-    values = _unless_numbers(call.arguments)
+    values = _unless_numbers(context, call.arguments)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
     if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):
         kinds = kinds - {Kind.TEXT} or kinds
@@ -383,12 +411,13 @@ def _writes_digits(context: Context, call: Call) -> Value:
     )
 
 
-@_RULES.register("to_json")
+@_RULES.register("to_json json_object json_array")
 def _to_json(context: Context, call: Call) -> Value:
-    found, value = by_signature(context, call), call.arguments[0]
-    return (
-        replace(found, node=coercions.json(value)) if coercions.has_hidden_forms(value) else found
+    values = (
+        Value(coercions.json(one), types.JSON) if coercions.has_hidden_forms(one) else one
+        for one in call.arguments
     )
+    return by_signature(context, call.having(*values))
 
 
 @_RULES.register("list_aggregate", 2)

@@ -1,14 +1,15 @@
 """Sort keys and group keys: expressions that DuckDB orders and groups as Alder's rules demand.
 
 Mixed values are ordered as numbers first, then strings, then the rest. A string that parses as a
-number counts as a number. A string that is a time is ordered by its canonical form in UTC. Lists
-and objects are ordered by their elements.
+number counts as one, if a number is among the sorted rows. A string that is a time is ordered by
+its canonical form in UTC. Lists and objects are ordered by their elements.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Final
 
+from aggregator.statement import sorted_numbers
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
@@ -63,6 +64,11 @@ _CANONICAL_INTERVAL: Final = (
     f"(to_days(({_INTERVAL_US} // 86400000000)::INTEGER) "
     f"+ to_microseconds(({_INTERVAL_US} % 86400000000)::BIGINT))::VARCHAR"
 )
+_SENT_TIME: Final = (
+    r"CASE WHEN strlen(a0) > 10 AND NOT regexp_matches(a0, '[.,]\d{7}') "
+    f"THEN {text_times.timestamp_sql('a0', text_times.ANY)} END"
+)
+"""A string's time as a TIMESTAMP, unless it is a date or has nanoseconds."""
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
 _UNPACKED_TEXT: Final = (
     f"CASE WHEN ends_with(a0, chr(0)) THEN a0[:-2] ELSE a0[{_TIME_KEY_LENGTH + 1}:] END"
@@ -110,21 +116,37 @@ def rest_key(value: Value, rest: Expression) -> Expression:
     return tokens(rest)
 
 
-def _string_of(value: Value) -> Value | None:
-    """A mixed value where it is a string that does not parse as a number."""
-    string = coercions.sent_string(value)
-    return string and Value(fill_template(_NO_NUMBER, string.node), string.type)
-
-
 def _ranks(context: Context, value: Value) -> list[Expression | None]:
     """The keys of a mixed value as a number, a string and the rest. At most one is not NULL."""
-    string, rest = _string_of(value), coercions.sent_rest(value)
-    target = wide_numbers.own_type(context, value.type)
+    string, rest = coercions.sent_string(value), coercions.sent_rest(value)
+    number = _unless_numbers(context, value) if string else None
+    if number is None:
+        target = wide_numbers.own_type(context, value.type)
+        number = (
+            wide_numbers.key(context, value, target).node if target else coercions.number(value)
+        )
+        string = string and Value(fill_template(_NO_NUMBER, string.node), string.type)
     return [
-        wide_numbers.key(context, value, target).node if target else coercions.number(value),
+        number,
         text_key(context, string.node, string.type.origins) if string else None,
         rest and rest_key(value, rest),
     ]
+
+
+def _unless_numbers(context: Context, value: Value) -> Expression | None:
+    """The rank of numbers in a plan that sorts a field's strings as text; None for other plans."""
+    fields: set[object] = {one for one in value.type.origins if isinstance(one, tuple)}
+    if not fields and value.subtree:
+        fields = {value.subtree.path}
+    if not fields or (value.type.schema and value.type.schema.is_member):
+        return None
+    key = sorted_numbers.key_of(fields)
+    if context.has_sorted_numbers(key):
+        return None
+    if not text_times.has_numbers(context.spellings(value.type.origins)):
+        return None
+    tests = coercions.number_tests(value)
+    return sorted_numbers.no_number(tree.disjunction(tests or [tree.FALSE]), key)
 
 
 def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
@@ -239,6 +261,13 @@ def distinct_key(context: Context, value: Value) -> Value:
 
 
 def _canonical(value: Value) -> Expression:
+    if (strings := value.parts.get(sql_types.VARCHAR)) and sql_types.TIMESTAMP in value.parts:
+        # An event's time is the same group whether it came as a timestamp or in JSON.
+        time = tree.first_of([value.parts[sql_types.TIMESTAMP], fill_template(_SENT_TIME, strings)])
+        others = {sql: one for sql, one in value.parts.items() if sql != sql_types.TIMESTAMP}
+        return tree.first_of(
+            [tree.function("to_json", time), _canonical(replace(value, parts=others))]
+        )
     parts = {value.type.scalar: value.typed} if value.typed else value.parts
     if not parts:
         template = _CANONICAL_DECIMAL if value.type.decimals else _CANONICAL_JSON

@@ -28,7 +28,11 @@ def coerce_call(context: Context, call: Call) -> Value:
         case "timezone", [zone, value] if coercions.is_flexible(value):
             # A time in a string is an instant, so AT TIME ZONE gives the local time there.
             time = coercions.time(context, value)
-            call = call.having(zone, time if context.zone else time_zones.as_timestamptz(time))
+            is_stored = any(one.is_timestamp for one in value.type.stored)
+            is_local = is_stored and not text_times.has_times(context.stored_spellings(value))
+            call = call.having(
+                zone, time if context.zone or is_local else time_zones.as_timestamptz(time)
+            )
         case "timezone", [zone, value] if value.type.is_instant and not context.zone:
             call = call.having(zone, time_zones.as_timestamptz(value))
         case "strftime", [pattern, time] if context.zone and _has_format_first(pattern, time):

@@ -76,6 +76,7 @@ class Type:
     ``wide``: they include integers that a DOUBLE would round. ``alternatives``: the types that
     were converted to these mixed values, as in ``coalesce(items, [])``, if no schema has them all.
 
+    ``stored``: the types of the values, if they are the mixed values of a field; else empty.
     ``has_integers``: a DOUBLE that stands for values of which some were sent as integers.
     ``is_instant``: timestamps in UTC that come from a column declared with a time zone.
 
@@ -89,6 +90,7 @@ class Type:
     element: "Type | None" = None
     fields: Callable[[], Mapping[str, "Type"]] = _no_fields
     origins: frozenset[Origin] = frozenset()
+    stored: frozenset[SqlType] = frozenset()
     has_integers: bool = False
     is_instant: bool = False
     made: bool = False
@@ -109,6 +111,10 @@ class Type:
     def is_dynamic(self) -> bool:
         """True if DuckDB holds the values as JSON or VARIANT."""
         return self.kind is Kind.MIXED or self.kind is Kind.OBJECT
+
+    def may_hold(self, kind: Kind) -> bool:
+        """True if mixed values may include values that were sent as this kind."""
+        return not self.stored or any(named_type(one).kind is kind for one in self.stored)
 
     @property
     def has_dynamic(self) -> bool:

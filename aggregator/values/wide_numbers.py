@@ -26,7 +26,6 @@ from alder_common.sql.integer_widths import WIDE_MIN, numbers_path
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Cast, Expression, Or
 
-_DIGITS_IN_DOUBLE: Final = 15
 _LONGEST: Final = frozenset({"UHUGEINT", "BIGNUM"})
 _DIGITS_MAX: Final = 4_300
 """As in Python. Converting longer integers takes quadratic time."""
@@ -77,7 +76,7 @@ def is_small(node: Expression) -> bool:
     if memberships.is_list(node):
         return all(map(is_small, tree.arguments(node)))
     kind, text = tree.literal(node) or ("", "")
-    if kind == "INTEGER" and len(text) <= _DIGITS_IN_DOUBLE:
+    if kind == "INTEGER" and len(text) <= sql_types.DOUBLE_DIGITS:
         return True  # An IN list may have many thousands of these.
     number = constant(node)
     return number is not None and abs(number) < WIDE_MIN
@@ -128,14 +127,9 @@ def comparison_type(context: Context, left: Type, right: Type) -> Type | None:
     return _INTEGER_KEY if any(may_be_rounded(context, one) for one in both) else None
 
 
-def has_long_fractions(known: Type) -> bool:
-    """True for a decimal type that has fractions, and more digits than a DOUBLE."""
-    return known.sql.precision > _DIGITS_IN_DOUBLE and known.sql.scale > 0
-
-
 def is_short(known: Type) -> bool:
     """True for numbers that are below 2^53 whatever the documents hold."""
-    if known.sql.precision and known.sql.whole_digits <= _DIGITS_IN_DOUBLE:
+    if known.sql.precision and known.sql.whole_digits <= sql_types.DOUBLE_DIGITS:
         return True
     return 0 < known.sql.bits < 64 or (known.kind is Kind.NUMBER and known.integers == frozenset())
 
@@ -201,7 +195,7 @@ def _terms(value: Value, with_fraction: bool) -> list[Expression]:
     double = coercions.number(value)
     if value.kind is Kind.NUMBER:
         # Equal decimals of different scales become the same DOUBLE only by way of their text.
-        is_long = value.type.sql in {"", *_LONGEST} or has_long_fractions(value.type)
+        is_long = value.type.sql in {"", *_LONGEST} or value.type.sql.is_long_fraction
         double = tree.cast(tree.cast(double, "VARCHAR") if is_long else double, "DOUBLE")
         is_decimal = is_exact and not value.type.sql.is_integer
         integer = fill_template(OF_DECIMAL if is_decimal else _OF_NUMBER, value.node)

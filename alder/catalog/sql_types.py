@@ -6,6 +6,8 @@ from typing import Final
 
 DIGITS_MAX: Final = 38
 """The highest precision of a decimal."""
+DOUBLE_DIGITS: Final = 15
+"""A DOUBLE tells apart all decimals with this many digits."""
 _DIGITS: Final = re.compile(r"\((\d+), ?(\d+)\)")
 _SIGNED_BITS: Final = {"TINYINT": 8, "SMALLINT": 16, "INTEGER": 32, "BIGINT": 64, "HUGEINT": 128}
 _BITS: Final = _SIGNED_BITS | {f"U{name}": bits for name, bits in _SIGNED_BITS.items()}
@@ -63,6 +65,11 @@ class SqlType(str):
     def whole_digits(self) -> int:
         """The number of a decimal's digits before the point."""
         return self.precision - self.scale
+
+    @property
+    def is_long_fraction(self) -> bool:
+        """True for a decimal that has a fraction, and more digits than a DOUBLE."""
+        return self.precision > DOUBLE_DIGITS and self.scale > 0
 
     @property
     def is_timestamp(self) -> bool:

@@ -543,20 +543,24 @@ class CreateCollectionResponse(_message.Message):
     def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ..., staged_topic_id: _Optional[str] = ...) -> None: ...
 
 class AddColumnsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "columns")
+    __slots__ = ("collection", "collection_id", "columns", "altered")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    ALTERED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     columns: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ...) -> None: ...
+    altered: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., altered: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ...) -> None: ...
 
 class AddColumnsResponse(_message.Message):
-    __slots__ = ("revision",)
+    __slots__ = ("revision", "has_altered")
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    HAS_ALTERED_FIELD_NUMBER: _ClassVar[int]
     revision: int
-    def __init__(self, revision: _Optional[int] = ...) -> None: ...
+    has_altered: bool
+    def __init__(self, revision: _Optional[int] = ..., has_altered: _Optional[bool] = ...) -> None: ...
 
 class DropCollectionRequest(_message.Message):
     __slots__ = ("name", "keep_readers")

@@ -15,6 +15,7 @@ from alder.catalog import sql_types
 from alder.catalog.field_types import EMPTY_LIST, declared_tags, single_sql_type
 from alder.catalog.sql_types import SqlType
 from alder_common.sql import text_times
+from alder_common.sql.integer_widths import WIDE_MIN
 from alder_common.sql.spellings import ANY, Spellings, layout_of
 
 MISFIT: Final = "misfit"
@@ -27,7 +28,6 @@ INTEGER_ENDINGS: Final = ("", ".0", ".00")
 """An integer has only these few spellings, so that the index of strings can find it."""
 
 _KEY: Final = "\\!"
-_FLOAT_DIGITS: Final = 15
 _ARGUMENT: Final = re.compile(r"\ba0\b")
 _OF_JSON: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' ELSE a0::VARCHAR END"
 _OF_TEXT: Final = {
@@ -35,7 +35,11 @@ _OF_TEXT: Final = {
     sql_types.UUID: "try_cast(a0 AS UUID)::VARCHAR",
     sql_types.BIGINT: "CASE WHEN regexp_full_match(a0, '(0|-?[1-9][0-9]*)([.]00?)?') "
     "THEN try_cast(split_part(a0, '.', 1) AS BIGINT) END",
-    sql_types.DOUBLE: "CASE WHEN NOT contains(a0, '_') THEN try_cast(a0 AS DOUBLE) END",
+    sql_types.DOUBLE: "CASE WHEN regexp_full_match(a0, '-?[0-9]{16,}') "
+    "AND try_cast(try_cast(a0 AS DOUBLE) AS BIGNUM)::VARCHAR <> a0 THEN NULL "
+    "WHEN NOT contains(a0, '_') THEN try_cast(a0 AS DOUBLE) END",
+    sql_types.BLOB: "CASE WHEN regexp_full_match(a0, '\\\\x([0-9a-fA-F]{2})*') THEN unhex(a0[3:]) "
+    "ELSE TRY(from_base64(a0)) END",
     sql_types.TIME: "CASE WHEN regexp_full_match(a0, '[0-9]+:[0-9:.]+') "
     "THEN try_cast(a0 AS TIME) END",
 }
@@ -82,6 +86,9 @@ def conversion(source: SqlType, target: SqlType, spellings: Spellings = ANY) -> 
         return _of_text(target, spellings)
     if source.is_float and target.is_decimal:
         return _DECIMAL_OF_FLOAT.format(target)
+    if source.is_float and target.is_integer:
+        # From there on, the float may have lost digits that were sent.
+        return f"CASE WHEN abs(a0) < {WIDE_MIN} THEN {_OF_NUMBER.format(source, target)} END"
     if (source.is_exact or source.is_float) and (target.is_exact or target.is_float):
         is_approximate = source.scale and target.is_float
         return "a0::DOUBLE" if is_approximate else _OF_NUMBER.format(source, target)
@@ -118,7 +125,7 @@ def _of_text(target: SqlType, spellings: Spellings) -> str:
 
 def certain_below(target: SqlType) -> str:
     """The magnitude below which a float tells all digits of this decimal type."""
-    return f"1e{_FLOAT_DIGITS - target.scale}"
+    return f"1e{sql_types.DOUBLE_DIGITS - target.scale}"
 
 
 def flags_sql(source: SqlType, target: SqlType, column: str) -> str:

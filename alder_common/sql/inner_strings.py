@@ -24,6 +24,8 @@ JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 """The spellings of JSON's numbers, which are read as text just as its strings are."""
 
 _INSIDE: Final = "\\["
+MAPS: Final[Spellings] = frozenset({"maps"})
+_MAPS: Final = "\\%"
 _STRUCTURE: Final = "\\{"
 _TAGS: Final = ("list<string>", "json")
 _MAY_BE_ESCAPED_TIME: Final = r"^(?:[^\\]|\\[/tnr]|\\u0[01][[:xdigit:]]{2})*$"
@@ -60,8 +62,18 @@ def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
 
 
 def is_about_values(key: str) -> bool:
-    """True for a key whose flags are about the size of integers, or about a declared type."""
-    return integer_widths.is_key(key) or declared_types.is_key(key)
+    """True for a key whose flags are about the size of integers, a declared type, or maps."""
+    return integer_widths.is_key(key) or declared_types.is_key(key) or bool(maps_path(key))
+
+
+def maps_key(path: str) -> str:
+    """The key that has the flag MAPS if objects with members are stored whole at a path."""
+    return _MAPS + path
+
+
+def maps_path(key: str) -> str:
+    """The inverse of :func:`maps_key`; "" for any other key."""
+    return key.removeprefix(_MAPS) if key.startswith(_MAPS) else ""
 
 
 def is_inner(key: str) -> bool:

@@ -58,7 +58,7 @@ def convert_values(
         return (float(first) + _SIGNS[operator] * max(abs(float(first)) * _NOISE, 1e-300),)
     if tag == "string" and target == sql_types.BIGINT and operator in _EQUAL:
         return tuple(f"{one}{end}" for one in values for end in INTEGER_ENDINGS)
-    if tag == "string" and _is_time(target):
+    if tag == "string" and merged.is_declared and _is_time(target):
         # The planner has checked that all times begin with their date. An offset is below a day.
         with suppress(ValueError, OverflowError):
             day = date.fromisoformat(str(first)[:_DATE_LENGTH])

@@ -11,6 +11,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from alder.catalog import sql_types
 from alder.catalog.field_types import EMPTY_LIST, column_name, single_sql_type, split_column_name
@@ -22,9 +23,12 @@ from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
 from alder_common.sql import declared_types, integer_widths
 from alder_common.sql.inner_strings import (
+    MAPS,
     columns_of,
     inner_key,
+    is_about_values,
     key_for,
+    maps_path,
     merged_for,
     spellings_inside,
     split_key,
@@ -45,6 +49,7 @@ _WIDTH: Final = "]"
 
 Before an SQL type, it stands for the flags of a conversion to that type.
 """
+_MAPS: Final = "]{"
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _MEMBERS_MAX: Final = 65_536
@@ -81,15 +86,16 @@ class StoredSpellings:
             if declared_types.is_key(key):
                 found.update(self._conversions(view, key))
                 continue
+            if path := maps_path(key):
+                found.update(self._of_column(view, column_name("json", path), _MAPS))
+                continue
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
             if structure_path(key) or members.is_member(key):
                 found.update(_of_members(view, key))
                 continue
             for column in columns_of(key):
-                of_segment = partial(self._of_segment, column=column, member=member)
-                found.update(_of_segments(view, _note_of(column, member), [column], of_segment))
-                found.update(one.spellings for one in self._of_tail(view, column, member))
+                found.update(self._of_column(view, column, member))
         return reduce(partial(merged_for, key), found, NONE)
 
     def check(
@@ -141,10 +147,12 @@ class StoredSpellings:
         path, target = declared_types.split_key(key)
         for tag in sorted(view.schema.fields.get(path, ()) if target else ()):
             if single_sql_type(tag) != target:
-                column, member = column_name(tag, path), _WIDTH + target
-                of_segment = partial(self._of_segment, column=column, member=member)
-                yield from _of_segments(view, _note_of(column, member), [column], of_segment)
-                yield from (one.spellings for one in self._of_tail(view, column, member))
+                yield from self._of_column(view, column_name(tag, path), _WIDTH + target)
+
+    def _of_column(self, view: ShardView, column: str, member: str) -> Iterator[Spellings]:
+        of_segment = partial(self._of_segment, column=column, member=member)
+        yield from _of_segments(view, _note_of(column, member), [column], of_segment)
+        yield from (one.spellings for one in self._of_tail(view, column, member))
 
     def _widths_of_segments(self, view: ShardView, column: str) -> Iterable[Spellings]:
         if column.startswith("int:"):
@@ -179,16 +187,16 @@ class StoredSpellings:
         """
         earlier = self._tails.get((view.replica, column, member)) or []
         ends = [*(chunk.first_block for chunk in view.tail[1:]), inf]
-        examined = []
+        examined, combine = [], frozenset.union if member.startswith(_WIDTH) else merged
         for chunk, end in zip(view.tail, ends, strict=False):
             parts = [one for one in earlier if chunk.first_block <= one.first_block < end]
             if parts and parts[0].first_block != chunk.first_block:
                 parts = []  # Another query has examined a newer snapshot.
-            found = reduce(merged, (one.spellings for one in parts), NONE)
+            found = reduce(combine, (one.spellings for one in parts), NONE)
             rows = sum(one.rows for one in parts)
             if rows < chunk.rows and chunk.has(column):
                 new = chunk.columns.column(column).slice(rows)
-                found = merged(found, _examined(column, new, member))
+                found = combine(found, _examined(column, new, member))
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
         self._tails.put((view.replica, column, member), examined)
         return examined
@@ -197,6 +205,8 @@ class StoredSpellings:
 def _examined(column: str, values: pa.Array | pa.ChunkedArray, member: str) -> Spellings:
     if member == _WIDTH:
         return integer_widths.of_values(values)
+    if member == _MAPS:
+        return MAPS if pc.any(pc.match_substring_regex(values, r'^\{\s*"')).as_py() else NONE
     if member.startswith(_WIDTH):
         tag, target = split_column_name(column)[0], SqlType(member.removeprefix(_WIDTH))
         source = sql_types.JSON if tag in _PARSED else single_sql_type(tag)
@@ -281,8 +291,8 @@ def check_assumptions(
                 what = f"the lists in {members.field_path(path)!r} have members or types"
             elif integer_widths.is_key(key):
                 found, what = stored(key), "a field has integers of a size"
-            elif declared_types.is_key(key):
-                found, what = stored(key), "a declared column has values of a form"
+            elif is_about_values(key):
+                found, what = stored(key), "a field has values of a form"
             else:
                 found, name = stored(key), members.shown(split_key(key)[0])
                 what = f"the strings in {name!r} include times or numbers in a format"

@@ -27,11 +27,15 @@ _FORM: Final = (
 
 
 class Change(NamedTuple):
-    """A column to declare. ``is_altered``: it must exist as a column or as a field."""
+    """A column to declare. ``is_altered``: it must exist as a column or as a field.
+
+    ``takes_any``: it is altered to VARIANT, and so no longer has a declared type.
+    """
 
     name: str
     if_not_exists: bool
     is_altered: bool
+    takes_any: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +87,7 @@ class AddColumns:
             declared.add(name.lower())
             # The controller refuses to add a column twice.
             listed = request.altered if is_declared and change.is_altered else request.columns
-            listed.add(name=name, sql_type=sql_type)
+            listed.add(name=name, sql_type="" if change.takes_any else sql_type)
         if request.columns or request.altered:
             added = await server.catalog.add_columns(request, timeout_s=server.queries.left_s(run))
             if request.altered and not added.has_altered:
@@ -112,6 +116,8 @@ def parse(sql: str, first: Sequence[Token]) -> AddColumns | None:
                 reader.accept_all("SET", "DATA")
                 reader.expect("TYPE")
             types.append(read_type(reader))
+            if verb == "ALTER" and types[-1].strip().upper() == "VARIANT":
+                columns[-1] = columns[-1]._replace(takes_any=True)
             reader.accept("NULL")
         if word := word or reader.accept(*CONSTRAINTS):
             what = {"NOT": "NOT NULL", "PRIMARY": "PRIMARY KEY"}.get(word, word)

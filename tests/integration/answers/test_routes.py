@@ -45,7 +45,7 @@ KEYS = ["variant", "plan", "a.b", "ü"]
 
 QUERIES = [
     "SELECT id, (day + 30)::VARCHAR, (day - 1)::VARCHAR FROM {t}",
-    "SELECT id, day - DATE '2024-01-01', year(day), strftime(day, '%d.%m.%Y') FROM {t}",
+    "SELECT id, (day - DATE '2024-01-01')::BIGINT, year(day), strftime(day, '%d.%m.%Y') FROM {t}",
     "SELECT id FROM {t} WHERE day + 30 > DATE '2024-03-01'",
     "SELECT id FROM {t} WHERE day = DATE '2024-02-29' OR day < '2000-01-01'",
     "SELECT min(day)::VARCHAR, max(day)::VARCHAR, count(DISTINCT day) FROM {t}",

@@ -1,0 +1,37 @@
+"""Strings that parse as numbers are sorted as numbers only if a number is among the sorted rows.
+
+Otherwise a number in an excluded row would change the order. No plan can know that in advance, so
+the first plan sorts strings as text, and fails at the first number. The query then runs again with
+a plan that sorts the strings of that field as numbers.
+"""
+
+import re
+from collections.abc import Iterable
+from hashlib import blake2b
+from typing import Final
+
+from aggregator.statement.templates import fill_template
+from alder.errors import AlderError
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Expression
+
+_MESSAGE: Final = "a number is sorted with the strings of field "
+_FAILURE: Final = re.compile(_MESSAGE + r"([0-9a-f]{16})")
+# A cast fails instead of error(), which is volatile and so would not run on the leaves.
+_FAILS: Final = "CAST(CASE WHEN a0 THEN a1 END AS BOOLEAN)::DOUBLE"
+
+
+def key_of(fields: Iterable[object]) -> str:
+    """Identifies some fields in an error, without showing a name that a view may hide."""
+    return blake2b(repr(sorted(map(repr, fields))).encode(), digest_size=8).hexdigest()
+
+
+def no_number(is_number: Expression, key: str) -> Expression:
+    """A DOUBLE that is NULL. The query fails where ``is_number`` is true."""
+    return fill_template(_FAILS, is_number, tree.string(f"Alder: {_MESSAGE}{key}"))
+
+
+def failed_key(error: AlderError) -> str | None:
+    """The key of the fields in which a plan has met a number; None for any other error."""
+    match = _FAILURE.search(error.message)
+    return match and match[1]

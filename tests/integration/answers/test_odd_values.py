@@ -1,0 +1,172 @@
+"""Fields with odd values: their indexes, their declarations, and writes that read them."""
+
+import json
+from datetime import date, datetime
+from decimal import Decimal
+from itertools import count
+from unittest.mock import patch
+
+import pyarrow as pa
+import pytest
+from listening_server import listening
+from waiting import eventually
+
+from alder.client import Error
+from alder_server.serve.standalone import StandaloneSettings
+from leaf.settings import LeafSettings
+
+pytestmark = pytest.mark.quick
+NUMBERS, ROWS = count(), 4000
+
+
+@pytest.fixture(scope="module")
+def db(tmp_path_factory):
+    settings = StandaloneSettings(leaf=LeafSettings(seal_rows=ROWS, seal_age_s=3600.0))
+    folder = tmp_path_factory.mktemp("odd")
+    with listening(folder, settings=settings, http=False) as server, server.connect() as made:
+        yield made
+
+
+def create(db, documents, columns=""):
+    name = f"t{next(NUMBERS)}"
+    db.execute(f"CREATE TABLE {name} {columns} WITH (shards = 1)")
+    db.execute(f"SELECT count(*) FROM {name}", min_positions=db.append(name, documents))
+    return name
+
+
+def rows(db, sql):
+    return db.execute(sql).fetchall()
+
+
+@pytest.mark.parametrize(
+    ("declared", "usual", "odd", "condition"),
+    [
+        ("", int, "7", "x = 7"),
+        ("", int, "7", "x IN ('7', 'ann')"),
+        ("", "u{}".format, 7, "x IN ('u7', '7')"),
+        ("bigint", str, 7.0, "x = 7"),
+        ("text", int, "7", "x = '7'"),
+        ("numeric(9, 2)", lambda n: n / 100, "0.07", "x = 0.07"),
+        ("date", lambda n: f"{2000 + n}-01-01", "2007-01-01T00:00:00Z", "x = '2007-01-01'"),
+    ],
+)
+def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd, condition):
+    name = create(db, [{"x": usual(n)} for n in range(ROWS - 1)] + [{"x": odd}])
+    if declared:
+        db.execute(f"ALTER TABLE {name} ALTER x TYPE {declared}")
+
+    def is_narrowed():
+        cursor = db.execute(f"SET memoise_partials = false; FROM {name} WHERE {condition}")
+        assert len(cursor.fetchall()) == 2
+        [read] = cursor.trailer.collections
+        return any(path.endswith("(x)") for path in read.access_paths)
+
+    eventually(is_narrowed, "a sealed segment is searched", wait_s_max=5)
+
+
+def test_a_declaration_can_be_changed_and_taken_back(db):
+    name = create(db, [{"x": 1}, {"x": "2"}, {"x": "n/a"}])
+    for sql_type, shown, expected in [
+        ("bigint", "BIGINT", [1, 2, None]),
+        ("text", "VARCHAR", ["1", "2", "n/a"]),
+        ("variant", "VARIANT", [1, "2", "n/a"]),
+    ]:
+        db.execute(f"ALTER TABLE {name} ALTER COLUMN x SET DATA TYPE {sql_type}")
+        assert [x for (x,) in rows(db, f"SELECT x FROM {name} ORDER BY _offset")] == expected
+        assert rows(db, f"DESCRIBE {name}")[0][:2] == ("x", shown)
+    db.execute(f"INSERT INTO {name} VALUES ('08002')")
+    assert rows(db, f"SELECT x FROM {name} ORDER BY _offset")[-1] == ("08002",)
+    with pytest.raises(Error, match="has no column y; declare it with ADD COLUMN"):
+        db.execute(f"ALTER TABLE {name} ALTER COLUMN y TYPE int")
+
+
+def test_only_a_value_that_does_not_fit_causes_a_warning(db):
+    name = create(db, [{"x": "1"}], "(x int)")
+    cursor = db.execute(f"SELECT x FROM {name}")
+    assert (cursor.fetchall(), cursor.trailer.warnings) == ([(1,)], ())
+    cursor = db.execute(f"SELECT x FROM {name}", min_positions=db.append(name, [{"x": "one"}]))
+    assert cursor.fetchall() == [(1,), (None,)]
+    assert "WHERE x IS NULL AND _doc.x IS NOT NULL" in cursor.trailer.warnings[0]
+
+
+@pytest.mark.parametrize("change", ["x = x + 1", "x = x"])
+def test_an_update_does_not_overwrite_a_value_that_does_not_fit(db, change):
+    name = create(db, [{"id": 1, "x": "1"}, {"id": 2, "x": "one"}], "(x int)")
+    with pytest.raises(Error, match=r'nothing was changed.*"one"'):
+        db.execute(f"UPDATE {name} SET {change}")
+    db.execute(f"UPDATE {name} SET x = x + 1 WHERE id = 1")
+    assert rows(db, f"SELECT _doc.x FROM {name} ORDER BY id") == [(2,), ("one",)]
+
+
+def test_statements_store_integers_as_integers(db):
+    source = create(db, [{"id": 1, "n": 3, "items": [{"qty": 2}]}, {"id": 2, "n": 1.5}])
+    db.execute(f"UPDATE {source} SET n = n * items[1].qty WHERE id = 1")
+    target = create(db, [{"id": 0, "total": 1}])
+    db.execute(f"INSERT INTO {target} SELECT id, sum(n) FROM {source} GROUP BY 1 ORDER BY 2")
+    documents = rows(db, f"SELECT _doc::VARCHAR FROM {target} ORDER BY id")
+    assert [repr(json.loads(one)["total"]) for (one,) in documents] == ["1", "6", "1.5"]
+
+
+def test_an_object_keeps_the_digits_of_its_fractions(db):
+    inner = '{"a":12345678901234567.89,"b":[1.000000000000000001],"s":"99999999999999.99\\""}'
+    name = create(db, [f'{{"id":1,"o":{inner}}}'])
+    db.execute(f"UPDATE {name} SET o = coalesce(o, '{{}}')")
+    for where in "true", "id = 1":
+        assert rows(db, f"SELECT o::VARCHAR FROM {name} WHERE {where}") == [(inner,)]
+
+
+def test_strings_are_sorted_as_numbers_only_beside_a_number(db):
+    name = create(db, [{"x": one, "y": one} for one in ("9", "10", 20)])
+    sql = f"SELECT x FROM {name} WHERE y < {{}} ORDER BY x LIMIT 3"
+    assert rows(db, sql.format(20)) == [("10",), ("9",)]
+    assert rows(db, sql.format(21)) == [("9",), ("10",), (20,)]
+
+
+def test_computed_times_of_a_column_with_a_zone_are_instants(db):
+    name = create(db, [{"ts": "2024-01-31T23:30:00Z"}], "(ts timestamptz)")
+    sql = f"SELECT (max(ts) + INTERVAL 1 HOUR) AT TIME ZONE 'Europe/Berlin' FROM {name}"
+    assert rows(db, sql) == [(datetime(2024, 2, 1, 1, 30),)]
+
+
+def test_decimals_that_no_common_type_holds_stay_mixed_values(db):
+    name = create(db, pa.table({"x": pa.array([Decimal("0.125")], pa.decimal128(38, 3))}))
+    token = db.append(name, pa.table({"x": pa.array([Decimal(10**36)], pa.decimal128(38, 1))}))
+    found = db.execute(f"SELECT x::VARCHAR FROM {name} ORDER BY x", min_positions=token)
+    assert found.fetchall() == [("0.125",), (f"{10**36}.0",)]
+
+
+def test_a_map_that_earlier_rules_stored_whole_has_its_members(db):
+    with patch("controller.collections.creation.RULES_NEWEST", 7):
+        db.create_collection("archive")
+    maps = pa.array([[("variant", "a")]], pa.map_(pa.string(), pa.string()))
+    db.append("archive", [{"props": {"variant": "a"}}, {"props": {}}])
+    token = db.append("archive", pa.table({"props": maps}))
+    sql = "SELECT count(*) FROM archive WHERE props.variant = 'a'"
+    assert db.execute(sql, min_positions=token).fetchall() == [(2,)]
+
+
+CLEAN = {
+    "i": 7,
+    "big": 2**53 + 1,
+    "l": [10, 20],
+    "bo": True,
+    "dt": date(2026, 1, 31),
+    "ts": datetime(2026, 1, 31, 23, 30),
+}
+
+
+@pytest.mark.parametrize("odd", ["n/a", 1.5, 10**25, {"x": 1}, [None, [1]]])
+def test_an_excluded_row_changes_nothing_in_either_dialect(db, odd):
+    own = pa.table({"id": [1]} | {name: [one] for name, one in CLEAN.items()})
+    clean, polluted = create(db, own), create(db, own)
+    token = db.append(polluted, [{"id": 2} | dict.fromkeys(CLEAN, odd)])
+    db.execute(f"SELECT count(*) FROM {polluted}", min_positions=token)
+    for sql in [
+        "POSTGRES SELECT l[1]::int, i / 2, abs(i) / 2, (i + 2) / 2, to_char(i, '999'), ts::text",
+        "SELECT bo = 't', bo <> 't', bo IN ('t'), ts AT TIME ZONE 'Europe/Berlin', ts::VARCHAR",
+        "SELECT ts >= '2026-01-31 23:00', dt = '2026-01-31', i::BOOLEAN, hash(i)",
+        "SELECT json_object('a', i)::VARCHAR, greatest(i, 0) // 2",
+        "SELECT (max(dt) + 1)::VARCHAR, max(dt) - min(dt), max(big) - min(i)",
+    ]:
+        right, found = (rows(db, f"{sql} FROM {one} WHERE id = 1") for one in (clean, polluted))
+        assert found == right, sql

@@ -1,0 +1,210 @@
+"""A row's result never depends on another row.
+
+Each field has values of one type for the tenant `a`. Another tenant adds odd values to a copy of
+the collection. Every function must give `a` the same results in both, unless it fails in the first.
+"""
+
+import json
+import math
+import random
+import re
+from datetime import date, datetime
+from decimal import Decimal
+from functools import cache
+
+import pytest
+import volume
+from awkward import FLOATS, HUGE, IDS, TEXTS
+from equivalence import data
+from equivalence.functions import SMALL, call, catalog
+from listening_server import listening
+
+from alder.client import Error
+from alder.conversion.documents import TypedDocument
+from alder_server.serve.standalone import StandaloneSettings
+from leaf.settings import LeafSettings
+
+EDGES = [sign * (2**bits + step) for bits in (31, 32) for step in (-1, 0) for sign in (1, -1)]
+OWN = {
+    "small": [0, 1, 2, 7, 42, -3],
+    "edges": [*EDGES, 1_700_000_000_000, 2**53 - 1],
+    "wide": IDS,
+    "huge": [*HUGE[:4], 10**37 + 1],
+    "floats": [0.25, 1.5, 42.0, -3.0, 7.125],
+    "words": ["ann", "Bob", "", "a b"],
+    "numerals": ["9", "10", "1.10", "1.9", "042", *TEXTS[:2]],
+    "days": ["2024-01-31", "2024-02-29", "2026-03-01"],
+    "dates": [date(2024, 1, 31), date(2024, 2, 29), date(2026, 3, 1)],
+    "prices": [*map(Decimal, ["0.10", "0.20", "19.99", "-3.00"])],
+}
+ODD = {
+    "float": [1.5, FLOATS[0]],
+    "integer": [2],
+    "huge": [2**64 + 1, 10**38 - 1],
+    "longest": [2**127 + 1],
+    "word": ["timeout"],
+    "numeral": ["12"],
+    "decimal": [Decimal("0.1234")],
+    "boolean": [True],
+    "list": [[1, 2]],
+    "object": [{"a": 1}],
+}
+KINDS = {
+    **dict.fromkeys(("edges", "wide", "huge"), frozenset({data.INT, data.MIXED})),
+    **dict.fromkeys(("floats", "prices"), frozenset({data.FLOAT, data.MIXED})),
+    **dict.fromkeys(("words", "numerals"), frozenset({data.TEXT})),
+    **dict.fromkeys(("days", "dates"), frozenset({data.DATE, data.ANY_TIME})),
+    "small": frozenset({data.INT, SMALL, data.MIXED}),
+}
+CONSTANTS = {
+    **dict.fromkeys((data.INT, SMALL, data.MIXED), "2"),
+    data.FLOAT: "0.5",
+    data.TEXT: "'a'",
+    data.BOOL: "true",
+    data.INTERVAL: "INTERVAL 1 DAY",
+    data.DATE: "DATE '2024-01-01'",
+    data.ANY_TIME: "TIMESTAMP '2024-01-01 10:00'",
+}
+FOR_ALL = [
+    "{0}", "{0}::VARCHAR", "'<' || {0} || '>'", "{0} = {0}", "coalesce({0}, {0})::VARCHAR",
+    "to_json({0})::VARCHAR", "(lag({0}) OVER (ORDER BY id))::VARCHAR", "rank() OVER (ORDER BY {0})",
+    "count(*) OVER (PARTITION BY {0})", "{0} < lag({0}) OVER (ORDER BY id)",
+    "(min({0}) OVER ())::VARCHAR", "(max({0}) OVER ())::VARCHAR",
+    "arg_max(id, {0}) OVER (ORDER BY id)",
+]  # fmt: skip
+FOR_NUMBERS = [
+    "{0} // 10", "({0} + 1)::VARCHAR", "({0} - id) // 4", "({0} % 7)::VARCHAR", "{0}::HUGEINT",
+    "abs({0})::VARCHAR", "coalesce({0}, 0) // 4", "(CASE WHEN id > 1 THEN {0} ELSE 1 END)::VARCHAR",
+    "(sum({0}) OVER ())::VARCHAR", "sum({0}) OVER () // 10", "max({0}) OVER () // 10",
+    "median({0}) OVER ()", "greatest({0}, 1)::VARCHAR", "{0} < '100'", "{0} IN (42, 7)",
+]  # fmt: skip
+BY_FIELD = {
+    **dict.fromkeys(("small", "edges", "wide", "huge", "floats", "prices"), FOR_NUMBERS),
+    **dict.fromkeys(("days", "dates"), ("{0} + 30", "{0} - 1 < {0}", "{0} - {0} = 0")),
+    "numerals": ("{0} = '42'", "{0} > '1.5'", "{0} > 9", "{0} // 2", "{0} + 1"),
+}
+ROWS = 8
+EXCEPTIONS = {
+    r"(words|numerals)_.*": r"(median|quantile|quantile_disc)\(",
+    r"(days|dates)_.*": r"(avg|mean|mad|epoch_ms|quantile_cont)\(",
+    r"days_(flo|int|hug|num|dec).*|.*_longest": r".*(DATE|TIMESTAMP) '.*|\{0\} - \{0\}",
+    # Interpolation and these results have the type of the whole column.
+    r"(floats|prices)_.*": r"greatest|\(CASE|quantile_cont",
+    r"(wide|huge)_.*": r"mad\(",
+    # These take their argument in several ways, so they are refused for mixed values.
+    r".*_.*": r"equi_width_bins",
+    r".*_object": r"(list|array)_extract",
+}
+"""By field, the expressions that docs/query/values.md and docs/internals/sql.md exempt."""
+
+
+def sent(document):
+    types = {
+        name: "date" if isinstance(one, date) else f"decimal(9,{-one.as_tuple().exponent})"
+        for name, one in document.items()
+        if isinstance(one, date | Decimal)
+    }
+    texts = (
+        f'"{name}":{one if isinstance(one, Decimal) else json.dumps(one, default=str)}'
+        for name, one in document.items()
+    )
+    return TypedDocument(f"{{{','.join(texts)}}}", json.dumps(types))
+
+
+@pytest.fixture(scope="module", params=["live", "sealed"])
+def admin(request, tmp_path_factory):
+    leaf = LeafSettings(seal_rows=4 if request.param == "sealed" else 1000, seal_age_s=3600.0)
+    folder, settings = tmp_path_factory.mktemp("independence"), StandaloneSettings(leaf=leaf)
+    with listening(folder, settings=settings, http=False) as server, server.connect() as made:
+        for name, is_odd in (("clean", False), ("polluted", True)):
+            made.execute(f"CREATE TABLE {name}")
+            for number in range(ROWS + 2 * is_odd):
+                row = {
+                    f"{own}_{odd}": (values if number < ROWS else others)[
+                        number % len(values if number < ROWS else others)
+                    ]
+                    for own, values in OWN.items()
+                    for odd, others in ODD.items()
+                }
+                tenant = "a" if number < ROWS else "b"
+                token = made.append(name, [sent({"id": number, "tenant": tenant, **row})])
+            made.execute(f"SELECT count(*) FROM {name}", min_positions=token)
+        yield made
+
+
+@cache
+def expressions(own):
+    """Templates for a field: the usual ones, and a call of each function that takes its type."""
+    found = []
+    for group in ("scalar", "aggregate"):
+        overloads = (o for kinds in catalog()[group].values() for by in kinds.values() for o in by)
+        for one in overloads:
+            places = [at for at, kind in enumerate(one.parameters) if kind in KINDS[own]]
+            others = [o[0] if isinstance(o, tuple) else CONSTANTS.get(o) for o in one.parameters]
+            for at in places if all(others) else ():
+                arguments = [one.replace("{", "{{").replace("}", "}}") for one in others]
+                arguments[at] = "{0}"
+                over = " OVER (ORDER BY id)" * (group == "aggregate")
+                found.append(call(one.name, arguments) + over)
+    return [*FOR_ALL, *BY_FIELD.get(own, ())], sorted(set(found))
+
+
+def is_same(one, other):
+    """A result column has one type, so a number may be a float, and a date or a list a string."""
+    if isinstance(other, str) and isinstance(one, list | int | float | Decimal):
+        other = json.loads(other, parse_float=Decimal if isinstance(one, Decimal) else float)
+    if isinstance(one, list) and isinstance(other, list):
+        pairs = zip(one, other, strict=False)
+        other = [
+            json.loads(b) if isinstance(a, str) and b == json.dumps(a) else b for a, b in pairs
+        ] + other[len(one) :]
+    if isinstance(one, list) and isinstance(other, list):
+        return len(one) == len(other) and all(map(is_same, one, other))
+    if isinstance(one, dict) and isinstance(other, dict):
+        return is_same([*one.values()], [*other.values()])
+    if isinstance(one, date) and not isinstance(one, datetime):
+        return str(one) == str(other).removesuffix(" 00:00:00")
+    if not all(type(o) in (int, float, Decimal) for o in (one, other)) or one == other:
+        return one == other
+    if not (isinstance(one, float) or isinstance(other, float)):
+        return False
+    return math.isclose(one, other, rel_tol=1e-12) or (one != one and other != other)
+
+
+def without_zeros(results):
+    if isinstance(results, list):
+        return [*map(without_zeros, results)]
+    return re.sub(r"(\.\d*?)0+\b", r"\1", results) if isinstance(results, str) else results
+
+
+def differences(admin, cases):
+    """Yields what differs for pairs of a field and a template."""
+    for field, template in cases:
+        if any(re.fullmatch(a, field) and re.match(b, template) for a, b in EXCEPTIONS.items()):
+            continue
+        sql = f"SELECT {template.format(field)} FROM {{}} WHERE tenant = 'a' ORDER BY id"
+        try:
+            expected = [one for (one,) in admin.execute(sql.replace("{} W", "clean W"))]
+        except Error:
+            continue
+        try:
+            found = [one for (one,) in admin.execute(sql.replace("{} W", "polluted W"))]
+        except Error as error:
+            found = error
+        if field.startswith("prices"):  # The text of a decimal may gain or lose trailing zeros.
+            expected, found = map(without_zeros, (expected, found))
+        if not is_same(expected, found):
+            yield f"{template.format(field)}: {expected!s:.150} became {found!s:.150}"
+
+
+@pytest.mark.parametrize("own", OWN)
+def test_rows_of_another_tenant_change_no_result(admin, own):
+    rng = random.Random(own)
+    usual, calls = expressions(own)
+    pairs = [(f"{own}_{odd}", one) for odd in ODD for one in usual]
+    cases = pairs if volume.IS_LONG else rng.sample(pairs, 30)
+    chosen = calls if volume.IS_LONG else rng.sample(calls, 20)
+    cases += [
+        (f"{own}_{odd}", one) for one in chosen for odd in rng.sample([*ODD], volume.size(1, 3))
+    ]
+    assert not (found := [*differences(admin, cases)]), "\n".join(found)
