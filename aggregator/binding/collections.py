@@ -1,6 +1,6 @@
 """A collection as a table: its fields become values that are read from stored columns."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from functools import cache, lru_cache, partial
 from typing import Final
@@ -28,11 +28,18 @@ from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
-from alder_common.fragments.derived_columns import EVERY_FIELD, DerivedColumn
+from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
 from alder_common.sql.inner_strings import JSON_SCALARS, inner_key, maps_key
 from alder_common.sql.integer_widths import numbers_key, strings_key
-from alder_common.sql.spellings import ISO, NONE, spellings_of_text
+from alder_common.sql.spellings import (
+    ISO,
+    NONE,
+    Spellings,
+    has_numbers,
+    has_times,
+    spellings_of_text,
+)
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
@@ -40,12 +47,16 @@ _FROM_JSON: Final = frozenset(
     {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
 )
 """Stored types in which every string inside a value has known spellings."""
-_JSON_TAGS: Final = frozenset({"string", "int", "float", "bool", "json"})
+_JSON_SCALARS: Final = {sql_types.VARCHAR, sql_types.BIGINT, sql_types.DOUBLE, sql_types.BOOLEAN}
 _NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
 _SPELLINGS: Final = {
     "date": spellings_of_text("2026-03-01"),
     "time": spellings_of_text("08:00:00"),
     **dict.fromkeys(("timestamp", "timestamp_ns"), frozenset({ISO})),
+}
+_NARROWED: Final = {
+    Kind.NUMBER: (sql_types.DOUBLE, {"int", "float"}, has_numbers),
+    Kind.TIME: (sql_types.TIMESTAMP, {"timestamp"}, has_times),
 }
 _TYPES_MAX: Final = 4096
 _FLOAT: Final = "try_cast(a0::VARCHAR AS DOUBLE)"
@@ -174,40 +185,51 @@ class CollectionTable(Table):
     def _converted(self, entry: Field, target: SqlType) -> Value:
         """A declared column that also has values of other types."""
         collection, path = self._reference.collection, entry.path
-        assumptions, (members, tags) = self._bindings.assumptions, self._names.members(entry)
-        flags = assumptions.widths(collection, declared_types.key_of(path, target))
+        members, tags = self._names.members(entry)
+        flags = self._bindings.assumptions.widths(collection, declared_types.key_of(path, target))
         result = declared_types.result_of(target)
-        if flags == NONE and not members and entry.sql == result:
-            return self._stored_value(entry)  # All UUIDs are in their canonical form.
-        stored = declared.stored_columns(path, frozenset() if self._names.overflow else tags)
-        if not stored or (members and result == sql_types.VARCHAR):
-            stored[sql_types.JSON] = Field(path, "JSON")
+        own = {tag for tag in tags if single_sql_type(tag) == result and tag != EMPTY_LIST}
+        takes_objects = bool(members) and result == sql_types.VARCHAR
+        is_unchanged = flags is not None and flags <= {declared_types.MISFIT}
+        if own and is_unchanged and not (takes_objects or self._names.overflow):
+            column = _narrowed_column(path, result, own, tags)
+            value = Value(self._column(column), _column_type(collection, column))
+        else:
+            column, value = self._merged(entry, target, flags)
+        value = time_zones.from_utc(value) if self._zoned else value
+        if (takes_objects or not members) and declared_types.MISFIT not in (flags or ()):
+            return value
+        self._warn(
+            column,
+            f"{MISFITS} of {path}, {self._names.column_types[path]}, so they are NULL; to find "
+            f"them, write WHERE {path} IS NULL AND _doc.{path} IS NOT NULL",
+        )
+        return replace(value, sent=self._stored_value(entry))
+
+    def _merged(
+        self, entry: Field, target: SqlType, flags: Spellings | None
+    ) -> tuple[Field, Value]:
+        """The converted values of all stored types, and one of the columns that they come from."""
+        collection, path, overflow = self._reference.collection, entry.path, self._names.overflow
+        (members, tags), result = self._names.members(entry), declared_types.result_of(target)
+        stored = {} if overflow else declared.stored_columns(path, tags)
+        stored = stored or {sql_types.JSON: Field(path, "JSON")}
         columns = {sql: self._column(one) for sql, one in stored.items()}
+        if members and tags and not overflow and result == sql_types.VARCHAR:
+            objects = self._derived(DerivedColumn(Derivation.OBJECTS, (path,))).node
+            lists = filter(None, [columns.get(sql_types.JSON)])
+            columns[sql_types.JSON] = tree.first_of([*lists, objects])
         spellings = partial(self._bindings.spellings, collection, path)
         node = declared.merge_converted(columns, target, spellings)
-        is_long = flags is None or declared_types.LONG_FLOAT in flags or self._names.overflow
+        is_long = flags is None or declared_types.LONG_FLOAT in flags or overflow
         if target.is_decimal and is_long and {sql_types.DOUBLE, sql_types.JSON} & columns.keys():
             floats = columns.get(sql_types.DOUBLE) or fill_template(_FLOAT, columns[sql_types.JSON])
-            node = declared.with_long_floats(
-                node, floats, self._column(Field("_doc", "JSON")), path
-            )
-        known = named_type(result)
-        if result.innermost == sql_types.VARCHAR:
-            is_simple = result == sql_types.VARCHAR and tags <= _JSON_TAGS - {"json"}
-            own = frozenset[types.Origin](
-                {JSON_SCALARS, *[(collection, path)] * ("string" in tags)}
-            )
-            is_read = is_simple and sql_types.JSON not in stored
-            known = known.with_origins(own if is_read else types.UNKNOWN_ORIGIN)
-        value = Value(node, known)
-        if (members and result != sql_types.VARCHAR) or declared_types.MISFIT in (flags or ()):
-            self._warn(
-                next(iter(stored.values())),
-                f"{MISFITS} of {path}, {self._names.column_types[path]}, so they are NULL; to find "
-                f"them, write WHERE {path} IS NULL AND _doc.{path} IS NOT NULL",
-            )
-            value = replace(value, sent=self._stored_value(entry))
-        return replace(time_zones.from_utc(value), sent=value.sent) if self._zoned else value
+            document = self._column(Field("_doc", "JSON"))
+            node = declared.with_long_floats(node, floats, document, path)
+        origins = types.UNKNOWN_ORIGIN
+        if columns.keys() <= _JSON_SCALARS and result == sql_types.VARCHAR:
+            origins = frozenset({JSON_SCALARS, *[(collection, path)] * ("string" in tags)})
+        return next(iter(stored.values())), Value(node, named_type(result).with_origins(origins))
 
     def _stored_value(self, entry: Field) -> Value:
         if entry.types and not entry.others and self._is_in_maps(entry):
@@ -223,10 +245,10 @@ class CollectionTable(Table):
         if len(entry.types) > 1 and not entry.overflow and known.sql != sql_types.JSON:
             parts = self._parts(entry) if known.kind in {Kind.MIXED, Kind.NUMBER} else {}
         elif others := self._others_with_parts(entry):
-            # Only objects are read from the document.
-            scalars = [one for sql, one in others.parts.items() if sql != sql_types.JSON]
-            is_rest = tree.conjunction([tree.operation("IS NULL", one) for one in scalars])
-            parts = {**others.parts, sql_types.JSON: tree.when(is_rest or tree.TRUE, node)}
+            # Only the rows with objects are read from the documents.
+            objects = self._derived(DerivedColumn(Derivation.OBJECTS, (entry.path,))).node
+            rest = tree.first_of([*filter(None, [others.parts.get(sql_types.JSON)]), objects])
+            parts = {**others.parts, sql_types.JSON: rest}
             own = others.type
             known = replace(known, origins=own.origins, stored=own.stored | {sql_types.JSON})
             known = replace(known, integers=own.integers, decimals=own.decimals)
@@ -234,6 +256,8 @@ class CollectionTable(Table):
         found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
         )
+        if parts and known.kind is Kind.MIXED:
+            found = replace(found, narrowed=partial(self._narrowed, entry))
         tags = self._names.members(entry)[1] if known.schema else frozenset()
         # Lists of one type of scalar have their own columns, and are not among the members.
         if known.schema and not any(tag.startswith("list") for tag in tags - {EMPTY_LIST}):
@@ -254,6 +278,22 @@ class CollectionTable(Table):
         if self._zoned and not (column and column.source_type == LOCAL_TIME):
             found = time_zones.from_utc(found)
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
+
+    def _narrowed(self, entry: Field, kind: Kind) -> Expression | None:
+        """One column for a field's numbers or timestamps, if none of its strings is one.
+
+        Leaves read and index that like a field without odd values.
+        """
+        tags, collection = self._names.members(entry)[1], self._reference.collection
+        sql_type, usual, may_parse = _NARROWED[kind]
+        own = {tag for tag in tags if named_type(single_sql_type(tag)).kind is kind}
+        if not own or own - usual or entry.path in self._names.followed:
+            return None
+        if "string" in tags:
+            if may_parse(self._bindings.spellings(collection, entry.path)):
+                return None
+            self._bindings.assumptions.unread.add((collection, entry.path))
+        return self._column(_narrowed_column(entry.path, sql_type, own, tags))
 
     def _is_in_maps(self, entry: Field) -> bool:
         flags = partial(self._bindings.assumptions.widths, self._reference.collection)
@@ -293,7 +333,8 @@ class CollectionTable(Table):
         if not self._avoid_rounding(others).types:
             # Numbers that fit no numeric type are stored as JSON, where the parts would miss them.
             return Value(node, self._type(entry))
-        return Value(node, replace(known, sql=sql_types.JSON, numeric=False), parts)
+        known = replace(known, sql=sql_types.JSON, numeric=False)
+        return Value(node, known, parts, narrowed=partial(self._narrowed, entry))
 
     def _others_with_parts(self, entry: Field) -> Value | None:
         """Like :meth:`_others`, if columns hold some numbers, strings or times beside objects."""
@@ -405,6 +446,11 @@ class CollectionTable(Table):
             element=types.JSON if has_lists else None,
             stored=_lists_in(tags),
         )
+
+
+def _narrowed_column(path: str, sql_type: str, own: Set[str], tags: Set[str]) -> Field:
+    others = tuple(sorted(tags - own))
+    return Field(path, sql_type, tuple(sorted(own)), others=others, is_narrowed=True)
 
 
 def _lists_in(tags: frozenset[str]) -> frozenset[SqlType]:

@@ -59,6 +59,7 @@ class SelectBinder:
         self._items: list[Item] = []
         self._bound: dict[int, Column] = {}
         self._keys: dict[Expression, Value] = {}
+        self._parts: dict[Value, list[Expression]] = {}
         self._outer = scope.keys
 
     def bind_select(self) -> BoundQuery:
@@ -180,9 +181,19 @@ class SelectBinder:
             self._group_term(value, position)
             for value, position in zip(groups, positions, strict=True)
         ]
-        if len(terms) != len(self._node.groups):
-            self._group_sets = (tuple(range(len(terms))),)
+        if self._is_plain_grouping():
+            pairs = zip(self._groups, groups, strict=True)
+            self._groups = [one for term, key in pairs for one in self._parts.get(key) or [term]]
+        if len(self._groups) != len(self._node.groups):
+            self._group_sets = (tuple(range(len(self._groups))),)
         return groups
+
+    def _is_plain_grouping(self) -> bool:
+        """True if other terms may stand for a group key, because nothing refers to it as such."""
+        node = self._node
+        if not any(self._parts.values()) or node.group_sets != (tuple(range(len(node.groups))),):
+            return False
+        return not any(tree.operands(one, "GROUPING") for one in tree.walk(node))
 
     def _group_term(self, key: Value, position: int | None) -> Expression:
         if key.typed:
@@ -221,6 +232,7 @@ class SelectBinder:
         key = ordering.group_key(self._context, value)
         if key is not value:
             key = self._keys.setdefault(tree.identity(value.node), key)
+            self._parts[key] = ordering.disjoint_parts(value)
             self._scope.keys = {**self._outer, **self._keys}
         return key
 

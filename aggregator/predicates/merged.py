@@ -38,16 +38,24 @@ def find_hints(conditions: Sequence[Expression], columns: Columns) -> list[Term]
     """Terms that follow from the AND of some conditions, for the merged columns in them."""
     fields: dict[str, Field] = {}
 
+    def as_merged(node: ColumnRef) -> Expression:
+        field = columns.field_of(node.names[-1])
+        if field is None or field not in columns.shared:
+            return node
+        return MergedColumns("COALESCE", (node,), sql_type=field.sql)
+
     def as_column(node: MergedColumns) -> Expression:
         if (field := _as_field(node, columns)) is None:
             return node
         fields[field.path] = field
         return tree.column(field.path)
 
+    if columns.shared:
+        conditions = [tree.replace_outermost(one, ColumnRef, as_merged) for one in conditions]
+    conditions = [one for one in conditions if tree.contains(one, MergedColumns)]
     own = [
         tree.replace_outermost(part, MergedColumns, as_column)
         for one in conditions
-        if tree.contains(one, MergedColumns)
         for part in tree.conjuncts(_widest_tests(one))
     ]
     merged = Columns(fields.get)

@@ -25,15 +25,19 @@ CLAUSES_MAX: Final = 16
 
 
 class Columns(NamedTuple):
-    """What rules know: the field behind a column's name, and the spellings that leaves check."""
+    """What rules know: the field behind a column's name, and the spellings that leaves check.
+
+    ``shared``: narrowed fields that get only hints, because other columns have the same path.
+    """
 
     field_of: FieldOf
     spellings_of: Callable[[Field], Spellings] = lambda _: ANY
+    shared: frozenset[Field] = frozenset()
 
     def stored(self, node: Expression) -> Field | None:
         """The field that an expression is; None unless all its values are in indexed columns."""
         field = self.field_of(node.names[-1]) if isinstance(node, ColumnRef) else None
-        return None if field is None or field.overflow else field
+        return None if field is None or field.overflow or field in self.shared else field
 
 
 class Rank(IntEnum):

@@ -1,5 +1,6 @@
 """Builds the predicate of a WHERE, from which all descriptions for leaves are derived."""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -77,7 +78,10 @@ def analyze_where(
         member = list_members.look_up(node, columns) if reference.members else None
         return member or analyze(node, columns)
 
-    columns, outermost = Columns(bindings.field_of, spellings_of), list[Expression]()
+    # Leaves could not tell which column of a path a term is about.
+    counts = Counter(field.path for field in reference.columns)
+    shared = frozenset(one for one in reference.columns if one.is_narrowed and counts[one.path] > 1)
+    columns, outermost = Columns(bindings.field_of, spellings_of, shared), list[Expression]()
     predicates = [*map(analyze_outermost, conditions)]
     terms = in_order(AllOf([*predicates, geo.look_up_boxes(outermost, columns)]).implied())
     terms += equalities.find_hints(outermost, terms, columns)

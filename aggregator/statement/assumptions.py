@@ -32,6 +32,7 @@ class Assumptions:
 
     ``resolved``: the member paths that the statement reads by another spelling, and after a ``*``
     those that it expands. A view stores these, and they are ``published`` when it is read.
+    ``unread``: the paths whose strings the plan skips because of their spellings.
 
     ``sorted_numbers``: see :class:`aggregator.execution.model.Run`. If it is None, the plan can't
     be repeated, and so assumes that all fields have numbers among their sorted rows.
@@ -45,6 +46,7 @@ class Assumptions:
     resolved: dict[str, None] = field(default_factory=dict)
     published: set[str] = field(default_factory=set)
     sorted_numbers: frozenset[str] | None = None
+    unread: set[StringPath] = field(default_factory=set)
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings that the plan may assume for the strings at a path.
@@ -85,7 +87,7 @@ class Assumptions:
         found = {
             key: flags
             for key, flags in used.items()
-            if members.is_member(key) or is_about_values(key)
+            if members.is_member(key) or is_about_values(key) or (collection, key) in self.unread
         }
         for one, path in self.consulted:
             if one == collection:

@@ -63,7 +63,8 @@ class Field:
     ``others``: further stored types of the path, whose values this field leaves out.
     ``members``: for lists that are read as lists of structs, the name and the member column of each
     field of the structs (:mod:`alder_common.catalog.members`). ``is_as_sent``: a declared column
-    is read without its declared type, as in ``_doc.amount``.
+    is read without its declared type, as in ``_doc.amount``. ``is_narrowed``: it stands for the
+    whole field in a coercion that none of the ``others`` would pass.
     """
 
     path: str
@@ -73,6 +74,7 @@ class Field:
     others: tuple[str, ...] = ()
     members: tuple[tuple[str, "Field"], ...] = ()
     is_as_sent: bool = False
+    is_narrowed: bool = False
 
     @property
     def sql(self) -> SqlType:

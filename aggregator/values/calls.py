@@ -219,7 +219,7 @@ def _number_or_time(
         has_strings = not value.parts or sql_types.VARCHAR in value.parts
         spellings = context.spellings(origins) if has_strings else frozenset()
         times = text_times.has_times(spellings) or coercions.parts_of(value, Kind.TIME)
-        numbers = text_times.has_numbers(spellings) or coercions.parts_of(value, Kind.NUMBER)
+        numbers = text_times.has_numbers(spellings) or bool(coercions.parts_of(value, Kind.NUMBER))
         numbers = numbers or (bool(value.type.stored) and value.type.may_hold(Kind.NUMBER))
         contents.append((bool(times), bool(numbers)))
     if not all(times for times, _ in contents):

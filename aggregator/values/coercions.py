@@ -213,6 +213,9 @@ def _parse_parts(
         return null(sql_type)
     if not is_flexible(value):
         return value.node
+    is_usual = sql_type in {sql_types.DOUBLE, sql_types.TIMESTAMP}
+    if is_usual and value.narrowed and (column := value.narrowed(kind)):
+        return column
     origins = value.type.origins or types.UNKNOWN_ORIGIN
     if value.type.scalar == sql_types.VARCHAR:
         value = narrow_type(value)
@@ -261,7 +264,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
     local = time_zones.local_condition(context, value.type.origins) if is_zoned else ""
     if is_zoned and sql_types.DATE in value.parts:
         midnight = time_zones.in_utc(value.parts[sql_types.DATE])
-        value = replace(value, parts={**value.parts, sql_types.DATE: midnight})
+        value = replace(value, parts={**value.parts, sql_types.DATE: midnight}, narrowed=None)
 
     def template(origins: frozenset[types.Origin]) -> str:
         spellings = context.spellings(origins)
@@ -359,7 +362,8 @@ def to(context: Context, value: Value, target: Type) -> Value:
         case Kind.NUMBER if value.type.wide and value.type.scalar:
             return narrow_type(value)
         case Kind.NUMBER:
-            exact = exact_numbers.of_value(value, reads_text=True)
+            has_numerals = not (value.narrowed and value.narrowed(Kind.NUMBER))
+            exact = exact_numbers.of_value(value, reads_text=has_numerals)
             known = replace(types.DOUBLE, has_integers=bool(exact and not exact.has_decimals))
             return replace(guard(context, value, Value(number(value), known)), exact=exact)
         case Kind.TIME:

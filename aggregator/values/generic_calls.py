@@ -8,6 +8,7 @@ for lists and structs are in :mod:`aggregator.values.nested_calls`.
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial, reduce
 from typing import Final
 
 from aggregator.statement import instants
@@ -129,6 +130,9 @@ def _groups(context: Context, call: Call) -> Value:
         return Value(call.build(call.having(present).arguments), types.BIGINT)
     if call.name == "histogram" and len(call.arguments) > 1:
         return by_signature(context, call.having(_number_if_mixed(context, value)))
+    if call.name == "count" and (parts := ordering.disjoint_parts(value)):
+        counts = [call.build([Value(one, types.OTHER)]) for one in parts]
+        return Value(reduce(partial(tree.operator, "+"), counts), types.BIGINT)
     if call.name == "count":
         return finish_call(context, call.having(ordering.distinct_key(context, value)), None)
     if call.name == "hash" and len(call.arguments) == 1 and value.parts:

@@ -69,6 +69,11 @@ _SENT_TIME: Final = (
     f"THEN {text_times.timestamp_sql('a0', text_times.ANY)} END"
 )
 """A string's time as a TIMESTAMP, unless it is a date or has nanoseconds."""
+_BESIDE_TIMES: Final = (
+    "coalesce(a0, CASE WHEN a1 < '0' THEN '-infinity' "
+    "WHEN a1 >= '0' THEN 'infinity' END::TIMESTAMP)"
+)
+_PLAIN_PARTS: Final = frozenset({sql_types.BIGINT, sql_types.DOUBLE, sql_types.VARCHAR})
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
 _UNPACKED_TEXT: Final = (
     f"CASE WHEN ends_with(a0, chr(0)) THEN a0[:-2] ELSE a0[{_TIME_KEY_LENGTH + 1}:] END"
@@ -186,11 +191,26 @@ def _is_present(value: Value) -> Expression:
     return tree.disjunction(parts or [tree.operation("IS NOT NULL", value.node)])
 
 
+def _typed_time_ranks(context: Context, value: Value) -> list[Expression | None]:
+    """Cheaper keys than the text of stored timestamps, if no string looks like a time or number."""
+    time = value.narrowed and not context.stored_spellings(value) and value.narrowed(Kind.TIME)
+    if not time or not value.type.stored or text_times.ANY in value.type.origins:
+        return []
+    if (strings := value.parts.get(sql_types.VARCHAR)) is None:
+        return [time]
+    return [fill_template(_BESIDE_TIMES, time, strings), strings]
+
+
 def orders(context: Context, order: Order, value: Value) -> list[Order]:
     """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
     if value.type.ordered.kind is not Kind.MIXED:
         return [order.replace(expression=sort_key(context, value).node)]
-    terms = [Order(rank, order.direction, "LAST") for rank in _ranks(context, value) if rank]
+    number, text, rest = _ranks(context, value)
+    numbers, times = coercions.parts_of(value, Kind.NUMBER), _typed_time_ranks(context, value)
+    if len(numbers) == 1 and value.narrowed and value.narrowed(Kind.NUMBER):
+        [number] = numbers.values()  # An index can give the order of a stored column.
+    ranks = [number if numbers or not times else None, *(times or [text]), rest]
+    terms = [Order(rank, order.direction, "LAST") for rank in ranks if rank]
     if order.nulls == "FIRST":
         terms.insert(0, Order(_is_present(value), "ASC", "FIRST"))
     return terms
@@ -252,12 +272,25 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
 
 
 def distinct_key(context: Context, value: Value) -> Value:
-    """Like :func:`group_key`, for counting. It also tells apart large integers beside floats."""
+    """Like :func:`group_key`, for counting."""
     if value.typed:
         return Value(value.typed, value.type.typed)
-    if value.parts:
+    if value.parts and value.kind is not Kind.NUMBER:
         return Value(_canonical(value), types.JSON)
     return group_key(context, value)
+
+
+def disjoint_parts(value: Value) -> list[Expression]:
+    """The stored columns of a mixed value, if no two of them can have equal values; else [].
+
+    To group by these is the same as to group by its key, and much cheaper.
+    """
+    is_disjoint = (
+        len(coercions.parts_of(value, Kind.NUMBER)) < 2 and value.parts.keys() <= _PLAIN_PARTS
+    )
+    if value.kind is not Kind.MIXED or value.typed or not value.type.stored or not is_disjoint:
+        return []
+    return [*value.parts.values()]
 
 
 def _canonical(value: Value) -> Expression:

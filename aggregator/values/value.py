@@ -24,7 +24,8 @@ class Value:
     ``source``: a cheaper value that this one was converted from without loss. ``ratio``: an
     integer and a positive divisor whose quotient this number is. ``exact``: the forms of a computed
     number in which integers and decimals keep their types. ``sent``: the value as it was sent, if
-    it has been converted to a declared type that some values don't fit.
+    it has been converted to a declared type that some values don't fit. ``narrowed``: returns one
+    column with the mixed values as numbers or as times; None if strings would have to be parsed.
 
     The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
     ``elements``: returns the member columns of a list's elements; None if there are none.
@@ -48,6 +49,7 @@ class Value:
     stored: Subtree | None = None
     exact: "Exact | None" = None
     sent: "Value | None" = None
+    narrowed: Callable[[Kind], Expression | None] | None = None
 
     @property
     def subtree(self) -> Subtree | None:
@@ -78,7 +80,12 @@ class Value:
             found = self.elements and self.elements()
             return found and Elements(found.source.moved(move), found.read)
 
+        def narrowed(kind: Kind) -> Expression | None:
+            found = self.narrowed and self.narrowed(kind)
+            return found and move(found)
+
         return Value(
+            narrowed=self.narrowed and narrowed,
             parts={sql: move(part) for sql, part in self.parts.items()},
             as_interval=self.as_interval and move(self.as_interval),
             as_days=self.as_days and move(self.as_days),

@@ -36,6 +36,8 @@ class Derivation(StrEnum):
     """A list of the values of the type ``argument``, and of the elements of such lists."""
     PRESENT = "present"
     """True if the document has a value other than null at the only root; otherwise null."""
+    OBJECTS = "objects"
+    """The JSON at the only root where it is an object that has no column of its own; else null."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,8 @@ class DerivedColumn:
     @property
     def tag(self) -> str:
         """The type of the column."""
+        if self.kind is Derivation.OBJECTS:
+            return "json"
         return f"list<{self.argument}>" if self.kind is Derivation.VALUES else "bool"
 
     @property

@@ -22,8 +22,8 @@ MISFIT: Final = "misfit"
 """Some value can't be converted."""
 LONG_FLOAT: Final = "long float"
 """Some number has more digits in the declared decimal than its stored float can tell."""
-RESPELLED: Final = "respelled"
-"""Some UUID is not written in its canonical form."""
+CONVERTED: Final = "converted"
+"""Some value of another type converts, or some UUID is not written in its canonical form."""
 INTEGER_ENDINGS: Final = ("", ".0", ".00")
 """An integer has only these few spellings, so that the index of strings can find it."""
 
@@ -132,10 +132,12 @@ def flags_sql(source: SqlType, target: SqlType, column: str) -> str:
     """The aggregate that lists the flags of a stored column."""
     converted = conversion(source, target)
     tests = {MISFIT: f"a0 IS NOT NULL AND ({converted}) IS NULL"}
+    changes = (
+        f"({converted}) <> a0" if result_of(target) == source else f"({converted}) IS NOT NULL"
+    )
+    tests[CONVERTED] = changes
     if source.is_float and target.is_decimal:
         tests[LONG_FLOAT] = f"abs(a0) >= {certain_below(target)} AND ({converted}) IS NOT NULL"
-    elif result_of(target) == source:
-        tests[RESPELLED] = f"({converted}) <> a0"
     flags = (f"CASE WHEN bool_or({test}) THEN '{flag}' END" for flag, test in tests.items())
     return _apply(f"[{', '.join(flags)}]", f"{column}::{source}")
 

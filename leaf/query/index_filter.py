@@ -205,7 +205,7 @@ def _candidate_rows(
 
 def stored_equality(condition: Condition, scope: IndexScope) -> Comparison | None:
     """The check for an equality on a path with only strings, integers or booleans."""
-    columns = columns_of(condition.path, scope)
+    columns = columns_of(condition, scope)
     is_plain = len(columns) == 1 and condition.path != "_time" and not merged_path(condition.path)
     if condition.operator not in {"=", "in"} or not is_plain:
         return None
@@ -237,7 +237,7 @@ def _match_condition(
             return None
         rows = rows_with_ids(segment, row_ids)
         return _ConditionMatch((f"{BIRTHS}({path})",), rows.count, True, 0, lambda: rows)
-    columns = columns_of(path, scope)
+    columns = columns_of(condition, scope)
     if not columns:
         return None
     if condition.operator in NULL_TESTS:
@@ -345,12 +345,13 @@ def _match_null(
     return _match_any_column(condition.path, found, scope)
 
 
-def columns_of(path: str, scope: IndexScope) -> dict[str, str]:
-    """The stored columns of a path in a shard, each with its type."""
+def columns_of(condition: Condition, scope: IndexScope) -> dict[str, str]:
+    """The stored columns in a shard that a condition is about, each with its type."""
+    path = field_path(condition.path)
     if path == "_id":
         return {"_key": "string"} if scope.keyed else {}
-    path = field_path(path)
-    return {column_name(tag, path): tag for tag in scope.fields.get(path, ())}
+    tags = scope.fields.get(path, ())
+    return {column_name(tag, path): tag for tag in tags if tag not in condition.skipped}
 
 
 def _match_any_column(

@@ -18,6 +18,7 @@ from alder_common.telemetry.metrics import Cache
 from leaf.engine.input_tables import engine_inputs
 from leaf.engine.projection import (
     Projection,
+    is_stored,
     projection,
     unnested_path,
     watched_columns,
@@ -50,6 +51,12 @@ class InputColumns:
         self.bindings: Final = bindings
         self.by_name: Final = {one.name: one for one in bindings}
         paths = {path for one in bindings for path in (one.path, members.field_path(one.path))}
+        # The types below an object tell whether it may have fractions, whose digits need care.
+        objects = tuple(
+            f"{one.path}." for one in bindings if one.sql_type == "JSON" and not is_stored(one)
+        )
+        for schema in schemas if objects else ():
+            paths.update(path for path in schema.fields if path.startswith(objects))
         self.fields: Final = {
             path: frozenset[str]().union(*(one.fields.get(path, ()) for one in schemas))
             for path in paths

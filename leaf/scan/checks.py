@@ -334,8 +334,10 @@ class TermChecks:
 
     def __init__(self, bindings: Sequence[leaf_pb2.ColumnBinding], keyed: bool) -> None:
         self._keyed = keyed
+        # Beside the columns of its single types, a term is about the whole field.
         self._bindings = {
-            (one.path, tuple(one.types) * members.is_member(one.path)): one for one in bindings
+            (one.path, tuple(one.types) * members.is_member(one.path)): one
+            for one in sorted(bindings, key=lambda one: not one.other_types)
         }
         self._plain: dict[tuple[str, tuple[str, ...]], tuple[str, str | None]] = {}
         """The stored column and its tag, where values are compared as they are stored."""

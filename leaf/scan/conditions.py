@@ -21,7 +21,7 @@ from alder_common.fragments.derived_columns import derived_column
 from alder_common.fragments.flat_rows import ORDINALITY
 from alder_common.fragments.merged_paths import merged_path
 from alder_common.sql import alternatives, geo_points, text_search
-from leaf.engine.projection import with_members
+from leaf.engine.projection import reads_lists, with_members
 from leaf.indexes import ngrams
 from leaf.indexes.search_values import SearchValues
 from leaf.scan.merged_values import as_lookups, convert_values
@@ -55,6 +55,7 @@ class Condition:
 
     On a member path, some element must meet it, in a column of one of the types ``tags``. A
     condition with ``branches`` has no path; rows meet all conditions of at least one branch.
+    ``skipped``: stored types of the path whose values the fragment reads as NULL.
     """
 
     path: str
@@ -62,6 +63,7 @@ class Condition:
     values: tuple[Scalar, ...]
     tags: tuple[str, ...] = ()
     branches: "tuple[tuple[Condition, ...], ...]" = ()
+    skipped: tuple[str, ...] = ()
 
 
 def conditions(
@@ -121,7 +123,12 @@ def _conditions(
         tags = _member_tags(fragment, term, values) if is_member else ()
         usable = searchable if term.operator == text_search.OPERATOR else comparable
         if (tags if is_member else term.path in usable) and fits and scalars:
-            found.append(Condition(term.path, term.operator, SearchValues(values), tags))
+            own = [one for one in fragment.columns if one.path == term.path]
+            is_narrowed = len(own) == 1 and not reads_lists(own[0])
+            skipped = tuple(own[0].other_types) if is_narrowed else ()
+            found.append(
+                Condition(term.path, term.operator, SearchValues(values), tags, (), skipped)
+            )
     return tuple(found)
 
 

@@ -18,6 +18,7 @@ from alder_common.arrays.buffers import single_array, true_mask, validity
 from alder_common.arrays.json_tokens import offsets_of
 from alder_common.fragments.derived_columns import Derivation, DerivedColumn
 from alder_common.records.sparse_columns import packed_tag
+from alder_common.sql import long_fractions
 from leaf.format.segment_meta import sparse_names
 from leaf.indexes import words
 from leaf.indexes.text import evaluated
@@ -59,6 +60,8 @@ def derived_values(part: Part, column: DerivedColumn, rows: Rows | range) -> pa.
     """The values of a derived column in at least one ascending row. Raises CORRUPT."""
     if column.kind is Derivation.VALUES:
         return _listed(part, column, rows)
+    if column.kind is Derivation.OBJECTS:
+        return _objects(part, column.roots[0], rows)
     found = (with_words if column.kind is Derivation.WORDS else _present)(part, column, rows)
     return pa.array(found, mask=~found)
 
@@ -161,6 +164,24 @@ def _present(part: Part, column: DerivedColumn, rows: Rows | range) -> Mask:
     if not found.all():
         found[~found] = _in_documents(part, column.roots[0], picked(rows, ~found))
     return found
+
+
+def _objects(part: Part, path: str, rows: Rows | range) -> pa.Array:
+    """Reads the documents of only those rows that have a value at a path, but in no column."""
+    left = np.ones(len(rows), np.bool_)
+    whole = DerivedColumn(Derivation.PRESENT, (path,))
+    for name in ordinary_columns(part, whole):
+        if split_column_name(name)[1] == path:
+            left &= ~validity(_read(part, name, rows))
+    if left.any():
+        left[left] = _present(part, whole, picked(rows, left))
+    if not left.any():
+        return pa.nulls(len(rows), pa.string())
+    pointer = paths.json_pointer(paths.split(path)).replace("'", "''")
+    found = long_fractions.extract("t", f"'{pointer}'")
+    documents = single_array(part.column("_doc", picked(rows, left)))
+    texts = evaluated(f"CASE WHEN json_type(t, '{pointer}') = 'OBJECT' THEN {found} END", documents)
+    return texts.cast(pa.string()).take(pa.array(left.cumsum() - 1, mask=~left))
 
 
 def _in_documents(part: Part, path: str, rows: Rows) -> Mask:

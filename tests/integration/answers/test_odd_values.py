@@ -1,7 +1,7 @@
 """Fields with odd values: their indexes, their declarations, and writes that read them."""
 
 import json
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from itertools import count
 from unittest.mock import patch
@@ -16,7 +16,7 @@ from alder_server.serve.standalone import StandaloneSettings
 from leaf.settings import LeafSettings
 
 pytestmark = pytest.mark.quick
-NUMBERS, ROWS = count(), 4000
+NUMBERS, ROWS = count(), 40_000
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +47,12 @@ def rows(db, sql):
         ("bigint", str, 7.0, "x = 7"),
         ("text", int, "7", "x = '7'"),
         ("numeric(9, 2)", lambda n: n / 100, "0.07", "x = 0.07"),
-        ("date", lambda n: f"{2000 + n}-01-01", "2007-01-01T00:00:00Z", "x = '2007-01-01'"),
+        (
+            "date",
+            lambda n: str(date(2000, 1, 1) + timedelta(n)),
+            "2000-01-08T00:00:00Z",
+            "x = '2000-01-08'",
+        ),
     ],
 )
 def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd, condition):
@@ -59,7 +64,7 @@ def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd
         cursor = db.execute(f"SET memoise_partials = false; FROM {name} WHERE {condition}")
         assert len(cursor.fetchall()) == 2
         [read] = cursor.trailer.collections
-        return any(path.endswith("(x)") for path in read.access_paths)
+        return read.rows_scanned < ROWS / 2
 
     eventually(is_narrowed, "a sealed segment is searched", wait_s_max=5)
 
