@@ -36,15 +36,13 @@ def extreme(context: Context, value: Value, aggregate: Aggregate, greatest: bool
 
     ``aggregate`` applies ``max`` to an expression if ``greatest`` is true, else ``min``.
     """
-    string = None if value.type.numeric else coercions.sent_string(value)
-    has_numerals = bool(string) and text_times.has_numbers(context.spellings(value.type.origins))
-    is_member = bool(value.type.schema and value.type.schema.is_member)
-    if not value.type.ordered.is_dynamic and not (
-        has_numerals and value.type.typed.kind is Kind.TEXT
-    ):
+    if not value.type.ordered.is_dynamic:
         key, unpack = ordering.pack_sort_key(context, coercions.narrow_type(value))
         known = replace(value.type, sql=sql_types.VARIANT)
         return coercions.from_typed(unpack(aggregate(key)).node, known)
+    string = None if value.type.numeric else coercions.sent_string(value)
+    has_numerals = bool(string) and text_times.has_numbers(context.spellings(value.type.origins))
+    is_member = bool(value.type.schema and value.type.schema.is_member)
     target = wide_numbers.own_type(context, value.type)
 
     def key_of(number: Value) -> Expression:

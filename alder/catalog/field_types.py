@@ -15,6 +15,7 @@ these. ``interval`` and its list come only from a declaration (:mod:`alder.conve
 
 import re
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import Final
 
 import pyarrow as pa
@@ -74,6 +75,7 @@ def arrow_type(tag: str) -> pa.DataType:
     raise ValueError(f"unknown field type {tag!r}")
 
 
+@lru_cache(1024)
 def _decimal_of(tag: str) -> SqlType | None:
     """The decimal type that a tag names, if any."""
     own = SqlType(tag.upper())

@@ -23,7 +23,7 @@ _SAME_TEXT: Final = frozenset({Style.PLAIN, Style.STRINGS, Style.NUMBERS})
 _DOUBTFUL: Final = {Style.ESCAPED: b"\\u00", Style.FLOAT: b"e"}
 """The texts of these styles are the same, unless they have a control character or an exponent."""
 _CHANGED_BY_PARSING: Final = re.compile(rb"\\u0022|-0[\s,}\]]")
-_LONG_FRACTIONS: Final = re.compile(rb"(?<![\d.])(?=[\d.]{17})\d+\.\d+")
+_LONG_FRACTIONS: Final = re.compile(rb"(?<![\d.])(?=[\d.]{17})(\d+\.\d+)([eE]?)")
 """Parsing may round these, whereas a query returns all their digits."""
 _MARK: Final = "\ue000"
 _MARKED: Final = re.compile(f'"{_MARK}bare(\\d+){_MARK}"|{_MARK}(\\d+){_MARK}')
@@ -44,7 +44,8 @@ def object_text(document: bytes, keys: Sequence[str]) -> bytes | None:
     # Parsing drops a repeated key with its quotes, whereas DuckDB keeps it.
     if quotes != document.count(b'"') or _CHANGED_BY_PARSING.search(document):
         raise UnsureError
-    if any(orjson.dumps(float(one)) != one for one in _LONG_FRACTIONS.findall(document)):
+    fractions = _LONG_FRACTIONS.findall(document)
+    if any(exponent or orjson.dumps(float(one)) != one for one, exponent in fractions):
         raise UnsureError
     for key in keys:
         if type(value) is list:

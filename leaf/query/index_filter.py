@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.field_types import column_name
 from alder.catalog.index_settings import ACCESS_KINDS
+from alder_common.arrays.buffers import single_array, validity
 from alder_common.catalog import members
 from alder_common.fragments.merged_paths import field_path, merged_path
 from alder_common.sql import text_search
@@ -250,7 +251,7 @@ def _match_condition(
         if (values is None or values) and segment.has(name):
             indexes = segment.indexes(name)
             if values is None:
-                one = match_column(indexes[-1:], "not null", (), scope)
+                one = _with_values(segment, name, scope)
             else:
                 one = _of_several(segment, name, values, scope) if operator == "in" else None
                 one = one or match_column(indexes, operator, values, scope)
@@ -259,6 +260,21 @@ def _match_condition(
             found.append(one)
     match = _match_any_column(field_path(path), found, scope)
     return replace(match, exact=False) if match and merged else match
+
+
+def _with_values(segment: Segment, name: str, scope: IndexScope) -> Candidates | None:
+    """The rows that have a value in a column. A few odd values need not cost their whole pages."""
+    pages = match_column(segment.indexes(name)[-1:], "not null", (), scope)
+    count = segment.rows - segment.bounds(name).nulls
+    if pages is None or pages.exact or count > _LISTED_MAX:
+        return pages
+
+    def rows() -> RowSet:
+        within = pages.rows().rows()
+        is_valid = validity(single_array(segment.column(name, within)))
+        return of_numbers(within[is_valid].astype(np.uint32))
+
+    return Candidates(pages.path, count, True, count, rows)
 
 
 def _of_several(

@@ -193,7 +193,8 @@ def parse_rows(
         raise _refused(f"a column occurs twice, or required columns are missing: {missing}")
     places = _checked_places(table, push, ordinal_bits)
     numbers = _checked_numbers(table, keyed) if NUMBERS in names else np.zeros_like(places)
-    changes, types = (_texts_of(table, name, keyed) for name in (CHANGE, DECLARED_TYPES))
+    changes = _texts_of(table, CHANGE, keyed) if CHANGE in names else None
+    types = _texts_of(table, DECLARED_TYPES, keyed) if DECLARED_TYPES in names else None
     for declaration in () if types is None else types.unique().drop_null().to_pylist():
         try:
             declared_types(declaration)
@@ -271,9 +272,7 @@ def _numbers_of(table: pa.Table, name: str) -> NDArray[np.int64]:
     return numbers
 
 
-def _texts_of(table: pa.Table, name: str, keyed: bool) -> pa.Array | None:
-    if table.schema.get_field_index(name) < 0:
-        return None
+def _texts_of(table: pa.Table, name: str, keyed: bool) -> pa.Array:
     if not keyed or table.column(name).type != pa.string():
         raise _refused(f"{name} must be a string, and is allowed only in a keyed collection")
     return table.column(name).combine_chunks()

@@ -152,9 +152,11 @@ def compare_values(
         return _compared(sign, as_number(left), as_number(right))
     if {"time"} in (left_path, right_path):
         return _compared(sign, as_time(left), as_time(right))
-    are_mixed = {"text"} not in (left_path, right_path)
-    if are_mixed and sign not in {"=", "<>"}:
-        if (truth := _compared(sign, as_number(left), as_number(right))) is not None:
+    if sign not in {"=", "<>"}:
+        truth = _compared(sign, as_number(left), as_number(right))
+        # In lists, two strings that parse as numbers are numbers too.
+        are_members = MIXED in (left_path, right_path) and {"text"} not in (left_path, right_path)
+        if "number" in (kind(left), kind(right)) or (are_members and truth is not None):
             return truth
         if kind(left) in _OTHERS and kind(right) in _OTHERS:
             return _compared(sign, _tokens(left), _tokens(right))
@@ -279,15 +281,28 @@ def extreme(
     values: Iterable[Value],
     path: frozenset[str] = MIXED,
 ) -> object:
-    """SQL's ``min`` or ``max``: over the numbers if there are any, otherwise over the strings."""
-    pairs = [(order_key(value, path), value) for value in values if value is not None]
-    if not pairs:
+    """SQL's ``min`` or ``max``: by number if there is any number, otherwise over the strings."""
+    values = [value for value in values if value is not None]
+    if not values:
         return None
+    # In lists, strings are numbers also if all of them parse as numbers.
+    numerals = [as_number(value) for value in values if kind(value) == "text"]
+    by_number = "number" in kinds(values) or (path == MIXED and None not in numerals)
+    pairs = [
+        (
+            order_key(
+                one, MIXED if by_number else frozenset({"text"} if kind(one) == "text" else MIXED)
+            ),
+            one,
+        )
+        for one in values
+    ]
     first = min(place for (place, _), _ in pairs)
-    # Of two spellings of one time, the text decides.
-    found = [(key, str(value), value) for (place, key), value in pairs if place == first]
-    key, _, value = choose(found, key=lambda one: one[:2])
-    return key if first == 0 else value
+    found = [(key, value) for (place, key), value in pairs if place == first]
+    best = choose(key for key, _ in found)
+    tied = [value for key, value in found if key == best]
+    # A number wins over a string that equals it. Of two strings, the text decides.
+    return choose([one for one in tied if kind(one) == "number"] or tied, key=str)
 
 
 def distinct(values: Iterable[Value]) -> int:

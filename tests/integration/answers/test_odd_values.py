@@ -16,7 +16,7 @@ from alder_server.serve.standalone import StandaloneSettings
 from leaf.settings import LeafSettings
 
 pytestmark = pytest.mark.quick
-NUMBERS, ROWS = count(), 40_000
+NUMBERS, ROWS = count(), 100_000
 
 
 @pytest.fixture(scope="module")
@@ -66,7 +66,7 @@ def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd
         [read] = cursor.trailer.collections
         return read.rows_scanned < ROWS / 2
 
-    eventually(is_narrowed, "a sealed segment is searched", wait_s_max=5)
+    eventually(is_narrowed, "a sealed segment is searched", wait_s_max=8)
 
 
 def test_a_declaration_can_be_changed_and_taken_back(db):

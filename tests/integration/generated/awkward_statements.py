@@ -34,8 +34,8 @@ def _exact(cell):
 
 
 def compare(sign, left, right, *kinds):
-    """Beside a column of strings, a mixed value is the text that it was sent with."""
-    if {"text"} in kinds and {"number"} not in kinds:
+    """Beside a column of strings, a mixed value equals the text that it was sent with."""
+    if {"text"} in kinds and {"number"} not in kinds and sign in {"=", "<>"}:
         left, right = values.as_text(left), values.as_text(right)
     return values.compare_values(sign, left, right, *kinds)
 

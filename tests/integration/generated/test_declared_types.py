@@ -16,7 +16,7 @@ import values
 import volume
 from awkward import IDS
 from listening_server import listening
-from test_independence import expressions, is_same
+from typed_expressions import expressions, is_same
 
 from alder.client import Error
 from alder_server.serve.standalone import StandaloneSettings

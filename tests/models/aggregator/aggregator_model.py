@@ -506,8 +506,11 @@ def _expression(binding: leaf_pb2.ColumnBinding, present: list[str]) -> str:
         case "_time":
             return "TIMESTAMP '2020-01-01' + to_seconds(\"_offset\")"
     if derived := derived_column(binding.path):
-        assert derived.kind is Derivation.PRESENT, "only real leaves resolve wide searches"
+        assert derived.kind in {Derivation.PRESENT, Derivation.OBJECTS}, "only real leaves search"
         pointer = paths.json_pointer(paths.split(derived.roots[0])).replace("'", "''")
+        if derived.kind is Derivation.OBJECTS:
+            value = f"json_extract(\"_doc\"::JSON, '{pointer}')"
+            return f"CASE WHEN json_type({value}) = 'OBJECT' AND {value} <> '{{}}' THEN {value} END"
         return f"nullif(json_type(\"_doc\"::JSON, '{pointer}') <> 'NULL', false)"
     if not binding.types and binding.sql_type != NULL_TYPE:
         pointer = paths.json_pointer(paths.split(binding.path)).replace("'", "''")

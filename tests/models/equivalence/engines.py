@@ -67,9 +67,12 @@ class Leaf:
         if name in self.columns:
             return self.columns[name]
         derived, values = derived_column(name.partition(":")[2]), self._documents
-        assert derived.kind is Derivation.PRESENT, "only real leaves resolve wide searches"
+        assert derived.kind in {Derivation.PRESENT, Derivation.OBJECTS}, "only real leaves search"
         for key in paths.split(derived.roots[0]):
             values = [one.get(key) if isinstance(one, dict) else None for one in values]
+        if derived.kind is Derivation.OBJECTS:
+            texts = (json.dumps(one, separators=(",", ":"), ensure_ascii=False) for one in values)
+            return pa.array([one if one.startswith('{"') else None for one in texts], pa.string())
         return pa.array([None if one is None else True for one in values], pa.bool_())
 
     def pending(self, fragment):

@@ -147,7 +147,7 @@ def test_all_formats_have_the_same_rows(http, count) -> None:
         ("", '{"sql":"SELECT ?","parameters":' + "[" * 300 + "]" * 300 + "}", 400, "deep"),
         ("", {"query": "SELECT 1"}, 400, "the valid members are sql"),
         ("", {"sql": 1}, 400, "JSON string"),
-        ("", {"sql": "SELECT ?", "parameters": [{}]}, 400, "can't be a parameter"),
+        ("", {"sql": "SELECT ?", "parameters": [{}, 1]}, 400, "parameter"),
         ("", {"sql": "SELECT 1", "timeout_s": float("nan")}, 400, "timeout_s"),
         ("", {"sql": "SELECT 1", "min_positions": "x"}, 400, "position"),
         ("", f"SET timeout_s = 0.05; {ENDLESS}", 504, "DEADLINE"),
