@@ -2,10 +2,11 @@
 
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import replace
-from functools import cache, lru_cache, partial
+from functools import cache, partial
 from typing import Final
 
 from aggregator.binding import declared
+from aggregator.binding.column_types import column_type, list_types
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement.member_schema import MemberSchema
@@ -19,7 +20,7 @@ from aggregator.statement.names import (
 )
 from aggregator.statement.scope import MISFITS, Bindings, Reference
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, followed, time_zones, types, wide_numbers
+from aggregator.values import coercions, followed, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Value
@@ -30,37 +31,24 @@ from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
-from alder_common.sql.inner_strings import JSON_SCALARS, inner_key, maps_key
-from alder_common.sql.integer_widths import numbers_key, strings_key
+from alder_common.sql.inner_strings import JSON_SCALARS, maps_key
+from alder_common.sql.integer_widths import numbers_key
 from alder_common.sql.spellings import (
-    ISO,
     NONE,
     Spellings,
     has_numbers,
     has_times,
-    spellings_of_text,
 )
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
-_FROM_JSON: Final = frozenset(
-    {EMPTY_LIST, "list<string>", "list<int>", "list<float>", "list<bool>"}
-)
-"""Stored types in which every string inside a value has known spellings."""
 _JSON_SCALARS: Final = {sql_types.VARCHAR, sql_types.BIGINT, sql_types.DOUBLE, sql_types.BOOLEAN}
 _NUMBER_LISTS: Final = frozenset({"list<int>", "list<float>", EMPTY_LIST})
-_SPELLINGS: Final = {
-    "date": spellings_of_text("2026-03-01"),
-    "time": spellings_of_text("08:00:00"),
-    **dict.fromkeys(("timestamp", "timestamp_ns"), frozenset({ISO})),
-}
 _NARROWED: Final = {
     Kind.NUMBER: (sql_types.DOUBLE, {"int", "float"}, has_numbers),
     Kind.TIME: (sql_types.TIMESTAMP, {"timestamp"}, has_times),
 }
-_TYPES_MAX: Final = 4096
 _FLOAT: Final = "try_cast(a0::VARCHAR AS DOUBLE)"
-_INTEGERS: Final = frozenset({"BIGINT", "BIGINT[]", "DECIMAL(38,0)"})
 
 
 def _log_order(reference: Reference, bindings: Bindings) -> list[Expression]:
@@ -193,7 +181,7 @@ class CollectionTable(Table):
         is_unchanged = flags is not None and flags <= {declared_types.MISFIT}
         if own and is_unchanged and not (takes_objects or self._names.overflow):
             column = _narrowed_column(path, result, own, tags)
-            value = Value(self._column(column), _column_type(collection, column))
+            value = Value(self._column(column), column_type(collection, column))
         else:
             column, value = self._merged(entry, target, flags)
         value = time_zones.from_utc(value) if self._zoned else value
@@ -328,7 +316,7 @@ class CollectionTable(Table):
         if not (members and tags):
             return None
         others = Field(entry.path, "VARIANT", tuple(sorted(tags)))
-        parts, known = self._parts(others), _column_type(self._reference.collection, others)
+        parts, known = self._parts(others), column_type(self._reference.collection, others)
         node = coercions.json(Value(tree.NULL, known, parts))
         if not self._avoid_rounding(others).types:
             # Numbers that fit no numeric type are stored as JSON, where the parts would miss them.
@@ -402,7 +390,7 @@ class CollectionTable(Table):
     def _type(self, entry: Field) -> Type:
         is_json = entry.sql == sql_types.JSON
         known = (
-            self._json_type(entry) if is_json else _column_type(self._reference.collection, entry)
+            self._json_type(entry) if is_json else column_type(self._reference.collection, entry)
         )
         if entry.types == (EMPTY_LIST,) and known.element:
             # The elements may turn out to be objects, so any member is allowed, and is NULL.
@@ -420,7 +408,7 @@ class CollectionTable(Table):
         if entry.types and not members:
             origins = types.UNKNOWN_ORIGIN if entry.overflow else frozenset({JSON_SCALARS})
             element = types.WIDE_NUMBERS if _NUMBER_LISTS.issuperset(entry.types) else types.JSON
-            return replace(types.JSON, origins=origins, element=element, stored=_lists_in(tags))
+            return replace(types.JSON, origins=origins, element=element, stored=list_types(tags))
         if not members:
             # A field with stored columns is read from the document if it has very long numbers.
             return (
@@ -444,69 +432,10 @@ class CollectionTable(Table):
             types.JSON,
             fields=fields,
             element=types.JSON if has_lists else None,
-            stored=_lists_in(tags),
+            stored=list_types(tags),
         )
 
 
 def _narrowed_column(path: str, sql_type: str, own: Set[str], tags: Set[str]) -> Field:
     others = tuple(sorted(tags - own))
     return Field(path, sql_type, tuple(sorted(own)), others=others, is_narrowed=True)
-
-
-def _lists_in(tags: frozenset[str]) -> frozenset[SqlType]:
-    """The stored types of a field that is read as JSON, if it has typed lists and no scalars."""
-    own = frozenset(map(single_sql_type, tags - {EMPTY_LIST}))
-    has_only_lists = all(one.is_list or one == sql_types.JSON for one in own)
-    return own if has_only_lists and own - {sql_types.JSON} else frozenset()
-
-
-@lru_cache(_TYPES_MAX)
-def _column_type(collection: str, entry: Field) -> Type:
-    """The type of a field that is not read as JSON. It is the same in every statement."""
-    return _with_numbers(collection, _stored_type(collection, entry), entry)
-
-
-def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
-    """Adds what the stored types say about a field's numbers, and where to ask for more."""
-    stored = [named_type(single_sql_type(tag)) for tag in entry.types]
-    if known.sql == sql_types.VARIANT:
-        numeric = all(one.kind is Kind.NUMBER for one in stored)
-        are_long = any(one.sql.is_long_fraction for one in stored)
-        known = replace(known, numeric=numeric, decimals=are_long)
-        known = known if entry.overflow else replace(known, stored=frozenset(o.sql for o in stored))
-    names = {one.sql for one in stored}
-    if known.sql == sql_types.DOUBLE and any(one.is_exact and not one.scale for one in names):
-        known = replace(known, has_integers=True)
-    elif known.sql.element == sql_types.DOUBLE and "list<int>" in entry.types:
-        known = types.list_of(replace(types.DOUBLE, has_integers=True))
-    large = {one.sql for one in stored if not wide_numbers.is_short(one)}
-    has_decimals = any(one.is_decimal for one in large - _INTEGERS)
-    is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
-    if not is_known or has_decimals or entry.overflow:
-        return known
-    keys = [numbers_key(entry.path)] * bool(names & _INTEGERS)
-    keys += [strings_key(entry.path)] * ("VARCHAR" in names)
-    return known.holding(frozenset((collection, key) for key in keys))
-
-
-def _stored_type(collection: str, entry: Field) -> Type:
-    known = named_type(entry.sql_type)
-    if not entry.types:
-        return known
-    if known.kind is Kind.LIST:
-        return known.with_origins(_inner_origins(collection, entry))
-    if entry.overflow:
-        return known.with_origins(types.UNKNOWN_ORIGIN)
-    origins: set[types.Origin] = {(collection, entry.path)} if "string" in entry.types else set()
-    if known.kind is Kind.MIXED:
-        # Stored times may be read as their text.
-        origins |= {_SPELLINGS[tag] for tag in entry.types if tag in _SPELLINGS}
-    if origins:
-        return replace(known, origins=frozenset(origins))
-    return replace(known, origins=known.origins and types.NUMBER.string_origins)
-
-
-def _inner_origins(collection: str, entry: Field) -> frozenset[types.Origin]:
-    if entry.overflow or not _FROM_JSON.issuperset(entry.types):
-        return types.UNKNOWN_ORIGIN
-    return frozenset({(collection, inner_key(entry.path))})

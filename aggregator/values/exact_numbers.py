@@ -146,6 +146,13 @@ def of_arithmetic(
             first = _cast(first, sql_types.decimal(sql_types.DIGITS_MAX, first.type.sql.scale))
         node = build([first, *rest])
         known = context.engine_type(node)
+        if name == "*" and not is_complete and known.sql.is_exact:
+            # A product that is too large for its exact type is left to the DOUBLE.
+            limit = f"1e{sql_types.DIGITS_MAX - known.sql.scale}"
+            fits = fill_template(
+                f"abs(a0::DOUBLE * a1::DOUBLE) < {limit}", first.node, rest[0].node
+            )
+            node = tree.when(fits, node)
         # The sum of some integers and some decimals has no integer form.
         if name == "sum" and not (is_complete and first.type.sql.is_decimal == has_decimals):
             marks = Value(fill_template(_IS_LEFT_OUT, first.node, arguments[0].node), types.BIGINT)
@@ -226,8 +233,8 @@ def per_form(value: Value, convert: Callable[[Value], Expression]) -> Expression
 def settled(context: Context, result: Value, exact: Exact, must_differ: bool = False) -> Value:
     """A computed number with its exact forms, in a type that does not round them.
 
-    ``result`` was computed as DOUBLE. It keeps that type unless it has stored
-    decimals, or integers beyond 2^53. ``must_differ``: it is wrong even for small integers.
+    ``result`` was computed as DOUBLE. It keeps that type unless it has stored decimals, or integers
+    beyond 2^53. ``must_differ``: it is wrong even for small integers.
     """
     is_rounded = exact.has_decimals or exact.is_wide
     if not ((is_rounded or must_differ) and (forms := exact.read())):

@@ -250,11 +250,10 @@ def _match_condition(
             return None
         if (values is None or values) and segment.has(name):
             indexes = segment.indexes(name)
-            if values is None:
-                one = _with_values(segment, name, scope)
-            else:
-                one = _of_several(segment, name, values, scope) if operator == "in" else None
-                one = one or match_column(indexes, operator, values, scope)
+            one = _of_several(segment, name, values, scope) if values and operator == "in" else None
+            one = one or (match_column(indexes, operator, values, scope) if values else None)
+            if merged and (one is None or one.count > segment.rows - segment.bounds(name).nulls):
+                one = _with_values(segment, name, scope, one)
             if one is None:
                 return None
             found.append(one)
@@ -262,9 +261,11 @@ def _match_condition(
     return replace(match, exact=False) if match and merged else match
 
 
-def _with_values(segment: Segment, name: str, scope: IndexScope) -> Candidates | None:
+def _with_values(
+    segment: Segment, name: str, scope: IndexScope, pages: Candidates | None
+) -> Candidates | None:
     """The rows that have a value in a column. A few odd values need not cost their whole pages."""
-    pages = match_column(segment.indexes(name)[-1:], "not null", (), scope)
+    pages = pages or match_column(segment.indexes(name)[-1:], "not null", (), scope)
     count = segment.rows - segment.bounds(name).nulls
     if pages is None or pages.exact or count > _LISTED_MAX:
         return pages

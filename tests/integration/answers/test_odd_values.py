@@ -64,9 +64,11 @@ def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd
         cursor = db.execute(f"SET memoise_partials = false; FROM {name} WHERE {condition}")
         assert len(cursor.fetchall()) == 2
         [read] = cursor.trailer.collections
+        if declared.startswith(("numeric", "date")):  # They are looked up as ranges, by pages.
+            return "zone map(x)" in read.access_paths
         return read.rows_scanned < ROWS / 2
 
-    eventually(is_narrowed, "a sealed segment is searched", wait_s_max=8)
+    eventually(is_narrowed, "a sealed segment is searched")
 
 
 def test_a_declaration_can_be_changed_and_taken_back(db):
@@ -110,6 +112,11 @@ def test_statements_store_integers_as_integers(db):
     db.execute(f"INSERT INTO {target} SELECT id, sum(n) FROM {source} GROUP BY 1 ORDER BY 2")
     documents = rows(db, f"SELECT _doc::VARCHAR FROM {target} ORDER BY id")
     assert [repr(json.loads(one)["total"]) for (one,) in documents] == ["1", "6", "1.5"]
+
+
+def test_a_product_beyond_128_bits_is_a_float(db):
+    name = create(db, [{"x": one} for one in (1.5, 3, 2**100)])
+    assert rows(db, f"SELECT x * x FROM {name} ORDER BY x") == [(2.25,), (9,), (2.0**200,)]
 
 
 def test_an_object_keeps_the_digits_of_its_fractions(db):
