@@ -34,7 +34,6 @@ from alder_common.sql import declared_types
 from alder_common.sql.inner_strings import JSON_SCALARS, maps_key
 from alder_common.sql.integer_widths import numbers_key
 from alder_common.sql.spellings import (
-    NONE,
     Spellings,
     has_numbers,
     has_times,
@@ -344,7 +343,8 @@ class CollectionTable(Table):
     def _avoid_rounding(self, entry: Field) -> Field:
         if (common := entry.common_decimal) and not entry.overflow:
             key = declared_types.key_of(entry.path, common)
-            fits = self._bindings.assumptions.widths(self._reference.collection, key) == NONE
+            flags = self._bindings.assumptions.widths(self._reference.collection, key)
+            fits = flags is not None and declared_types.MISFIT not in flags
             return replace(entry, sql_type=common) if fits else entry
         if not entry.may_round:
             return entry

@@ -9,7 +9,6 @@ from aggregator.statement.names import Field
 from alder.catalog import sql_types
 from alder.catalog.sql_types import SqlType
 from alder.v1.leaf_pb2 import Term
-from alder_common.catalog import members
 from alder_common.fragments.merged_paths import MergedPath, merged_path
 from alder_common.sql.spellings import begins_with_date
 from alder_common.syntax import tree
@@ -20,8 +19,6 @@ def _as_field(node: MergedColumns, columns: Columns) -> Field | None:
     """A field that stands for the merged columns; None unless they are those of one path."""
     fields = [columns.field_of(one.names[-1]) for one in tree.find_all(ColumnRef, node)]
     paths = {one.path if one and not one.overflow else "" for one in fields} - {"_doc"}
-    if any(map(members.is_member, paths)):
-        return None
     if len(paths) != 1 or not all(one and (one.types or one.path == "_doc") for one in fields):
         return None
     path, sql = paths.pop(), SqlType(node.sql_type)

@@ -28,10 +28,3 @@ class TestsByType(Operator, frozen=True, kw_only=True):
 def merge_tests(tests: Sequence[Expression], widest: int) -> Expression:
     """The first of some comparisons that is not NULL."""
     return tests[0] if len(tests) == 1 else TestsByType("COALESCE", tuple(tests), widest=widest)
-
-
-def merge_columns(nodes: Sequence[Expression], sql_type: str) -> Expression:
-    """The first of some coerced columns that is not NULL."""
-    if len(nodes) == 1:
-        return nodes[0]
-    return MergedColumns("COALESCE", tuple(nodes), sql_type=str(sql_type))

@@ -1,7 +1,6 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
 from aggregator.statement import templates
-from aggregator.statement.merged_columns import merge_columns
 from aggregator.values import coercions, exact_numbers, nested, time_zones, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -40,7 +39,9 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
                 time_zones.castable(context, time_zones.from_utc(one), target) for one in parts
             ]
         each = [cast(context, one, target, attempt) for one in parts]
-        return merge_columns(each, target.sql) if target.kind is Kind.TEXT else tree.first_of(each)
+        if target.kind is Kind.TEXT:
+            return coercions.merge_parts(value, each, target.sql)
+        return tree.first_of(each)
     if coercions.has_hidden_forms(value) and not target.sql.is_float:
         return exact_numbers.per_form(value, lambda one: cast(context, one, target, attempt))
     if value.kind is Kind.LIST and value.type.has_dynamic and (inner := target.element):

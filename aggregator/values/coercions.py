@@ -5,7 +5,7 @@ statements over columns of one type are planned and indexed as they were written
 """
 
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from math import isfinite
 from typing import Final
@@ -14,7 +14,7 @@ from aggregator.functions.allowed import VOLATILE
 from aggregator.statement import instants
 from aggregator.statement.guards import fail_if
 from aggregator.statement.instants import TextTime
-from aggregator.statement.merged_columns import merge_columns
+from aggregator.statement.merged_columns import MergedColumns
 from aggregator.statement.templates import Template, fill_template
 from aggregator.values import exact_numbers, time_zones, types
 from aggregator.values.context import UNNAMED, Context
@@ -154,6 +154,13 @@ def sent_rest(value: Value) -> Expression | None:
     return fill_template(_JSON_REST, json(value))
 
 
+def merge_parts(value: Value, nodes: Sequence[Expression], sql_type: str) -> Expression:
+    """The first that is not NULL of a value's parts, each of them coerced to one type."""
+    if len(nodes) == 1 or not value.type.stored:
+        return tree.first_of(nodes)  # Indexes know nothing about computed parts.
+    return MergedColumns("COALESCE", tuple(nodes), sql_type=str(sql_type))
+
+
 def parts_of(value: Value, kind: Kind) -> dict[SqlType, Expression]:
     """The stored columns of a value that are of one kind, by SQL type."""
     return {sql: part for sql, part in value.parts.items() if named_type(sql).kind is kind}
@@ -194,7 +201,7 @@ def text(value: Value) -> Expression:
         return text(narrow_type(value))
     if value.parts:
         parts = (Value(one, named_type(sql)) for sql, one in value.parts.items())
-        return merge_columns([text(one) for one in parts], sql_types.VARCHAR)
+        return merge_parts(value, [text(one) for one in parts], sql_types.VARCHAR)
     if has_hidden_forms(value):
         return exact_numbers.per_form(value, text)
     if value.kind is Kind.MIXED and not value.type.explicit:
@@ -231,7 +238,7 @@ def _parse_parts(
         # The other origins are those of the stored times.
         own = frozenset(one for one in origins if isinstance(one, tuple))
         found.append(fill_template(template(own if value.type.stored else origins), strings))
-    return merge_columns(found or [null(sql_type)], sql_type)
+    return merge_parts(value, found or [null(sql_type)], sql_type)
 
 
 def number(value: Value) -> Expression:

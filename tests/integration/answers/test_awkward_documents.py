@@ -237,7 +237,7 @@ CONDITIONS = (
 def test_tenant_views_show_only_the_rows_of_the_tenant(server, admin, rng, own):
     docs = Docs(admin, rng)
     members, views = f"{docs.name}_members", {}
-    admin.execute(f"CREATE TABLE {members} (name text, tenant bigint)")
+    admin.execute(f"CREATE TABLE {members} (name text, tenant json)")
     for number, condition in enumerate(CONDITIONS * volume.size(1, 12)):
         field = docs.statements().field()
         where = condition.format(field=field.sql, members=members)

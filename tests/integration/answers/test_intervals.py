@@ -90,6 +90,7 @@ def test_intervals_among_other_types_compare_by_length(connection):
     def ids(clause):
         return [one for (one,) in connection.execute(f"SELECT id FROM t {clause}")]
 
+    connection.execute("ALTER TABLE t ALTER d TYPE variant")
     token = connection.append("t", [{"id": 20, "d": "soon"}, {"id": 21, "d": True}])
     connection.execute("FROM t", min_positions=token)
     assert ids("ORDER BY d, id") == [20, 6, 7, 9, 0, 1, 3, 2, 4, 5, 8, 10, 21, 11]

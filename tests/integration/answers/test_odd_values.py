@@ -71,6 +71,17 @@ def test_a_condition_uses_the_index_of_each_stored_type(db, declared, usual, odd
     eventually(is_narrowed, "a sealed segment is searched")
 
 
+def test_a_computed_value_is_not_looked_up_in_the_index_of_its_field(db):
+    name = create(db, [{"x": n} for n in range(ROWS - 2)] + [{"x": 2**60}, {"x": 0.5}])
+
+    def is_sealed():
+        cursor = db.execute(f"SELECT x FROM {name} WHERE (x + 50000)::VARCHAR = '50007'")
+        assert cursor.fetchall() == [(7,)]
+        return cursor.trailer.collections[0].segments_total
+
+    eventually(is_sealed, "the rows are sealed")
+
+
 def test_a_declaration_can_be_changed_and_taken_back(db):
     name = create(db, [{"x": 1}, {"x": "2"}, {"x": "n/a"}])
     for sql_type, shown, expected in [
