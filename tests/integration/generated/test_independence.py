@@ -98,7 +98,7 @@ def admin(request, tmp_path_factory):
 def without_zeros(results):
     if isinstance(results, list):
         return [*map(without_zeros, results)]
-    return re.sub(r"(\.\d*?)0+\b", r"\1", results) if isinstance(results, str) else results
+    return re.sub(r"(\.\d+?)0+\b", r"\1", results) if isinstance(results, str) else results
 
 
 def differences(admin, cases):
