@@ -17,13 +17,14 @@ from aggregator.statement.names import (
     Names,
     did_you_mean,
     nearest_of,
+    stored_column,
 )
 from aggregator.statement.scope import MISFITS, Bindings, Reference
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, followed, time_zones, types
+from aggregator.values import coercions, exact_numbers, followed, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
-from aggregator.values.value import Value
+from aggregator.values.value import Exact, Value
 from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
@@ -243,6 +244,8 @@ class CollectionTable(Table):
         found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
         )
+        if known.wide and not (parts or entry.types):
+            found = replace(found, exact=self._decimals_beside_long_numbers(entry, node))
         if parts and known.kind is Kind.MIXED:
             found = replace(found, narrowed=partial(self._narrowed, entry))
         tags = self._names.members(entry)[1] if known.schema else frozenset()
@@ -328,6 +331,12 @@ class CollectionTable(Table):
         is_plain = entry.types or self._names.overflow or entry.path in self._names.followed
         others = None if is_plain or self._names.hides_fields else self._others(entry)
         return others if others and others.parts.keys() - {sql_types.JSON} else None
+
+    def _decimals_beside_long_numbers(self, entry: Field, json: Expression) -> Exact | None:
+        tags = self._names.members(entry)[1]
+        columns = (stored_column(entry.path, tag, tags) for tag in sorted(tags))
+        decimals = {one.sql: self._column(one) for one in columns if one.sql.scale}
+        return exact_numbers.of_json(json, decimals) if decimals else None
 
     def _with_exact_decimals(self, entry: Field, node: Expression) -> Expression:
         """Prefers the columns of long decimals to the document, whose fractions DuckDB rounds."""

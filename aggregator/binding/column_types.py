@@ -60,7 +60,7 @@ def _with_numbers(collection: str, known: Type, entry: Field) -> Type:
         known = types.list_of(replace(types.DOUBLE, has_integers=True))
     large = {one.sql for one in stored if not wide_numbers.is_short(one)}
     has_decimals = any(one.is_decimal for one in large - _INTEGERS)
-    is_known = known.sql in {*_INTEGERS, "VARCHAR", "VARIANT"} and stored
+    is_known = known.sql in {*_INTEGERS, sql_types.VARCHAR, sql_types.VARIANT} and stored
     if not is_known or has_decimals or entry.overflow:
         return known
     keys = [numbers_key(entry.path)] * bool(names & _INTEGERS)

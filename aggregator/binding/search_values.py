@@ -138,7 +138,7 @@ def condition(
             continue
         value, keys = target
         if value.kind is Kind.LIST or (keys and value.type.tags == {members.LIST}):
-            if words and not keys and value.type.sql == "VARCHAR[]":
+            if words and not keys and value.type.sql.element == sql_types.VARCHAR:
                 texts.append(value)
             else:
                 found.append(_of_list(context, term, coercions.as_list(context, value), keys))

@@ -11,6 +11,7 @@ from aggregator.postgres.calls import Call, Rules, constant_of, string, unless
 from aggregator.values import coercions, followed, nested, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.catalog.paths import json_pointer
 from alder.common_errors import invalid, unsupported
 from alder_common.syntax import tree
@@ -64,7 +65,7 @@ def document(call: Call, value: Value) -> Value:
         return call.cast(value, "JSON")
     if followed.is_json(value):
         return followed.exact_json(value)
-    return value if value.type.sql == "JSON" else Value(coercions.json(value), _JSONB)
+    return value if value.type.sql == sql_types.JSON else Value(coercions.json(value), _JSONB)
 
 
 def sort_keys(call: Call, *values: Value) -> list[Value]:
@@ -130,7 +131,7 @@ def _member(call: Call, value: Value, key: Value) -> Value:
 @RULES.of("->>(JSONB, int|unknown|text|null)")
 def _member_text(call: Call, value: Value, key: Value) -> Value:
     stored = _stored(call, value, constant_of(key) if key.kind is Kind.TEXT else None)
-    if stored and stored.type.sql == "DOUBLE" and followed.is_json(value):
+    if stored and stored.type.sql == sql_types.DOUBLE and followed.is_json(value):
         return replace(_text(call, _member(call, value, key)), source=stored)
     if stored and stored.type.sql in {"VARCHAR", "BIGINT", "DOUBLE", "BOOLEAN"}:
         return Value(coercions.text(stored), types.TEXT, source=stored)
@@ -281,7 +282,7 @@ def _on_columns(call: Call, value: Value | None, wanted: object) -> list[Value |
         pairs = ((_stored(call, value, key), one) for key, one in wanted.items())
         return [test for pair in pairs for test in _on_columns(call, *pair)]
     are_strings = isinstance(wanted, list) and {*map(type, wanted)} == {str}
-    if isinstance(wanted, list) and are_strings and value.type.sql == "VARCHAR[]":
+    if isinstance(wanted, list) and are_strings and value.type.sql.element == sql_types.VARCHAR:
         strings = Value(tree.function("list_value", *map(tree.string, wanted)), value.type)
         return [call.sql("list_has_all(a0, a1)", value, strings)]
     kind = {("VARCHAR", str): "STRING", ("BIGINT", int): "INTEGER"}.get(

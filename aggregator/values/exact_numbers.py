@@ -5,7 +5,7 @@ the value also has *exact forms*: the same expression over its integers alone, a
 decimals. They are built only where the difference shows, as in ``//``, a cast, or a write.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import Final
@@ -47,7 +47,8 @@ def of_value(value: Value, reads_text: bool = False) -> Exact | None:
     ``reads_text``: the value is used as a number, so its strings may be integers too.
     """
     known = value.type
-    if value.exact and not (reads_text and value.kind is Kind.MIXED and not known.numeric):
+    lacks_strings = reads_text and value.kind is Kind.MIXED and not known.numeric
+    if value.exact and (value.exact.has_decimals or not lacks_strings):
         return value.exact
     if value.parts:
         return _of_parts(value, reads_text)
@@ -63,6 +64,13 @@ def of_value(value: Value, reads_text: bool = False) -> Exact | None:
             is_wide=bool(value.exact and value.exact.is_wide),
         )
     return None
+
+
+def of_json(json: Expression, decimals: Mapping[SqlType, Expression]) -> Exact | None:
+    """The exact forms of a field that is read as JSON, but also has columns of decimals."""
+    integers = {sql_types.HUGEINT: fill_template(_OF_JSON, json)}
+    exact = _of_parts(Value(json, types.JSON, {**decimals, **integers}), reads_text=False)
+    return exact and replace(exact, is_complete=False)
 
 
 def _of_parts(value: Value, reads_text: bool) -> Exact | None:

@@ -146,7 +146,7 @@ def rank(context: Context, value: Value, column: TableColumn) -> Value | None:
 
 def literal(context: Context, value: Value, column: TableColumn, equality: bool) -> Value:
     """An operand as the column compares it. Raises AlderError if it is invalid for the type."""
-    if column.source_type == UUID and value.type.sql == "UUID":
+    if column.source_type == UUID and value.type.sql == sql_types.UUID:
         text = tree.string_value(value.node.child) if isinstance(value.node, Cast) else None
         value = Value(tree.cast(value.node, "VARCHAR"), types.TEXT, literal=text or None)
     if not value.is_string_literal:

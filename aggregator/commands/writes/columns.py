@@ -215,7 +215,7 @@ def conversion(source: str, field: Target) -> str:
     """SQL that converts the column ``a0``, whose type is ``source``, for a field."""
     target = field.sql if field.is_declared else sql_types.UNKNOWN
     is_decimal = SqlType(source).is_decimal or SqlType(source).bits == 128
-    if is_decimal and not target and field.sql_type in {"BIGINT", "DOUBLE"}:
+    if is_decimal and not target and field.sql in {sql_types.BIGINT, sql_types.DOUBLE}:
         return _PLAIN_NUMBER  # The same number, in a form that keeps the field's type.
     # A stored timestamp is an instant, so a local time is read in the connection's zone.
     target = SqlType(target or plain_type(source))

@@ -14,6 +14,7 @@ import orjson
 
 from aggregator.commands.writes.columns import VALID_JSON, Target
 from aggregator.statement import memberships, parameters
+from alder.catalog import sql_types
 from alder.common_errors import over_limit
 from alder.v1.query_pb2 import Parameter
 from alder_common.syntax import nodes, tree
@@ -86,7 +87,7 @@ def _rewritten(
     if kind == "NULL":
         return None, tree.NULL
     if target.is_declared:
-        if kind == "STRING" or (kind in {"INTEGER", "NUMERIC"} and target.sql_type != "BOOLEAN"):
+        if kind == "STRING" or (kind in {"INTEGER", "NUMERIC"} and target.sql != sql_types.BOOLEAN):
             return "text", tree.string(text)
         return _form(node, values), node
     # Decimals stay decimals in a field that has them, and as parameters.
