@@ -397,7 +397,10 @@ class Aggregator:
 
     async def _answer(self, run: Run, command: Command | None) -> Answer:
         if command is not None:
-            return await command.run(run, self._server)
+            answer = await command.run(run, self._server)
+            if run.warnings:
+                return replace(answer, warnings=[*answer.warnings, *run.warnings])
+            return answer
         return Answer.of_query(await self._queries.answer(run))
 
 

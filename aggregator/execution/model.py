@@ -105,6 +105,8 @@ class Run:
     """The value of now(); None for the current time."""
     shape_id: int = 0
     """Equal for statements that differ only in their values; set when the statement is planned."""
+    warnings: dict[str, None] = field(default_factory=dict)
+    """The warnings of the query that selects the rows of a write, which did not stop the write."""
     sorted_numbers: frozenset[str] | None = None
     """The fields that had numbers among their sorted rows in earlier attempts.
 

@@ -116,6 +116,14 @@ def test_an_update_does_not_overwrite_a_value_that_does_not_fit(db, change):
     assert rows(db, f"SELECT _doc.x FROM {name} ORDER BY id") == [(2,), ("one",)]
 
 
+@pytest.mark.parametrize("verb", ["DELETE FROM {}", "ERASE FROM {}", "UPDATE {} SET y = 1"])
+def test_a_write_warns_of_the_values_that_its_condition_cannot_see(db, verb):
+    name = create(db, [{"x": "1"}, {"x": "one"}], "(x int)")
+    cursor = db.execute(f"{verb.format(name)} WHERE x = 'one'")
+    assert cursor.fetchall()[0][0] == 0
+    assert "_doc.x" in cursor.trailer.warnings[-1]
+
+
 def test_statements_store_integers_as_integers(db):
     source = create(db, [{"id": 1, "n": 3, "items": [{"qty": 2}]}, {"id": 2, "n": 1.5}])
     db.execute(f"UPDATE {source} SET n = n * items[1].qty WHERE id = 1")
