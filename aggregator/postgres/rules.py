@@ -23,7 +23,7 @@ from aggregator.postgres import (
 )
 from aggregator.postgres.calls import Call, Rule
 from aggregator.statement.security import Catalog
-from aggregator.values import coercions, exact_numbers, time_zones, types
+from aggregator.values import coercions, exact_numbers, followed, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Exact, Value
 from alder.catalog import sql_types
@@ -66,7 +66,8 @@ def apply_rules(call: Call, operands: Sequence[Value]) -> Value:
     if call.name in _ARITHMETIC and result.kind is Kind.NUMBER and not result.exact:
         return _with_integers(call, operands, result)
     first = operands[0] if operands else result
-    if call.name in {"::", "to_char"} and result.kind is Kind.TEXT and first.parts:
+    has_types = first.parts and not followed.is_json(first)
+    if call.name in {"::", "to_char"} and result.kind is Kind.TEXT and has_types:
         # Each stored type is printed as it is in a field that has no other.
         branches = [
             When(tree.operation("IS NOT NULL", one.node), _apply(call, [one, *operands[1:]]).node)

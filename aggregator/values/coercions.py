@@ -248,7 +248,7 @@ def number(value: Value) -> Expression:
 
 def integer(value: Value, sql_type: str = "BIGINT") -> Expression:
     """The value as an integer of this type, if it is a whole number."""
-    exact = exact_numbers.of_value(value, reads_text=True)
+    exact = exact_numbers.of_value(value, reads_text=is_flexible(value))
     if not (is_flexible(value) or exact):
         return value.node
     if value.type.scalar == sql_types.BIGINT:

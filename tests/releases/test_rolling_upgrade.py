@@ -138,7 +138,8 @@ def test_statements_keep_writing_during_an_upgrade(tmp_path: Path) -> None:
                 warnings.append(len(cursor.trailer.warnings))
         assert warnings == [0, 2, 1, 0]
         with nodes.connect() as connection:
-            rows = connection.execute("SELECT n, took FROM t ORDER BY id").fetchall()
-        assert rows == [(n, "1 day") for n in (4, 4, 3, 2, 1)]
+            sql = "SELECT n, took = INTERVAL 1 DAY, _doc.took FROM t ORDER BY id"
+            rows = connection.execute(sql).fetchall()
+        assert rows == [(n, True, "1 day") for n in (4, 4, 3, 2, 1)]
     finally:
         nodes.stop()

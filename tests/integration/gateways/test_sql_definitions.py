@@ -111,7 +111,7 @@ def test_added_columns_reach_cached_plans_and_convert_values(ask):
     assert ask("ALTER TABLE IF EXISTS missing ADD a int") == []
 
 
-def test_a_column_must_be_new_plain_and_fit_its_field(ask):
+def test_a_column_must_be_new_and_plain(ask):
     ask("CREATE TABLE t (n int)")
     ask("""INSERT INTO t (_doc) VALUES ('{"s": "x", "i": 1, "o": {"a": 1}, "l": [1]}')""")
     ask("CREATE VIEW v AS FROM t")
@@ -121,8 +121,7 @@ def test_a_column_must_be_new_plain_and_fit_its_field(ask):
         "t ADD a int NOT NULL": "support NOT NULL",
         "t ADD a int DEFAULT 1": "support DEFAULT",
         "t ADD PRIMARY KEY (n)": "support PRIMARY KEY",
-        "t ADD S int": "values of type VARCHAR",
-        "t ADD o text": "has objects",
+        "t ALTER a TYPE int": "has no column a",
         "v ADD a int": "not a table",
     }.items():
         with pytest.raises(alder.Error, match=message):

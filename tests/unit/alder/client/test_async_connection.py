@@ -93,7 +93,8 @@ def test_a_cancelled_append_is_dropped_unless_it_was_sent(run) -> None:
         assert raised.value.reason is Reason.DEADLINE
         model.append_goes_on.set()
         await kept
-        assert model.documents("events") == [b"1", b"3"]
+        # The append that timed out has its own queue, so it was sent, and may be in the log.
+        assert [one for one in model.documents("events") if one != b"4"] == [b"1", b"3"]
 
     run(test)
 
