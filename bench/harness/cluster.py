@@ -5,7 +5,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Final
@@ -15,8 +15,18 @@ STOP_S_MAX: Final = 30
 
 
 @contextmanager
-def cluster(folder: Path, leaves: int, target: str = "") -> Iterator[str]:
-    """Starts a cluster and yields its aggregator's address. Stops all nodes on exit."""
+def cluster(
+    folder: Path,
+    leaves: int,
+    target: str = "",
+    checkout: Path | None = None,
+    relay: Callable[[str, str], str] | None = None,
+) -> Iterator[str]:
+    """Starts a cluster and yields its aggregator's address. Stops all nodes on exit.
+
+    ``checkout`` has the code that the nodes run. ``relay`` gets the role and address of each node,
+    and returns the address, with the same port, through which other nodes reach it.
+    """
     folder.mkdir(parents=True, exist_ok=True)
     # A restarted cluster keeps its addresses, or the first queries would go to the old ones.
     saved = folder / "addresses"
@@ -35,18 +45,24 @@ def cluster(folder: Path, leaves: int, target: str = "") -> Iterator[str]:
             }
             if role != "controller":
                 values["controller"] = controller
+            if relay and role != "aggregator":
+                relayed = relay(role, listen)
+                values["advertise"] = relayed.rpartition(":")[0]
+                controller = relayed if role == "controller" else controller
             config = folder / f"{role}-{number}.toml"
             config.write_text("".join(f'{name} = "{value}"\n' for name, value in values.items()))
-            stack.callback(_stop, _started(role, config))
+            stack.callback(_stop, _started(role, config, checkout))
         yield target
 
 
-def _started(role: str, config: Path) -> subprocess.Popen[str]:
+def _started(role: str, config: Path, checkout: Path | None) -> subprocess.Popen[str]:
     """Starts a node and waits until it is ready. Raises RuntimeError if it fails to start."""
     command = [sys.executable, "-m", "alder.cli.main", role, "--config", str(config)]
     log = config.with_suffix(".log")
     with log.open("a") as errors:
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, text=True)
+        process = subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=errors, text=True, cwd=checkout
+        )
     if process.stdout is None:
         raise AssertionError("the node's stdout must be a pipe")
     watchdog = threading.Timer(READY_S_MAX, process.kill)
