@@ -29,6 +29,7 @@ from alder_common.tasks.lanes import Workers
 from alder_common.tasks.supervisor import Supervisor
 from alder_common.telemetry.metrics import Sample
 from leaf.calls.activity import Activity
+from leaf.calls.advance import AdvanceCalls
 from leaf.calls.checkpoint import CheckpointCalls
 from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
@@ -220,6 +221,8 @@ class Leaf:
             activity,
             settings,
         )
+        self.advances = AdvanceCalls(shards, readiness, self._maintenance, self._apply_threads)
+        readiness.on_behind = self.advances.hurry
         self._quarantine = QuarantineCalls(shards, readiness, self._apply_threads)
         self._fragments = FragmentCalls(
             shards, readiness, repair.on_error, self._query_workers, tools, activity, settings
@@ -322,6 +325,7 @@ class Leaf:
     async def close(self) -> None:
         """Rejects new requests, waits for running ones, then syncs and closes every shard."""
         self._readiness.close()
+        self.advances.end_streams()
         await self._loops.close()
         await self._fragments.close()
         await self._copier.close()
@@ -345,6 +349,12 @@ class Leaf:
     ) -> leaf_pb2.ApplyResponse:
         """Applies a push of rows. Each shard accepts or rejects its own rows independently."""
         return await self._pushes.apply(request)
+
+    def advance(
+        self, requests: AsyncIterator[leaf_pb2.AdvanceRequest], timeout_s: float | None = None
+    ) -> AsyncIterator[leaf_pb2.AdvanceResponse]:
+        """Applies a stream of pushes without rows."""
+        return self.advances.serve(requests)
 
     def stamp(self, collection_id: int, shards: Sequence[int]) -> Hashable | None:
         """Implements :meth:`alder_common.interfaces.tiers.LeafClient.stamp`."""

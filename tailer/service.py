@@ -43,6 +43,7 @@ from tailer.connectors import Connectors
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets
 from tailer.discovery.reach import gaps_of
+from tailer.partition.advances import Advances
 from tailer.partition.audit import Audit
 from tailer.partition.driver import Feed
 from tailer.partition.fence import Fence
@@ -109,6 +110,7 @@ class Tailer:
         self._workload = Workload(self._settings)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
         self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
+        self._advances = Advances(directory, self._settings)
         has_indexed = self._positions.have_reached
         self._connectors = Connectors(node_id, self._drivers, appends, catalog, has_indexed)
         self._verdicts = VerdictStore(
@@ -132,6 +134,7 @@ class Tailer:
     async def close(self) -> None:
         """Stops all partitions. Nothing needs saving, because the leaves store the positions."""
         await self._loops.close()
+        await self._advances.close()
         await self._positions.close()
         await self._audit.close()
         await self._ends.close()
@@ -391,6 +394,7 @@ class Tailer:
             self._executor,
             self._workload,
             self._verdicts,
+            self._advances,
         )
 
     def _reconcile_partitions(

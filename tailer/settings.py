@@ -61,6 +61,8 @@ class TailerSettings:
     The slow leaf then gets a separate reader, which decodes every record a second time. So this
     value should be longer than the time that a push may wait while the leaf seals a segment.
     """
+    advance_interval_s: float = 0.02
+    """The shortest interval between two messages that advance a leaf's shards without new rows."""
     ask_timeout_s: float = 5.0
     """The timeout for requesting positions from a leaf."""
     retry_delay_s: float = 0.02

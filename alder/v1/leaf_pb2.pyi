@@ -54,18 +54,20 @@ INDEX_VERDICT_DAMAGED: IndexVerdict
 INDEX_VERDICT_UNFINISHED: IndexVerdict
 
 class ShardRows(_message.Message):
-    __slots__ = ("shard", "from_offset", "to_offset", "rows", "quarantine")
+    __slots__ = ("shard", "from_offset", "to_offset", "rows", "quarantine", "empty_offsets")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TO_OFFSET_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     QUARANTINE_FIELD_NUMBER: _ClassVar[int]
+    EMPTY_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     shard: int
     from_offset: int
     to_offset: int
     rows: bytes
     quarantine: bytes
-    def __init__(self, shard: _Optional[int] = ..., from_offset: _Optional[int] = ..., to_offset: _Optional[int] = ..., rows: _Optional[bytes] = ..., quarantine: _Optional[bytes] = ...) -> None: ...
+    empty_offsets: int
+    def __init__(self, shard: _Optional[int] = ..., from_offset: _Optional[int] = ..., to_offset: _Optional[int] = ..., rows: _Optional[bytes] = ..., quarantine: _Optional[bytes] = ..., empty_offsets: _Optional[int] = ...) -> None: ...
 
 class ApplyRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "epoch", "source", "partition", "source_identity", "shards", "overflow", "leader_epoch", "assignment", "fields")
@@ -104,10 +106,28 @@ class ShardApplied(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., status: _Optional[_Union[ApplyStatus, str]] = ..., next_offset: _Optional[int] = ...) -> None: ...
 
 class ApplyResponse(_message.Message):
-    __slots__ = ("shards",)
+    __slots__ = ("shards", "takes_advances")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
+    TAKES_ADVANCES_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardApplied]
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ...) -> None: ...
+    takes_advances: bool
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ..., takes_advances: _Optional[bool] = ...) -> None: ...
+
+class AdvanceRequest(_message.Message):
+    __slots__ = ("pushes",)
+    PUSHES_FIELD_NUMBER: _ClassVar[int]
+    pushes: _containers.RepeatedCompositeFieldContainer[ApplyRequest]
+    def __init__(self, pushes: _Optional[_Iterable[_Union[ApplyRequest, _Mapping]]] = ...) -> None: ...
+
+class AdvanceResponse(_message.Message):
+    __slots__ = ("requests", "refused_collections", "hurry")
+    REQUESTS_FIELD_NUMBER: _ClassVar[int]
+    REFUSED_COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
+    HURRY_FIELD_NUMBER: _ClassVar[int]
+    requests: int
+    refused_collections: _containers.RepeatedScalarFieldContainer[int]
+    hurry: bool
+    def __init__(self, requests: _Optional[int] = ..., refused_collections: _Optional[_Iterable[int]] = ..., hurry: _Optional[bool] = ...) -> None: ...
 
 class PositionsRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of", "beyond")

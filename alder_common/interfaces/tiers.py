@@ -208,6 +208,10 @@ class PushClient(Protocol):
         self, request: PushFields, timeout_s: float | None = None
     ) -> leaf_pb2.ApplyResponse: ...
 
+    def advance(
+        self, requests: AsyncIterator[leaf_pb2.AdvanceRequest], timeout_s: float | None = None
+    ) -> AsyncIterator[leaf_pb2.AdvanceResponse]: ...
+
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse: ...

@@ -28,6 +28,7 @@ class ShardRows:
     to_offset: int
     content: bytes | memoryview | pa.Table
     quarantine: bytes | memoryview
+    empty_offsets: int = 0
 
     @property
     def rows(self) -> bytes | memoryview:
@@ -90,7 +91,10 @@ def serialized(push: PushFields) -> bytes:
 
 def _shard_pieces(part: ShardRows | leaf_pb2.ShardRows) -> list[bytes | memoryview]:
     head = leaf_pb2.ShardRows(
-        shard=part.shard, from_offset=part.from_offset, to_offset=part.to_offset
+        shard=part.shard,
+        from_offset=part.from_offset,
+        to_offset=part.to_offset,
+        empty_offsets=part.empty_offsets,
     )
     pieces: list[bytes | memoryview] = [head.SerializeToString()]
     for number, content in (

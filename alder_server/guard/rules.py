@@ -221,6 +221,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Access.ChangeRole": Rule(_manage, is_change=True),
     "Access.ChangeUser": Rule(_manage, is_change=True),
     "Leaf.Apply": NODES_ONLY,
+    "Leaf.Advance": NODES_ONLY,
     "Leaf.Positions": NODES_ONLY,
     "Leaf.Execute": NODES_ONLY,
     "Leaf.ListQuarantine": NODES_ONLY,

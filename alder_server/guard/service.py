@@ -105,6 +105,8 @@ class Guard:
                 "unary_unary": self._unary,
                 "stream_unary": self._upload,
                 "unary_stream": self._stream,
+                # Only nodes make such calls, so no rule looks at the requests.
+                "stream_stream": self._stream,
             }
             serve = getattr(implementation, method.name)
             calls[method.name] = partial(kinds[method.kind], rpc, serve)

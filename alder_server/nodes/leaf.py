@@ -93,6 +93,7 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
     services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
     address = await serve(stack, config.listen, security.services(services), security.server())
+    stack.callback(leaf.advances.end_streams)
     limit_bytes = process_limit_bytes([settings], None, ingests=True)
     watch_process(limit_bytes, address, may_restart=readiness.may_restart)
     await announce(

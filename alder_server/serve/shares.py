@@ -89,6 +89,8 @@ def within_budget(
     defaults = {
         "leaf": leaf_defaults(budget, leaf, processes, leaves),
         "aggregator": aggregator_defaults(budget, aggregator, processes or 1),
+        # The leaves don't learn that a query process waits, and a local advance is cheap.
+        "tailer": {"advance_interval_s": 0.0},
     }
     return with_defaults(settings, given, defaults)
 

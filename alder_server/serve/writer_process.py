@@ -51,6 +51,7 @@ async def writer_process(server: Standalone, siblings: Siblings, stack: AsyncExi
             CHECKPOINTS: leaf.checkpoints,
         }
         await serve(stack, siblings.address(name), services)
+        stack.callback(leaf.advances.end_streams)
     # A log that was rolled back must be noticed before a client can append to it.
     await siblings.request(COMPARE, START_WAIT_S)
     tailer = await server.start_tailer(stack, first, catalog, log, follower, directory)

@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from alder.common_errors import unavailable
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
-from alder_common.catalog.schema import first_seen_of
-from alder_common.messages.push import PushFields, content_of
+from alder_common.catalog.schema import FirstSeen, first_seen_of
+from alder_common.messages.push import PushFields, ShardRows, content_of
 from alder_common.telemetry.latency import LATENCIES, Timed
 from leaf.calls.activity import Activity
 from leaf.calls.readiness import Readiness
@@ -124,24 +124,13 @@ def apply_all(
     Raises the errors of :meth:`Shard.apply`. Shards that have applied the push before the error are
     not rolled back.
     """
-    response = leaf_pb2.ApplyResponse()
+    response = leaf_pb2.ApplyResponse(takes_advances=True)
     first_seen = first_seen_of(request.fields)
     for part in request.shards:
         shard = shards.get((request.collection_id, part.shard))
         decision = Decision(leaf_pb2.APPLY_STATUS_NOT_OWNER, 0)
         if shard is not None:
-            push = PushHeader(
-                request.collection_id,
-                request.epoch,
-                request.source,
-                request.partition,
-                request.source_identity,
-                part.from_offset,
-                part.to_offset,
-                request.leader_epoch,
-                request.assignment,
-                first_seen,
-            )
+            push = header_of(request, part, first_seen)
             decision = shard.apply(
                 push, epoch, content_of(part), part.quarantine, request.overflow, assignment
             )
@@ -149,3 +138,24 @@ def apply_all(
             shard=part.shard, status=decision.status, next_offset=decision.next_offset
         )
     return response
+
+
+def header_of(
+    request: PushFields,
+    part: ShardRows | leaf_pb2.ShardRows,
+    first_seen: Mapping[str, FirstSeen] | None = None,
+) -> PushHeader:
+    """The metadata of one shard's part of a push."""
+    return PushHeader(
+        request.collection_id,
+        request.epoch,
+        request.source,
+        request.partition,
+        request.source_identity,
+        part.from_offset,
+        part.to_offset,
+        request.leader_epoch,
+        request.assignment,
+        first_seen or {},
+        part.empty_offsets,
+    )

@@ -37,6 +37,8 @@ class Readiness:
         self._moved = Signal()
         self._closing = False
         self.on_change: Callable[[], object] = lambda: None
+        self.on_behind: Callable[[], object] = lambda: None
+        """Called whenever a request finds that a shard has not reached the positions it needs."""
 
     def changed(self) -> None:
         """Wakes all waiting requests, so that they check their condition again."""
@@ -70,7 +72,10 @@ class Readiness:
     def have_reached(self, keys: Sequence[ShardKey], wanted: PositionVector) -> bool:
         """True if the shards have reached the given positions. Ignores shards that are not open."""
         shards = [self._shards.get(key) for key in keys]
-        return all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
+        reached = all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
+        if not reached:
+            self.on_behind()
+        return reached
 
     def are_ready(self, keys: Sequence[ShardKey], cut: PositionVector | None) -> bool:
         """True if all shards are open and complete, and have reached the cut."""

@@ -153,6 +153,10 @@ class Maintenance:
             self._count_tail(key)
             self._seal_if_due(key, shard)
 
+    def note_change(self, key: ShardKey) -> None:
+        """Makes the next round sync a shard."""
+        self._active.add(key)
+
     def start_due_work(self, key: ShardKey) -> None:
         """Starts a seal or merge of a shard without waiting for the next round."""
         if shard := self._shards.get(key):

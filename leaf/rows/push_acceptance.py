@@ -6,6 +6,10 @@ start exactly at the shard's position. Any other push changes nothing, and the r
 shard's position. So lost, repeated and reordered pushes can neither skip an offset nor apply an
 offset twice.
 
+A push may also declare that some offsets before its start have nothing for the shard. It then
+starts at the shard's position, if that is among these offsets. So it does not matter whether
+earlier pushes without rows have arrived, or whether a crash has lost them.
+
 The assignment is a counter that increases whenever partitions are reassigned among tailers.
 Checking it fences off a tailer that has not noticed the loss of its lease; the position check alone
 already keeps the rows correct. A shard learns the newest assignment from the catalog and from
@@ -27,7 +31,8 @@ class PushHeader:
 
     The push covers the offsets ``[from_offset, to_offset)`` of one partition. ``first_seen`` lists
     the fields that the tailer saw for the first time, including fields in rows that it sent to
-    other shards.
+    other shards. The last ``empty_offsets`` offsets before ``from_offset`` have nothing for the
+    shard.
     """
 
     collection_id: int
@@ -40,6 +45,7 @@ class PushHeader:
     leader_epoch: int = -1
     assignment: int = 0
     first_seen: Mapping[str, FirstSeen] = field(default_factory=dict)
+    empty_offsets: int = 0
 
     @property
     def key(self) -> PartitionKey:
@@ -100,9 +106,24 @@ def decide(state: AcceptanceState, push: PushHeader) -> Decision:
         return Decision(leaf_pb2.APPLY_STATUS_IDENTITY_CHANGED, position)
     if push.assignment < state.assignment:
         return Decision(leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT, position)
-    if push.from_offset != position or push.to_offset < push.from_offset:
+    if not _continues(state, push) or push.to_offset < push.from_offset:
         return Decision(leaf_pb2.APPLY_STATUS_POSITION_MISMATCH, position)
     return Decision(leaf_pb2.APPLY_STATUS_APPLIED, push.to_offset)
+
+
+def _continues(state: AcceptanceState, push: PushHeader) -> bool:
+    """True if the push has all that the shard lacks before the push's end."""
+    position, empty_from = state.positions[push.key], push.from_offset - push.empty_offsets
+    if empty_from < position < push.from_offset:
+        # The tailer has not compared the source's history with the shard's at this offset (I12).
+        return state.leader_epochs.get(push.key) == push.leader_epoch
+    return position in (empty_from, push.from_offset)
+
+
+def has_reached_end(decision: Decision, push: PushHeader) -> bool:
+    """True if the shard has accepted the push, or was already at or beyond its end."""
+    is_mismatch = decision.status == leaf_pb2.APPLY_STATUS_POSITION_MISMATCH
+    return (decision.accepted or is_mismatch) and decision.next_offset >= push.to_offset
 
 
 def applied(state: AcceptanceState, push: PushHeader) -> AcceptanceState:

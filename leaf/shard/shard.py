@@ -53,6 +53,7 @@ from leaf.snapshot.view import ShardView
 
 PUSH_ROWS_MAX: Final = 1_000_000
 """The maximum number of rows in one push; tailers send far fewer."""
+_NO_RECORDS: Final = pa.table({})
 
 
 class Shard:
@@ -232,6 +233,22 @@ class Shard:
                 self._apply_accepted(push, parsed, deletions, quarantined, overflow)
                 decision = replace(decision, next_offset=self.view.positions[push.key])
         return decision
+
+    def try_advance(self, push: PushHeader, epoch: int, assignment: int) -> Decision | None:
+        """Like :meth:`apply` for a push without rows, but never blocks.
+
+        Returns None if another thread is changing the shard. The position is written with the next
+        write or sync.
+        """
+        if not self._replica.lock.acquire(blocking=False):
+            return None
+        try:
+            self._acceptance = self._acceptance.informed(epoch, assignment, push)
+            if (decision := decide(self._acceptance, push)).accepted:
+                self._apply_accepted(push, None, {}, _NO_RECORDS, False)
+            return decision
+        finally:
+            self._replica.lock.release()
 
     def sync(self) -> None:
         """Makes all applied pushes durable, including those that only advanced a position.

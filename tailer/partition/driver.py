@@ -19,9 +19,10 @@ from alder.errors import AlderError, Reason
 from alder.states.lag import EndsSeen
 from alder.v1 import leaf_pb2, tailer_pb2
 from alder_common.interfaces.tiers import PushDirectory
-from alder_common.messages.push import Push
+from alder_common.messages.push import Push, serialized
 from alder_common.processes.limited_process import LimitExceeded
 from tailer.partition import events, state_machine
+from tailer.partition.advances import Advances
 from tailer.partition.encoded_range import PreparedRange, check_generations, covers
 from tailer.partition.fence import Fence
 from tailer.partition.grouping import LaneStatus
@@ -58,6 +59,7 @@ class Feed:
     executor: Executor
     workload: Workload
     verdicts: VerdictStore
+    advances: Advances
 
 
 class Owner(Protocol):
@@ -70,6 +72,9 @@ class Owner(Protocol):
 
         The owner must perform the ``Release`` effects, which move replicas to other lanes.
         """
+
+    def advanced(self, event: events.Advanced | events.AdvanceFailed) -> None:
+        """Passes the outcome of an advance to the lanes that now have its replicas."""
 
     def positions(self) -> events.Offsets:
         """The last known position of each replica in this partition."""
@@ -165,13 +170,19 @@ class Lane:
         """
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
-    def change_map(self, shard_map: events.ShardMap, positions: events.Offsets) -> None:
+    def change_map(self, shard_map: events.ShardMap, merged: "Lane | None" = None) -> None:
         """Switches to a new epoch or set of replicas.
 
-        ``positions`` has the positions of the replicas that are added.
+        ``merged`` is the lane whose replicas are added.
         """
         keeps = all(covers(held, shard_map.replicas) for held in self._prepared.values())
-        self._handle(events.MapChanged(shard_map, positions, keeps))
+        added = merged.state if merged else state_machine.PartitionState(shard_map, 0)
+        self._handle(events.MapChanged(shard_map, added.positions, keeps, added.acknowledged))
+
+    def advanced(self, event: events.Advanced | events.AdvanceFailed) -> None:
+        """Takes the outcome of an advance, if it is about replicas of this lane."""
+        if not event.replicas.isdisjoint(self.replicas):
+            self._handle(event)
 
     def release(self, replicas: events.Replicas) -> None:
         """Removes these replicas from this lane (reader), so that they get readers of their own.
@@ -240,6 +251,8 @@ class Lane:
                     prepared = self._prepared[effect.range]
                     request = self._request(effect, prepared)
                     self._work.put_nowait(partial(self._push, effect, request, prepared.is_loss))
+                case events.Advance():
+                    self._advance(effect)
                 case events.Ask():
                     self._work.put_nowait(partial(self._ask, effect))
                 case events.Wait():
@@ -260,7 +273,7 @@ class Lane:
             self.quarantined += prepared.quarantined
             self._note_generations([prepared.leader_epoch])
             self._prepared[prepared.range] = prepared
-            self._handle(events.RangeRead(effect.number, prepared.range))
+            self._handle(events.RangeRead(effect.number, prepared.range, prepared.empty_shards))
 
     async def _next_range(self, offset: int) -> PreparedRange | None:
         """Reads the next range of records, and retries on errors.
@@ -299,9 +312,9 @@ class Lane:
             return
         before = self.state.shard_map
         self.state, effects = state_machine.step(self.state, event)
+        self._perform(effects)
         self._forget_ranges()
         self._note_busy(bool(self.state.positions) and not self.state.idle)
-        self._perform(effects)
         if self.state.shard_map is not before:
             leaves = self.state.shard_map.leaves
             self._reader.change_gate(self._feed.workload.file_gate(self._owner.collection, leaves))
@@ -311,7 +324,20 @@ class Lane:
                 self._note_call(leaf)
         self._owner.stepped(effects)
 
-    def _request(self, effect: events.Push, prepared: PreparedRange) -> Callable[[], Push]:
+    def _advance(self, effect: events.Advance) -> None:
+        request = self._request(effect, self._prepared[effect.range])()
+        push = leaf_pb2.ApplyRequest.FromString(serialized(request))
+        try:
+            self._feed.fence.check()
+        except AlderError:
+            failed = events.AdvanceFailed(effect.replicas)
+            asyncio.get_running_loop().call_soon(self._owner.advanced, failed)
+        else:
+            self._feed.advances.send(effect, push, self._owner.advanced)
+
+    def _request(
+        self, effect: events.Push | events.Advance, prepared: PreparedRange
+    ) -> Callable[[], Push]:
         collection = self._owner.collection
 
         def make() -> Push:
@@ -323,7 +349,10 @@ class Lane:
                 partition=self._feed.partition.partition,
                 source_identity=self._feed.source.topic_id or self._feed.partition.identity,
                 overflow=prepared.overflow,
-                shards=tuple(prepared.rows(piece.shard, piece.begin) for piece in effect.slices),
+                shards=tuple(
+                    prepared.rows(piece.shard, piece.begin, piece.empty_offsets)
+                    for piece in effect.slices
+                ),
                 leader_epoch=prepared.leader_epoch,
                 assignment=self._feed.fence.assignment,
                 fields=prepared.fields,

@@ -7,6 +7,7 @@ range. That happens after a crash, or when another tailer pushes the same partit
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -44,6 +45,9 @@ class ShardPart:
         return size_bytes + len(self.quarantined)
 
 
+_NOTHING: Final = ShardPart(memoryview(b""), memoryview(b""))
+
+
 @dataclass(frozen=True, slots=True)
 class PreparedRange:
     """The records of an offset range, split by shard and encoded, ready to be pushed to leaves."""
@@ -67,7 +71,14 @@ class PreparedRange:
         """The size of the encoded rows and quarantined records."""
         return sum(part.size_bytes for part in self.parts.values())
 
-    def rows(self, shard: int, begin: int) -> ShardRows:
+    @property
+    def empty_shards(self) -> frozenset[int]:
+        """The shards of which the range changes nothing but the position."""
+        if self.fields or self.is_loss:
+            return frozenset()
+        return frozenset(shard for shard, part in self.parts.items() if part is _NOTHING)
+
+    def rows(self, shard: int, begin: int, empty_offsets: int = 0) -> ShardRows:
         """Returns the rows to push to one shard, starting at offset ``begin``."""
         part = self.parts[shard]
         rows, quarantined = part.rows, part.quarantined
@@ -76,7 +87,7 @@ class PreparedRange:
                 _encoded(rows) if isinstance(rows, pa.Table) else rows, "_offset", begin
             )
             quarantined = _from_offset(quarantined, "offset", begin)
-        return ShardRows(shard, begin, self.range.end, rows, quarantined)
+        return ShardRows(shard, begin, self.range.end, rows, quarantined, empty_offsets)
 
 
 def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
@@ -84,6 +95,9 @@ def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
     refused = rows_by_shard(rows.quarantine_slots, shards)
     parts = {}
     for shard, indices in rows_by_shard(rows.slots, shards).items():
+        if not len(indices) and not len(refused[shard]):
+            parts[shard] = _NOTHING
+            continue
         table = without_empty_columns(take_rows(rows.table, indices))
         quarantine = take_rows(rows.quarantine, refused[shard])
         is_few = table.num_rows and not exceeds(table, SMALL_BYTES)

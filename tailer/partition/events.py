@@ -43,10 +43,15 @@ class ShardMap:
 
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """The rows to push to one shard: those from offset ``begin`` to the end of the pushed range."""
+    """The rows to push to one shard: those from offset ``begin`` to the end of the pushed range.
+
+    The last ``empty_offsets`` offsets before ``begin`` have nothing for the shard, and the leaf has
+    not yet acknowledged that it has passed them.
+    """
 
     shard: int
     begin: int
+    empty_offsets: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,12 +60,13 @@ class MapChanged:
 
     ``positions`` has the positions of the added replicas. ``keeps_ranges`` is false if the buffered
     records must be read again. That is necessary if they were encoded without the shard of an added
-    replica.
+    replica. ``acknowledged`` has the acknowledged positions of added replicas that take advances.
     """
 
     shard_map: ShardMap
     positions: Offsets = field(default_factory=dict)
     keeps_ranges: bool = True
+    acknowledged: Offsets = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,10 +87,14 @@ class AskFailed:
 
 @dataclass(frozen=True, slots=True)
 class RangeRead:
-    """The response to ``Read``: a range of records that begins at the requested offset."""
+    """The response to ``Read``: a range of records that begins at the requested offset.
+
+    For the shards in ``empty_shards``, the range changes nothing but the position.
+    """
 
     number: int
     range: Range
+    empty_shards: frozenset[int] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +103,7 @@ class ShardResult:
 
     status: leaf_pb2.ApplyStatus
     next_offset: int
+    takes_advances: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +120,21 @@ class PushFailed:
 
     number: int
     error: str
+
+
+@dataclass(frozen=True, slots=True)
+class Advanced:
+    """The response to ``Advance``: these replicas have reached the offset."""
+
+    replicas: Replicas
+    offset: int
+
+
+@dataclass(frozen=True, slots=True)
+class AdvanceFailed:
+    """An ``Advance`` of these replicas was refused, or got no response."""
+
+    replicas: Replicas
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +180,8 @@ Event = (
     | RangeRead
     | Pushed
     | PushFailed
+    | Advanced
+    | AdvanceFailed
     | WaitOver
     | Observed
     | FellBehind
@@ -187,6 +215,23 @@ class Push:
 
 
 @dataclass(frozen=True, slots=True)
+class Advance:
+    """Effect: move the positions of one leaf's shards past a range that has no rows for them.
+
+    The lane does not wait for it. It may be delayed, or left out if a later one has its shards.
+    """
+
+    leaf: str
+    range: Range
+    slices: tuple[Slice, ...]
+
+    @property
+    def replicas(self) -> Replicas:
+        """The replicas whose positions move."""
+        return frozenset(ReplicaId(piece.shard, self.leaf) for piece in self.slices)
+
+
+@dataclass(frozen=True, slots=True)
 class Wait:
     """Effect: back off. The delay grows with the number of consecutive failures."""
 
@@ -215,4 +260,4 @@ class Release:
     positions: Offsets
 
 
-Effect = Ask | Read | Push | Wait | AwaitAssignment | Release
+Effect = Ask | Read | Push | Advance | Wait | AwaitAssignment | Release

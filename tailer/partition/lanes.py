@@ -20,7 +20,15 @@ from alder.catalog.model import Collection
 from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
-from tailer.partition.events import Effect, Offsets, Release, ReplicaId, Replicas
+from tailer.partition.events import (
+    Advanced,
+    AdvanceFailed,
+    Effect,
+    Offsets,
+    Release,
+    ReplicaId,
+    Replicas,
+)
 from tailer.partition.leaf_calls import LeafPositions
 
 
@@ -98,7 +106,7 @@ class PartitionLanes:
         self._add_apart(self._map.replicas - before.replicas)
         for lane in lanes:
             if left := lane.replicas & self._map.replicas:
-                lane.change_map(replace(self._map, replicas=left), {})
+                lane.change_map(replace(self._map, replicas=left))
             else:
                 self._remove(lane)
         self._is_regrouping = False
@@ -137,12 +145,17 @@ class PartitionLanes:
             lane, other = (self._lanes[at] for at in places)
             self._remove(other)
             both = replace(self._map, replicas=lane.replicas | other.replicas)
-            lane.change_map(both, other.state.positions)
+            lane.change_map(both, other)
         self._is_regrouping = False
+
+    def advanced(self, event: Advanced | AdvanceFailed) -> None:
+        """Passes the outcome of an advance to the lanes that now have its replicas."""
+        for lane in list(self._lanes):
+            lane.advanced(event)
 
     def positions(self) -> Offsets:
         """The last known position of each replica."""
-        return {one: at for lane in self._lanes for one, at in lane.state.positions.items()}
+        return {one: at for lane in self._lanes for one, at in lane.state.reported.items()}
 
     def progress(self) -> tailer_pb2.PartitionProgress:
         """Reports the partition's position and errors.

@@ -13,7 +13,7 @@ from alder.catalog.model import Collection
 from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
-from tailer.partition.events import Effect, Offsets, Replicas, ShardMap
+from tailer.partition.events import Advanced, AdvanceFailed, Effect, Offsets, Replicas, ShardMap
 from tailer.partition.leaf_calls import LeafPositions
 from tailer.sources.model import PartitionSource, RawBatch
 
@@ -61,6 +61,11 @@ class PausedPartition:
 
     def stepped(self, effects: Iterable[Effect]) -> None:
         """Does nothing: each reader here feeds one replica, so replicas are never regrouped."""
+
+    def advanced(self, event: Advanced | AdvanceFailed) -> None:
+        """Passes the outcome of an advance to the reader of its replica."""
+        for lane, _ in self._lanes.values():
+            lane.advanced(event)
 
     def positions(self) -> Offsets:
         """The last known position of each replica."""

@@ -14,6 +14,11 @@ all responses. If the lowest position is then past the range, the next range fol
 position is inside the range, the range is sent again to the shards that are behind. If it is before
 the range, reading restarts at that position.
 
+If a range has nothing for the shards of a leaf, that leaf gets an advance instead of a push, and
+the round does not wait for it. Until the leaf acknowledges the advance, each later slice declares
+that the offsets since the acknowledged position are empty, so the order of arrival does not matter.
+A replica gets advances only after it has applied a push, and until anything fails.
+
 Between rounds, a replica moves to a separate lane if it has failed, has lost rows or is far behind,
 because it would delay the others. The lane itself backs off or rereads only if all of its replicas
 need that.
@@ -25,6 +30,9 @@ from dataclasses import dataclass, field, replace
 
 from alder.v1 import leaf_pb2
 from tailer.partition.events import (
+    Advance,
+    Advanced,
+    AdvanceFailed,
     Ask,
     AskFailed,
     AwaitAssignment,
@@ -71,6 +79,10 @@ class PartitionState:
     largest allowed distance between the positions of the lane's replicas. ``failed`` and
     ``went_back`` have the replicas that failed or lost rows in the current round of pushes. If
     ``trouble`` is set, the whole lane backs off after that round.
+
+    ``acknowledged`` has an entry for each replica that takes advances: the position that its leaf
+    has reported. From there to the replica's entry in ``positions``, the partition has nothing for
+    the replica. ``empty_shards`` has the shards for which each of the ``ranges`` has nothing.
     """
 
     shard_map: ShardMap
@@ -79,7 +91,9 @@ class PartitionState:
     sequence: int = 0
     waiting_for: int = 0
     positions: Offsets = field(default_factory=dict)
+    acknowledged: Offsets = field(default_factory=dict)
     ranges: tuple[Range, ...] = ()
+    empty_shards: Mapping[Range, frozenset[int]] = field(default_factory=dict)
     reading: tuple[int, int] | None = None
     pushes: Mapping[int, Push] = field(default_factory=dict)
     failed: Replicas = frozenset()
@@ -95,9 +109,15 @@ class PartitionState:
         return min(self.positions.values(), default=0)
 
     @property
+    def reported(self) -> Offsets:
+        """The position of each replica, without the advances that are still on their way."""
+        return {**self.positions, **self.acknowledged}
+
+    @property
     def idle(self) -> bool:
         """True if every known record has been applied by every replica."""
-        return self.phase is Phase.RUNNING and not self.pushes and not self.ranges
+        is_waiting = self.pushes or self.ranges or self.reported != self.positions
+        return self.phase is Phase.RUNNING and not is_waiting
 
 
 Transition = tuple[PartitionState, list[Effect]]
@@ -127,22 +147,30 @@ def step(state: PartitionState, event: Event) -> Transition:
         case FellBehind(replicas):
             rest = replace(state.shard_map, replicas=state.shard_map.replicas - replicas)
             after, effects = _with_map(state, MapChanged(rest))
-            return after, [Release(replicas, _of(state.positions, replicas)), *effects]
+            return after, [Release(replicas, _of(state.reported, replicas)), *effects]
         case WaitOver(number) if state.phase is Phase.WAITING and number == state.waiting_for:
             return _ask(state)
         case Positions(number, positions) if _is_asked(state, number):
             return _start_running(state, positions)
         case AskFailed(number, error) if _is_asked(state, number):
             return _wait(replace(state, error=error))
-        case RangeRead(number, read) if state.reading == (number, read.begin):
-            extended = replace(state, reading=None, ranges=(*state.ranges, read))
-            return _advance(extended)
+        case RangeRead(number, read, empty) if state.reading == (number, read.begin):
+            ranges = *state.ranges, read
+            shards = {one: state.empty_shards[one] for one in state.ranges} | {read: empty}
+            return _advance(replace(state, reading=None, ranges=ranges, empty_shards=shards))
         case Pushed(number, results) if number in state.pushes:
             return _advance(_with_results(state, number, results))
         case PushFailed(number, error) if number in state.pushes:
-            failed = state.failed | _pushed_to(state.pushes[number])
-            pushes = _without(state.pushes, number)
-            return _advance(replace(state, pushes=pushes, failed=failed, error=error))
+            failed = _with_failed(state, _pushed_to(state.pushes[number]))
+            return _advance(replace(failed, pushes=_without(state.pushes, number), error=error))
+        case Advanced(replicas, offset):
+            known = _of(state.acknowledged, replicas).items()
+            reached = {one: max(at, min(offset, state.positions[one])) for one, at in known}
+            return replace(state, acknowledged={**state.acknowledged, **reached}), []
+        case AdvanceFailed(replicas):
+            known = _of(state.acknowledged, replicas).items()
+            behind = frozenset(one for one, at in known if at < state.positions[one])
+            return _advance(_with_failed(state, behind))
         case Observed(sequence, positions) if state.idle and sequence == state.sequence:
             return _start_running(state, positions)
         case Refused(error):
@@ -158,6 +186,7 @@ def _with_map(state: PartitionState, event: MapChanged) -> Transition:
         shard_map=event.shard_map,
         sequence=state.sequence + 1,
         positions=_of({**state.positions, **event.positions}, replicas),
+        acknowledged=_of({**state.acknowledged, **event.acknowledged}, replicas),
         ranges=state.ranges if event.keeps_ranges else (),
         reading=state.reading if event.keeps_ranges else None,
         # A leaf may block a push for a replica that was removed. Sending it again is harmless.
@@ -217,16 +246,31 @@ def _start_running(state: PartitionState, positions: Offsets) -> Transition:
 
 
 def _with_positions(state: PartitionState, told: Offsets) -> PartitionState:
-    back = (one for one, offset in told.items() if offset < state.positions.get(one, 0))
-    positions = {**state.positions, **told}
-    return replace(state, positions=positions, went_back=state.went_back.union(back))
+    reported = state.reported
+    back = (one for one, offset in told.items() if offset < reported.get(one, 0))
+    return replace(
+        state,
+        positions={**state.positions, **told},
+        acknowledged={one: at for one, at in state.acknowledged.items() if one not in told},
+        went_back=state.went_back.union(back),
+    )
+
+
+def _with_failed(state: PartitionState, replicas: Replicas) -> PartitionState:
+    """Marks replicas as failed, and takes back the advances that they have not acknowledged."""
+    if not replicas:
+        return state
+    state = _with_positions(state, _of(state.acknowledged, replicas))
+    return replace(state, failed=state.failed | replicas)
 
 
 def _with_results(
     state: PartitionState, number: int, results: Mapping[int, ShardResult]
 ) -> PartitionState:
-    push, failed = state.pushes[number], state.failed
+    push = state.pushes[number]
+    failed: set[ReplicaId] = set()
     told: dict[ReplicaId, int] = {}
+    acknowledged: dict[ReplicaId, int] = {}
     trouble, error, phase, failures = state.trouble, state.error, state.phase, state.failures
     fenced = state.fenced
     for piece in push.slices:
@@ -237,6 +281,8 @@ def _with_results(
         elif result.status == leaf_pb2.APPLY_STATUS_APPLIED:
             told[replica] = result.next_offset
             failures = 0
+            if result.takes_advances:
+                acknowledged[replica] = result.next_offset
         elif (
             result.status == leaf_pb2.APPLY_STATUS_POSITION_MISMATCH
             and result.next_offset != piece.begin
@@ -263,9 +309,10 @@ def _with_results(
                 trouble = True
             else:
                 failed |= {replica}
+    state = _with_positions(_with_failed(state, frozenset(failed)), told)
     return replace(
-        _with_positions(state, told),
-        failed=failed,
+        state,
+        acknowledged={**state.acknowledged, **acknowledged},
         pushes=_without(state.pushes, number),
         trouble=trouble,
         fenced=fenced,
@@ -291,8 +338,9 @@ def _advance(state: PartitionState) -> Transition:
             state, waits = _wait(state)
             return state, effects + waits
         state = replace(_without_done_ranges(state), error="")
-        state, pushes = _push(state)
-        effects += pushes
+        while state.ranges and not state.pushes:
+            state, pushes = _push(state)
+            effects += pushes
     state, reads = _read_ahead(state)
     return state, effects + reads
 
@@ -306,9 +354,10 @@ def _release(state: PartitionState) -> Transition:
         state,
         shard_map=replace(state.shard_map, replicas=staying),
         positions=_of(state.positions, staying),
+        acknowledged=_of(state.acknowledged, staying),
         failed=state.failed & staying,
     )
-    return rest, [Release(replicas - staying, _of(state.positions, replicas - staying))]
+    return rest, [Release(replicas - staying, _of(state.reported, replicas - staying))]
 
 
 def _staying(state: PartitionState) -> Replicas:
@@ -334,18 +383,28 @@ def _without_done_ranges(state: PartitionState) -> PartitionState:
 
 
 def _push(state: PartitionState) -> Transition:
-    if not state.ranges:
-        return state, []
+    """Sends the first range. The round is over at once if it has only advances."""
     first = state.ranges[0]
     by_leaf: dict[str, list[Slice]] = {}
-    for (shard, leaf), offset in sorted(state.positions.items()):
+    needs_push: set[str] = set()
+    for replica, offset in sorted(state.positions.items()):
         if offset < first.end:
-            by_leaf.setdefault(leaf, []).append(Slice(shard, offset))
-    pushes = {
-        number: Push(number, leaf, first, tuple(slices))
-        for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1)
-    }
-    return replace(state, sequence=state.sequence + len(pushes), pushes=pushes), [*pushes.values()]
+            piece = Slice(replica.shard, offset, offset - state.acknowledged.get(replica, offset))
+            by_leaf.setdefault(replica.leaf, []).append(piece)
+            if replica not in state.acknowledged or replica.shard not in state.empty_shards[first]:
+                needs_push.add(replica.leaf)
+    pushes: dict[int, Push] = {}
+    advances: list[Effect] = []
+    positions = dict(state.positions)
+    for number, (leaf, slices) in enumerate(by_leaf.items(), state.sequence + 1):
+        if leaf in needs_push:
+            pushes[number] = Push(number, leaf, first, tuple(slices))
+        else:
+            advances.append(Advance(leaf, first, tuple(slices)))
+            positions |= {ReplicaId(piece.shard, leaf): first.end for piece in slices}
+    sequence = state.sequence + len(by_leaf)
+    state = replace(state, sequence=sequence, pushes=pushes, positions=positions)
+    return state if pushes else _without_done_ranges(state), [*pushes.values(), *advances]
 
 
 def _read_ahead(state: PartitionState) -> Transition:

@@ -9,7 +9,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.v1 import leaf_pb2
 from alder_common.catalog.slots import slot_of_key, split_evenly
 from leaf.rows.push_acceptance import AcceptanceState, Decision, PushHeader, applied
-from tailer.partition.events import Replicas, ShardMap
+from tailer.partition.events import Replicas, ShardMap, Slice
 
 COLLECTION_ID = 1
 SOURCE = "log"
@@ -108,7 +108,7 @@ class PushMessage:
     assignment: int
     partition: int
     to_offset: int
-    slices: tuple[tuple[int, int, tuple[Record, ...]], ...]
+    slices: tuple[tuple[Slice, tuple[Record, ...]], ...]
 
 
 class Leaf:
@@ -119,6 +119,9 @@ class Leaf:
     ) -> None:
         self.name = name
         self.up = True
+        self.takes_advances = schedule.random.random() < 0.85
+        """False for a leaf of an earlier release."""
+        self.advances = 0
         self.map = Map(0, 0)
         self.assignment = 0
         self._newest: dict[tuple[int, int], int] = {}
@@ -148,11 +151,10 @@ class Leaf:
         """Applies a push and returns the response; None while the leaf is down."""
         if not self.up:
             return None
-        return {shard: self._apply(push, shard, begin, rows) for shard, begin, rows in push.slices}
+        return {piece.shard: self._apply(push, piece, rows) for piece, rows in push.slices}
 
-    def _apply(
-        self, push: PushMessage, shard: int, begin: int, rows: tuple[Record, ...]
-    ) -> Decision:
+    def _apply(self, push: PushMessage, piece: Slice, rows: tuple[Record, ...]) -> Decision:
+        shard, begin = piece.shard, piece.begin
         if shard not in self._stores:
             return Decision(leaf_pb2.APPLY_STATUS_NOT_OWNER, 0)
         store = self._stores[shard]
@@ -165,6 +167,7 @@ class Leaf:
             begin,
             push.to_offset,
             assignment=push.assignment,
+            empty_offsets=piece.empty_offsets,
         )
         state = store.now.state.informed(self.map.epoch, self.assignment, header)
         decision = self._decide(state, header)

@@ -34,6 +34,13 @@ def accept_what_overlaps(state: AcceptanceState, push: PushHeader) -> Decision:
     return decide(state, push)
 
 
+def skip_any_offsets(state: AcceptanceState, push: PushHeader) -> Decision:
+    """Accepts an advance although a crash has lost rows from before its empty offsets."""
+    if push.empty_offsets and state.positions[push.key] < push.from_offset:
+        push = replace(push, from_offset=state.positions[push.key])
+    return decide(state, push)
+
+
 def forgetful(state: AcceptanceState, push: PushHeader) -> Decision:
     return decide(state, replace(push, assignment=state.assignment))
 
@@ -57,7 +64,7 @@ def failing(rules: Rules, seeds: range) -> list[int]:
 
 @pytest.mark.slow
 def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
-    answered = 0
+    answered = advances = 0
     seeds = SEEDS_LONG if pytestconfig.getoption("--long") else SEEDS
     for seed in range(seeds):
         world = World(seed)
@@ -66,7 +73,9 @@ def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
         except Violation as violation:
             pytest.fail(f"seed {seed}: {violation}")
         answered += world.queries_answered
+        advances += sum(leaf.advances for leaf in world.leaves.values())
     assert answered > 2 * seeds
+    assert advances > 3 * seeds
 
 
 def test_a_seed_determines_the_whole_run() -> None:
@@ -105,6 +114,11 @@ def test_a_seed_replays_in_another_process() -> None:
 def test_without_the_position_check_seeds_fail(broken: object) -> None:
     rules = replace(Rules(), decide=broken)
     assert len(failing(rules, range(SEEDS_BROKEN))) > SEEDS_BROKEN // 10
+
+
+@pytest.mark.slow
+def test_an_advance_that_skips_lost_rows_makes_seeds_fail() -> None:
+    assert failing(replace(Rules(), decide=skip_any_offsets), range(SEEDS_BROKEN))
 
 
 @pytest.mark.slow

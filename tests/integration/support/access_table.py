@@ -44,7 +44,7 @@ _RPCS = {
         "PlanJob SubmitJob ListJobs ChangeJob": OPERATE_ALL,
     },
     "Leaf": {
-        "Apply Positions Execute Describe CheckIndex KeepPartials Replicas": NODES,
+        "Apply Advance Positions Execute Describe CheckIndex KeepPartials Replicas": NODES,
         "ListQuarantine Redrive DropQuarantined FindRecords": NODES,
     },
     "Log": {
