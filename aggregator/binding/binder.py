@@ -45,6 +45,8 @@ class Bound:
     columns: list[str]
     instants: tuple[int, ...] = ()
     """The positions of the columns that are TIMESTAMP in UTC, but stand for a TIMESTAMPTZ."""
+    zone: str = ""
+    """The time zone of the statement; "" for UTC."""
 
 
 def bind(
@@ -70,7 +72,8 @@ def bind(
     outputs.remove_unused(bound.node)
     in_utc = [at for at, one in enumerate(bound.columns) if isinstance(one.value.node, Instant)]
     node = gap_filling.with_gaps_filled(bound.node, outputs) if outputs.gap_fills else bound.node
-    return Bound(node, bindings, [column.name for column in bound.columns], tuple(in_utc))
+    names = [column.name for column in bound.columns]
+    return Bound(node, bindings, names, tuple(in_utc), evaluator.zone)
 
 
 class Binder:
