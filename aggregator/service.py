@@ -29,6 +29,7 @@ from aggregator.commands.writes.quick_insert import PlainInsert, QuickInserts
 from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
+from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
@@ -99,6 +100,7 @@ class Aggregator:
         self._running = Running(wall_clock_us, siblings)
         self._unread = UnreadResults(self._settings.engine, spill)
         self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)
+        self._stalls = Stalls(log, directory, wall_clock_us)
         self._gate = Gate(self._settings.admission, time.monotonic)
         self._quotas = QueryQuotas()
         self._accelerator = Accelerator(self._queries, directory, follower)
@@ -146,6 +148,7 @@ class Aggregator:
         await self._loops.close()
         await self.subscriptions.close()
         await self._slow_log.close()
+        await self._stalls.close()
         await self._queries.close()
 
     def revision_in_use(self) -> int:
@@ -202,6 +205,9 @@ class Aggregator:
                 yield query_pb2.ExecuteResponse(trailer=trailer)
                 return
             log_missing_shards(trailer)
+            reads = () if request.as_of else answer.reads
+            if stale := await self._stalls.warnings(self._follower.snapshot, reads):
+                trailer.warnings.extend([HIDDEN_WARNING] if run.lent_by else stale)
             if not exceeds(answer.rows, SMALL_BYTES) or answer.rows.nbytes <= SMALL_BYTES:
                 whole = to_bytes(answer.rows)
                 del answer  # The rows may be a slice of a large table.

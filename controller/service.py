@@ -98,7 +98,8 @@ class Controller(CollectionRequests, AlertRequests):
         )
 
     def _problems(self) -> list[common_pb2.Problem]:
-        return [*self._duplicates.problems(), *self.alert_problems(), *self.erasure_problems()]
+        of_nodes = *self._duplicates.problems(), *self._liveness.problems()
+        return [*of_nodes, *self.alert_problems(), *self.erasure_problems()]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
         """Creates the runner of erasures. Start and close it like ``cluster``."""
@@ -167,6 +168,11 @@ class Controller(CollectionRequests, AlertRequests):
         self._duplicates.check(self.snapshot, node)
         nodes_max = self._settings.nodes_max
         is_news = announced(self.snapshot, node, nodes_max)
+        if node.role == catalog_pb2.NODE_ROLE_TAILER:
+            self._liveness.note_tailer(node.node_id, not request.reaches_no_leaf)
+            if self._liveness.is_set_aside(node.node_id):
+                node = replace(node, live=False)
+                is_news = announced(self.snapshot, node, nodes_max)
         self._revisions_in_use[node.node_id] = request.revision_in_use
         if request.leaving:
             self._liveness.end(node.node_id)

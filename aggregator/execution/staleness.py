@@ -39,10 +39,14 @@ class LagSources:
 
 @dataclass(frozen=True, slots=True)
 class Lag:
-    """A shard's largest lag and the source with that lag. The lag is infinite if it is unknown."""
+    """A shard's largest lag and the source with that lag. The lag is infinite if it is unknown.
+
+    ``partition`` is where the shard lacks records, if the lag is that of one partition.
+    """
 
     us: float = 0.0
     source: str = "the log"
+    partition: PartitionKey | None = None
 
     def __str__(self) -> str:
         if math.isinf(self.us):
@@ -84,7 +88,18 @@ async def cut_lag_us(
     timeout_s: float,
 ) -> float:
     """The lag of a cut in microseconds; infinite if unknown. Raises AlderError if the log fails."""
-    return (await _lags(lag_sources, collection, {0: cut}, now_us, timeout_s))[0].us
+    return (await cut_lag(lag_sources, collection, cut, now_us, timeout_s)).us
+
+
+async def cut_lag(
+    lag_sources: LagSources,
+    collection: Collection,
+    cut: PositionVector,
+    now_us: int,
+    timeout_s: float,
+) -> Lag:
+    """The largest lag of a cut. Raises AlderError if the log fails."""
+    return (await _lags(lag_sources, collection, {0: cut}, now_us, timeout_s))[0]
 
 
 async def log_lags_us(
@@ -99,8 +114,19 @@ async def log_lags_us(
     The lag is infinite if the log no longer has the record at the shard's position. Raises
     AlderError if the log does not respond.
     """
+    lags = await _log_lags(log, collection, positions, now_us, timeout_s)
+    return {shard: lag.us for shard, lag in lags.items()}
+
+
+async def _log_lags(
+    log: LogClient,
+    collection: Collection,
+    positions: Mapping[int, PositionVector],
+    now_us: int,
+    timeout_s: float,
+) -> dict[int, Lag]:
     if all(source.name != LOG_SOURCE for source in collection.sources):
-        return dict.fromkeys(positions, 0.0)
+        return dict.fromkeys(positions, Lag())
     request = log_pb2.OffsetsRequest(topic=collection.log_topic)
     bounds = (await log.offsets(request, timeout_s=timeout_s)).partitions
     behind = _behind(bounds, positions)
@@ -122,12 +148,13 @@ async def log_lags_us(
         return float(max(now_us - appended_us, 0))
 
     ages = dict(zip(behind, await gather([age_us(*place) for place in behind]), strict=True))
-    return {
-        shard: max(
-            (ages.get((part, vector[LOG_SOURCE, part]), 0.0) for part in begins), default=0.0
-        )
-        for shard, vector in positions.items()
-    }
+
+    def largest(vector: PositionVector) -> Lag:
+        keys = ((LOG_SOURCE, part) for part in begins)
+        lags = (Lag(ages.get((key[1], vector[key]), 0.0), partition=key) for key in keys)
+        return max(lags, key=lambda one: one.us, default=Lag())
+
+    return {shard: largest(vector) for shard, vector in positions.items()}
 
 
 async def _lags(
@@ -143,9 +170,9 @@ async def _lags(
     sources = [one for one in collection.sources if one.name not in patterns]
     topics = [one for one in sources if one.kind.is_external_stream]
     connectors = [one.name for one in sources if one.kind.is_connector]
-    asking_log = log_lags_us(lag_sources.log, collection, positions, now_us, timeout_s)
+    asking_log = _log_lags(lag_sources.log, collection, positions, now_us, timeout_s)
     if not (topics or connectors):
-        return {shard: Lag(behind_us) for shard, behind_us in (await asking_log).items()}
+        return await asking_log
     of_log, reports = await asyncio.gather(asking_log, _reports(lag_sources, collection, timeout_s))
 
     def connector_lag_us(name: str) -> float:
@@ -155,9 +182,9 @@ async def _lags(
 
     return {
         shard: max(
-            Lag(of_log[shard]),
+            of_log[shard],
             *(_topic_lag(source, vector, reports, now_us) for source in topics),
-            *(Lag(of_log[shard] + connector_lag_us(name), name) for name in connectors),
+            *(Lag(of_log[shard].us + connector_lag_us(name), name) for name in connectors),
             key=lambda one: one.us,
         )
         for shard, vector in positions.items()
@@ -177,7 +204,7 @@ def _topic_lag(
         key = (source.name, entry.partition)
         lags_us = [lag_of(vector[key], report, now_us) for report in reports.get(key, ())]
         known = [one for one in lags_us if one is not None]
-        lags.append(Lag(min(known, default=math.inf), f"{source.name}/{entry.partition}"))
+        lags.append(Lag(min(known, default=math.inf), f"{source.name}/{entry.partition}", key))
     return max(lags, key=lambda one: one.us)
 
 

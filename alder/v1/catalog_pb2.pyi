@@ -777,14 +777,16 @@ class ChangeSourcesResponse(_message.Message):
     def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
-    __slots__ = ("node", "leaving", "revision_in_use")
+    __slots__ = ("node", "leaving", "revision_in_use", "reaches_no_leaf")
     NODE_FIELD_NUMBER: _ClassVar[int]
     LEAVING_FIELD_NUMBER: _ClassVar[int]
     REVISION_IN_USE_FIELD_NUMBER: _ClassVar[int]
+    REACHES_NO_LEAF_FIELD_NUMBER: _ClassVar[int]
     node: Node
     leaving: bool
     revision_in_use: int
-    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., leaving: _Optional[bool] = ..., revision_in_use: _Optional[int] = ...) -> None: ...
+    reaches_no_leaf: bool
+    def __init__(self, node: _Optional[_Union[Node, _Mapping]] = ..., leaving: _Optional[bool] = ..., revision_in_use: _Optional[int] = ..., reaches_no_leaf: _Optional[bool] = ...) -> None: ...
 
 class HeartbeatResponse(_message.Message):
     __slots__ = ("lease_ms", "revision")

@@ -68,13 +68,16 @@ class CatalogFollower:
         lease: Lease | None = None,
         revision_in_use: Callable[[], int] | None = None,
         on_duplicate: Callable[[AlderError], None] = lambda _: None,
+        reaches_no_leaf: Callable[[], bool] = lambda: False,
     ) -> None:
         """Creates the follower. Only aggregators pass ``revision_in_use``.
 
         That callback returns the oldest catalog revision that a running query uses.
         ``on_duplicate`` is called if another process runs with the node's id. The follower then
         stops asking for a lease, so that it can't take the id when the other process restarts.
+        Only tailers pass ``reaches_no_leaf``.
         """
+        self._reaches_no_leaf = reaches_no_leaf
         self._on_duplicate = on_duplicate
         self._revision_in_use = revision_in_use
         self.snapshot = Snapshot()
@@ -165,6 +168,7 @@ class CatalogFollower:
         while True:
             delay_s = RECONNECT_DELAY_S
             asked_s = self._lease.observe()
+            request.reaches_no_leaf = self._reaches_no_leaf()
             if self._revision_in_use is not None:
                 request.revision_in_use = self._revision_in_use()
             try:

@@ -78,13 +78,14 @@ async def follow(
     node: Node | None = None,
     lease: Lease | None = None,
     revision_in_use: Callable[[], int] | None = None,
+    reaches_no_leaf: Callable[[], bool] = lambda: False,
 ) -> CatalogFollower:
     """Starts a catalog follower, which keeps a local copy of the catalog up to date.
 
     Waits until the first copy has arrived. If ``node`` is given, the follower also registers that
     node in the catalog, and the process fails if another one runs with that node's id.
     """
-    follower = CatalogFollower(catalog, node, lease, revision_in_use, FAIL.get())
+    follower = CatalogFollower(catalog, node, lease, revision_in_use, FAIL.get(), reaches_no_leaf)
     await start(stack, follower.start, follower.stop)
 
     def has_joined(snapshot: Snapshot) -> bool:
@@ -130,6 +131,7 @@ async def announce(
     lease: Lease | None = None,
     generation: int = 0,
     revision_in_use: Callable[[], int] | None = None,
+    reaches_no_leaf: Callable[[], bool] = lambda: False,
 ) -> None:
     """Registers this node and its ``address`` in the catalog."""
     host, _, port = address.rpartition(":")
@@ -142,7 +144,7 @@ async def announce(
         zone=config.zone,
         unprotected=is_unprotected(config.listen, auth_of(config), config.tls),
     )
-    await follow(stack, catalog, node, lease, revision_in_use)
+    await follow(stack, catalog, node, lease, revision_in_use, reaches_no_leaf)
 
 
 async def serve(

@@ -4,7 +4,9 @@ from contextlib import AsyncExitStack
 
 from alder.config import NodeConfig, settings_from
 from alder.v1 import catalog_pb2
+from alder_common.cluster.leaf_contact import LeafContact
 from alder_common.cluster.lease import Lease
+from alder_common.tasks.supervisor import Supervisor
 from alder_server.nodes.kafka_log import with_kafka
 from alder_server.nodes.parts import (
     TAILER,
@@ -39,5 +41,9 @@ async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | 
     await metrics(stack, config, tailer)
     services = security.services({TAILER: tailer})
     address = await serve(stack, config.listen, services, security.server())
-    await announce(stack, catalog, config, catalog_pb2.NODE_ROLE_TAILER, address, lease)
+    contact, loops = LeafContact(follower, directory, settings.slow_leaf_s / 2), Supervisor()
+    loops.supervise("leaf contact", contact.run_forever)
+    stack.push_async_callback(loops.close)
+    role = catalog_pb2.NODE_ROLE_TAILER
+    await announce(stack, catalog, config, role, address, lease, reaches_no_leaf=contact.is_lost)
     return f"alder tailer {config.node_id} ready on {address}"

@@ -21,7 +21,9 @@ class Network:
         assert os.getpid() == 1, "only a process that was started by ISOLATED may change links"
         numbers = {name: number for number, name in enumerate([HUB, *hosts], 1)}
         self.addresses = {name: f"10.77.0.{number}" for name, number in numbers.items()}
-        macs = {name: f"02:00:00:00:00:{number:02x}" for name, number in numbers.items()}
+        macs = self._macs = {
+            name: f"02:00:00:00:00:{number:02x}" for name, number in numbers.items()
+        }
         subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
         _ip("link add name eth0 type bridge", f"netns attach {HUB} 1")
         for name in hosts:
@@ -51,6 +53,20 @@ class Network:
             yield
         finally:
             _ip(*(f"link set dev {name} master eth0" for name in hosts))
+
+    @contextmanager
+    def cut_between(self, host: str, other: str) -> Iterator[None]:
+        """Drops the packets from one host to another, and no others."""
+
+        def send_to(mac: str) -> None:
+            with self.on(host):
+                _ip(f"neigh replace {self.addresses[other]} lladdr {mac} dev eth0")
+
+        send_to("02:00:00:00:ff:ff")
+        try:
+            yield
+        finally:
+            send_to(self._macs[other])
 
 
 def _enter(host: str) -> None:

@@ -7,7 +7,15 @@ from urllib.request import Request, urlopen
 import failing_loops
 import pytest
 from deployment import standalone
-from failing_loops import NEED_KAFKA, calls, loop_names, name_of, recovered, server_modules
+from failing_loops import (
+    NEED_CLUSTER,
+    NEED_KAFKA,
+    calls,
+    loop_names,
+    name_of,
+    recovered,
+    server_modules,
+)
 from jvm import free_port
 from waiting import eventually
 
@@ -58,7 +66,7 @@ def test_every_supervised_loop_runs_again_after_an_error(tmp_path, monkeypatch):
         monkeypatch.setenv("ALDER_TOKEN", token.stdout.strip())
         with connect(deployment.target) as connection:
             use_every_feature(connection, tmp_path / "files")
-            expected = loop_names() - NEED_KAFKA
+            expected = loop_names() - NEED_KAFKA - NEED_CLUSTER
             eventually(
                 lambda: check_recovered(expected, server.log_path.read_text()),
                 "the restart of every loop",

@@ -1,11 +1,12 @@
 """The loops of a cluster with a Kafka log survive an error, and status names each node."""
 
 import secrets
+from pathlib import Path
 
 import failing_loops
 from catalog_stores import Etcd
 from elections import shared_cluster
-from failing_loops import NEED_KAFKA, recovered
+from failing_loops import NEED_CLUSTER, NEED_KAFKA, recovered
 from jvm import free_port
 from waiting import eventually
 
@@ -29,8 +30,9 @@ def test_every_kind_of_node_restarts_its_loops_and_reports_them(tmp_path, kafka,
             assert connection.execute("SELECT n FROM t", min_positions=token).fetchall() == [(1,)]
             machines = connection.status().machines
         assert {one.node for one in machines if one.loop_failures} == set(names)
-        path = deployment.processes["controller"].log_path
-        eventually(lambda: recovered(path.read_text()) >= NEED_KAFKA, "the restarts")
+        paths = [one.log_path for one in deployment.processes.values()]
+        expected = NEED_KAFKA | NEED_CLUSTER
+        eventually(lambda: recovered("".join(map(Path.read_text, paths))) >= expected, "restarts")
     finally:
         for process in deployment.processes.values():
             process.kill()
