@@ -30,9 +30,19 @@ _REPEATS_KEY: Final = (
 )
 
 
-def of_keys(keys: pa.Array | pa.ChunkedArray) -> Hashes:
-    """The hash of each key, which is given as text or as its bytes."""
-    return _hashes("try(decode(v))", keys.cast(pa.binary()), {})
+def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "") -> Hashes:
+    """The hash of each key, which is given as text or as its bytes.
+
+    A key that is paired with a shard key is an object. The hash of its member at ``key_path``
+    is added, because documents are hashed by that alone.
+    """
+    keys = keys.cast(pa.binary())
+    hashes = _hashes("try(decode(v))", keys, {})
+    objects = keys.filter(pc.starts_with(keys, "{"))
+    if not (key_path and len(objects)):
+        return hashes
+    member = {"pointer": paths.json_pointer([key_path])}
+    return np.append(hashes, _hashes(_DOCUMENT_KEY, objects, member))
 
 
 def of_records(records: pa.Table, key_path: str) -> Hashes | None:
@@ -49,7 +59,9 @@ def of_records(records: pa.Table, key_path: str) -> Hashes | None:
     deleted = records[KEY].filter(is_deletion)
     if not len(deleted):
         return hashes
-    return np.append(hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted)))
+    return np.append(
+        hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path)
+    )
 
 
 def _hashes(key_sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> Hashes:

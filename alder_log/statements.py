@@ -46,10 +46,11 @@ class _WrittenKeys:
         self._sorted = self._owners = np.empty(0, np.int64)
         self.count = 0
 
-    def add(self, keys: bytes) -> None:
+    def add(self, keys: bytes, key_path: str) -> None:
         """Adds the keys of the next part, which are encoded like the values of records."""
-        self._parts.append(key_hashes.of_keys(log_records.decode(keys)[log_records.VALUE]))
-        self.count += len(self._parts[-1])
+        decoded = log_records.decode(keys)[log_records.VALUE]
+        self._parts.append(key_hashes.of_keys(decoded, key_path))
+        self.count += len(decoded)
         if self.count > KEYS_MAX:
             raise over_limit(f"a statement may write at most {KEYS_MAX:,} keys")
 
@@ -57,7 +58,7 @@ class _WrittenKeys:
         """True if one of the records may have a key of the parts from ``first_part`` on."""
         if (others := key_hashes.of_records(arrow_ipc.from_bytes(records), key_path)) is None:
             return True
-        if len(self._sorted) < self.count:
+        if len(self._sorted) < sum(map(len, self._parts)):
             hashes = np.concatenate(self._parts).view(np.int64)
             order = np.argsort(hashes, kind="stable")
             owners = np.repeat(np.arange(len(self._parts)), list(map(len, self._parts)))
@@ -135,7 +136,7 @@ class StatementCall:
         if request.producer or request.topic not in ("", self.topic.spec.final_name):
             raise invalid("the messages of a statement must have one topic, and no producer")
         if request.statement.keys:
-            await asyncio.to_thread(self._keys.add, request.statement.keys)
+            await asyncio.to_thread(self._keys.add, request.statement.keys, self._read.key_path)
         is_any = request.partition == ANY_PARTITION
         partition = usual if is_any else self.topic.partition(request.partition)
         batches = payloads(request, self.settings)

@@ -401,10 +401,9 @@ def _distribution(name: str, collection: Collection) -> Distribution:
     If DIFF reads the collection's changes, the description omits the slot ranges. This prevents
     colocated joins.
     """
-    by = collection.key_path or collection.shard_by_path
     sole = len(collection.shards_by_leaf()) == 1
     slots = () if _reads_changes(name) else slots_of(collection)
-    return Distribution(sole, by, collection.keyed, slots, collection.rules)
+    return Distribution(sole, collection.sharded_by, collection.keyed, slots, collection.rules)
 
 
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:

@@ -17,9 +17,9 @@ from types import MappingProxyType
 from typing import Final
 
 from aggregator.statement.names import Field
-from alder.catalog.capabilities import capabilities_of
 from alder.catalog.model import Collection
 from alder.v1 import leaf_pb2
+from alder_common.catalog.sharding import hash_name
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import ColumnRef, Expression
 
@@ -96,9 +96,7 @@ class Distribution:
 
         That holds if both collections are on the same single leaf. It also holds if they are
         sharded by these columns, give equal values the same hash, and have the same slots on the
-        same leaves. Equal strings get the same hash only if the rules for hashing and ``keyed``
-        are equal for both collections. The reason is that a document's key is hashed without
-        quotes, while any other string is hashed with quotes.
+        same leaves. All rules hash integers alike, but not strings.
         """
         if not self.slots or self.slots != other.slots:
             return False
@@ -108,8 +106,7 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        same_hash = capabilities_of(self.rules).slot_hash == capabilities_of(other.rules).slot_hash
-        alike = same_hash and self.keyed == other.keyed
+        alike = hash_name(self.rules, self.keyed) == hash_name(other.rules, other.keyed)
         return alike or own.types != ("string",)
 
     def _sharding(self, node: Expression) -> Field | None:

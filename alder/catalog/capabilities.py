@@ -49,7 +49,10 @@ class Capabilities:
         decimals are numbers. Otherwise only Connect's decimals get their type."""
         self.typed_patches: Final = rules >= 8
         """Merge patches keep declared types. Otherwise patched documents have only JSON's."""
-        self.slot_hash: Final = min(rules, 3)
+        self.hashes_normal_form: Final = rules >= 8
+        """Equal keys and shard keys share a slot, whatever their types, and a shard key may be a
+        part of the key."""
+        self.slot_hash: Final = 8 if self.hashes_normal_form else min(rules, 3)
         """Collections with the same number here give equal strings the same slot."""
 
 

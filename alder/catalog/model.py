@@ -254,10 +254,23 @@ class Collection:
     @property
     def required_fields(self) -> list[str]:
         """The key and version, if they are plain top-level fields of the appended documents."""
-        needed = (
-            () if self.settings.converts_records else (self.key_path, self.settings.version_path)
-        )
+        needed = () if self.settings.converts_records else self.required_paths
         return [one for one in needed if one.isidentifier() and one[0] != "_"]
+
+    @property
+    def key_paths(self) -> tuple[str, ...]:
+        """The fields that identify a document: the key, and a shard key that is a part of it."""
+        return (*dict.fromkeys([self.key_path, self.sharded_by]),) if self.keyed else ()
+
+    @property
+    def required_paths(self) -> tuple[str, ...]:
+        """The fields without which a document goes to quarantine."""
+        return (*self.key_paths, *filter(None, [self.settings.version_path]))
+
+    @property
+    def sharded_by(self) -> str:
+        """The field whose value decides a row's shard; empty if its offset does."""
+        return self.shard_by_path or self.key_path
 
     @property
     def keyed(self) -> bool:

@@ -11,10 +11,12 @@ from alder.catalog.index_settings import check_index_settings
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
+    RULES_NEWEST,
     Collection,
     CollectionSettings,
     check_collection_name,
 )
+from alder.catalog.paths import RECORD_FIELDS, split
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.source_kinds import kind_of
 from alder.catalog.sources import Source, SourcePartition
@@ -22,6 +24,7 @@ from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import name_of, tokens
 from alder.v1 import catalog_pb2
+from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import SLOTS
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
@@ -51,16 +54,23 @@ def check_create(
         ("shard-by", request.shard_by_path),
     ):
         check_path(what, path)
-    if request.key_path and request.shard_by_path not in {"", request.key_path}:
-        raise invalid(
-            "a collection with a key is sharded by its key, so that all documents of a key are "
-            "in one shard; leave --shard-by out"
-        )
+    check_sharding(request.key_path, request.shard_by_path)
     _check_keyed(request)
     _check_cluster_by(request.settings.cluster_by_paths)
     check_storage(CollectionSettings.from_proto(request.settings))
     check_source_count(len(request.source_urls), settings)
     check_urls(request.source_urls)
+
+
+def check_sharding(key_path: str, shard_by_path: str) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if the shard key can't be a part of the key."""
+    if not Sharding(key_path, shard_by_path, RULES_NEWEST).is_composite:
+        return
+    if key_path.startswith(f"{shard_by_path}.") or split(shard_by_path)[0] in RECORD_FIELDS:
+        raise invalid(
+            f"{shard_by_path} can't be a part of the key {key_path}; shard by a field of the "
+            "document that is a string or a number, or leave --shard-by out"
+        )
 
 
 def check_storage(kept: CollectionSettings) -> None:

@@ -128,7 +128,7 @@ def _copy(
         copy_quarantine(parent, finder, writer)
         rows = copy_rows(parent, finder, writer)
         if collection.keyed:
-            KeyCopier(parent, writer, collection.capabilities.typed_patches).copy(rows)
+            KeyCopier(parent, finder, writer, collection.capabilities.typed_patches).copy(rows)
         else:
             copy_tombstones(parent, writer, rows)
         copy_pending(parent, writer)

@@ -22,13 +22,12 @@ import pyarrow as pa
 from alder.catalog.field_types import column_name
 from alder.catalog.paths import RECORD_FIELDS
 from alder.conversion.sent_types import BASE64
-from alder_common.catalog.slots import slots_of_keys
 from leaf.format import keyspace
 from leaf.reshard.parent import Parent, too_far_apart
+from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
 from leaf.rows import key_map
 from leaf.rows.document_types import SHOWN_BY_JSON, encode_types, has_base64
-from leaf.rows.duplicate_rows import pushed_key
 from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
 from leaf.rows.merge_patches import KeyDocument, name_prefix
 from leaf.rows.row_ids import RowIds, streams_of
@@ -56,7 +55,10 @@ class KeyCopier:
     It reads one of the shards that are replaced, and copies only the keys in the new shard's slots.
     """
 
-    def __init__(self, parent: Parent, writer: ChildWriter, keeps_types: bool) -> None:
+    def __init__(
+        self, parent: Parent, finder: SlotFinder, writer: ChildWriter, keeps_types: bool
+    ) -> None:
+        self._finder = finder
         self._keeps_types = keeps_types
         self._parent = parent
         self._writer = writer
@@ -95,9 +97,7 @@ class KeyCopier:
 
     def _inherited(self, by_key: Mapping[bytes, bytes]) -> dict[bytes, bytes]:
         return dict(
-            compress(
-                by_key.items(), self._parent.inherited_mask(slots_of_keys(map(pushed_key, by_key)))
-            )
+            compress(by_key.items(), self._parent.inherited_mask(self._finder.of_keys(by_key)))
         )
 
     def _copy_entries(self, chunk: Mapping[bytes, bytes]) -> RowIds:

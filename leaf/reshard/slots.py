@@ -3,6 +3,7 @@
 A row's slot is not stored, so this module computes it again by the same rules as the tailer.
 """
 
+from collections.abc import Iterable
 from functools import cached_property
 
 import numpy as np
@@ -10,7 +11,8 @@ import pyarrow as pa
 
 from alder.catalog.model import Collection
 from alder.common_errors import unsupported
-from alder_common.catalog.slots import slots_of_keys, slots_of_offsets
+from alder_common.catalog.sharding import Sharding
+from alder_common.catalog.slots import slots_of_offsets
 from alder_common.interfaces.tiers import DocumentColumns, MakeDocumentColumns
 from leaf.reshard.parent import Slots
 from leaf.rows.duplicate_rows import pushed_key
@@ -22,6 +24,7 @@ class SlotFinder:
 
     def __init__(self, collection: Collection, documents: MakeDocumentColumns | None) -> None:
         self._collection = collection
+        self._sharding = Sharding.of(collection)
         self._make_documents = documents
 
     def of_rows(self, streams: Streams, rows: pa.Table) -> Slots:
@@ -31,9 +34,13 @@ class SlotFinder:
         ``shard_by`` value, and otherwise from its offset.
         """
         if self._collection.keyed:
-            return _of_texts(rows.column("_key").combine_chunks())
+            return self.of_keys(rows.column("_key").cast(pa.binary()).to_pylist())
         slots = _of_offsets(streams, rows.column("_birth").to_numpy())
         return self.of_documents(rows, slots) if self._collection.shard_by_path else slots
+
+    def of_keys(self, keys: Iterable[bytes]) -> Slots:
+        """Computes the slot of each stored key."""
+        return self._sharding.slots_of_keys([*map(pushed_key, keys)])
 
     def of_documents(self, rows: pa.Table, otherwise: Slots) -> Slots:
         """Computes the slot of each document from its key or its ``shard_by`` value.
@@ -43,7 +50,8 @@ class SlotFinder:
         """
         texts = self._documents.slot_texts(rows)
         slots = otherwise.copy()
-        slots[texts.is_valid().to_numpy(zero_copy_only=False)] = _of_texts(texts.drop_null())
+        has_value = texts.is_valid().to_numpy(zero_copy_only=False)
+        slots[has_value] = self._sharding.slots_of_texts(texts.drop_null())
         return slots
 
     @cached_property
@@ -62,12 +70,4 @@ def _of_offsets(streams: Streams, row_ids: RowIds) -> Slots:
     for stream in np.unique(numbers):
         mine, (source, partition) = numbers == stream, streams[stream]
         slots[mine] = slots_of_offsets(source, partition, streams.offsets_of(row_ids[mine]))
-    return slots
-
-
-def _of_texts(texts: pa.Array) -> Slots:
-    encoded = texts.cast(pa.binary()).dictionary_encode()
-    slots: Slots = slots_of_keys(map(pushed_key, encoded.dictionary.to_pylist()))[
-        encoded.indices.to_numpy()
-    ]
     return slots

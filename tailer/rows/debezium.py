@@ -24,6 +24,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import json_pointer, split
+from alder_common.catalog.sharding import Sharding
 from alder_common.records.change_events import (
     BEFORE,
     CHANGE,
@@ -37,6 +38,7 @@ from alder_common.records.change_events import (
 from alder_common.records.lsn import NO_VERSION
 from tailer.decode.connect_values import convert_by_schemas, row_schema, types_by_schemas
 from tailer.decode.engine import Engine, sql_text
+from tailer.rows.composite_keys import paired_in
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.mongodb import decimal_types, documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
@@ -67,7 +69,7 @@ _FIELDS: Final = ("/op", "/after", "/before", "/updateDescription")
 
 def unwrapped(
     raw: RawBatch,
-    key_path: str,
+    sharding: Sharding,
     version_path: str,
     is_sole: bool,
     rules: Rules,
@@ -108,7 +110,7 @@ def unwrapped(
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")
     has_object = _flags(pc.starts_with(after, "{"))
-    keys = _keys(raw, before, is_deletion, key_path, rules, engine)
+    keys = _keys(raw, before, is_deletion, sharding, rules, engine)
     numbers = numbers_in("$", version[0], rules, engine) if version else None
     has_number = np.ones(len(op), dtype=bool)
     if numbers is not None:
@@ -128,8 +130,9 @@ def unwrapped(
     reasons[others] = "the envelope's op is none of c, r, u, d; keep such records out of the topic"
     reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE if rules.can.exact_changes else TRUNCATED
     reasons[has_row & ~has_object] = NO_DOCUMENT
+    named = f"'{sharding.key_path}'" + f" or '{sharding.path}'" * sharding.is_paired
     reasons[(is_deletion | is_tombstone) & ~has_key] = (
-        f"the deletion has no value at key path '{key_path}' in before, nor in the record's key; "
+        f"the deletion has no value at key path {named} in before, nor in the record's key; "
         "have the connector put the columns of the key there"
     )
     reasons[(has_row | is_deletion | is_truncate) & ~has_number] = no_version(
@@ -265,7 +268,7 @@ def _keys(
     raw: RawBatch,
     before: pa.Array,
     is_deletion: Mask,
-    key_path: str,
+    sharding: Sharding,
     rules: Rules,
     engine: Engine,
 ) -> pa.Array:
@@ -274,7 +277,10 @@ def _keys(
     A deletion takes the key from the envelope's ``before``, if present. In all other cases the key
     comes from the Kafka record's key.
     """
-    own = pc.if_else(pa.array(is_deletion), before, None)
+    own, key_path = pc.if_else(pa.array(is_deletion), before, None), sharding.key_path
+    if sharding.is_paired:
+        objects = [own] if raw.keys is None else [own, raw.keys]
+        return pc.coalesce(*(paired_in(sharding, one, rules, engine) for one in objects))
     keys = own if own.null_count == len(own) else rules.text_at(split(key_path), own, engine)
     if raw.keys is not None:
         keys = pc.coalesce(keys, document_keys(key_path, raw.keys, rules, engine))

@@ -15,7 +15,9 @@ from numpy.typing import NDArray
 
 from alder.catalog.paths import RECORD_FIELDS
 from alder.conversion.log_records import EMPTY_KEY
+from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
+from tailer.rows.composite_keys import missing_shard_key, paired_in
 from tailer.rows.record_keys import document_keys
 from tailer.rows.rules import Rules
 from tailer.sources.model import Offsets, Quarantined, RawBatch, TimesUs
@@ -45,9 +47,9 @@ class Split:
     types: pa.Array | None = None
 
 
-def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) -> Split:
+def split_deletes(raw: RawBatch, sharding: Sharding, rules: Rules, engine: Engine) -> Split:
     """Separates the records with a key and an empty value from the documents."""
-    deletes = is_delete(raw)
+    deletes, key_path = is_delete(raw), sharding.key_path
     if not deletes.any():
         return Split(raw)
     assert raw.keys is not None
@@ -57,7 +59,9 @@ def split_deletes(raw: RawBatch, key_path: str, rules: Rules, engine: Engine) ->
         own = pc.if_else(pc.equal(own, EMPTY_KEY), b"", own)
     keys = engine.map("TRY(decode(v))", own).cast(pa.string())
     reason = "the key of a delete is not valid UTF-8"
-    if raw.columns is not None and key_path not in RECORD_FIELDS:
+    if sharding.is_paired:
+        keys, reason = paired_in(sharding, own, rules, engine), missing_shard_key(sharding)
+    elif raw.columns is not None and key_path not in RECORD_FIELDS:
         named = document_keys(key_path, own, rules, engine)
         if rules.can.strict_record_keys:
             keys, reason = named, _no_key(key_path)

@@ -18,12 +18,13 @@ from numpy.typing import NDArray
 from alder.arrow_take import take_table_rows
 from alder.catalog.model import Collection
 from alder.catalog.paths import RECORD_FIELDS
+from alder_common.catalog.sharding import Sharding
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.failures import is_temporary
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.rows.event_time import event_times
-from tailer.rows.path_values import json_texts, key_texts
+from tailer.rows.path_values import key_texts, shard_by_texts
 from tailer.rows.rules import rules_of
 
 logger = logging.getLogger(__name__)
@@ -42,8 +43,7 @@ class MergedDocuments:
         self.fields_max: Final = limits.document_fields_max
         self.can: Final = collection.capabilities
         self._time_path = collection.time_path
-        self._key_path = collection.key_path
-        self._shard_by_path = collection.shard_by_path
+        self._sharding = Sharding.of(collection)
         settings = collection.settings
         self._rules = rules_of(collection.rules, settings.envelope, settings.time_zone)
         known = set(known_paths).difference(RECORD_FIELDS)
@@ -99,14 +99,14 @@ class MergedDocuments:
         return table, decoded.overflow or len(decoded.kept) < len(documents)
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:
-        """Returns the text that determines each row's slot: its key, or else ``shard_by``.
+        """Returns the text that determines each row's slot: ``shard_by``, or else its key.
 
         The text is null for a row that has no such value.
         """
         docs, rules = rows.column("_doc").combine_chunks(), self._rules
-        if self._key_path:
-            return rules.same_keys(key_texts(self._key_path, rows, docs, rules, self._engine))
-        return json_texts(self._shard_by_path, rows, docs, rules, self._engine)
+        if (texts := shard_by_texts(self._sharding, rows, docs, rules, self._engine)) is not None:
+            return texts
+        return rules.same_keys(key_texts(self._sharding.path, rows, docs, rules, self._engine))
 
 
 def merged_documents(

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from alder.arrow_take import take_rows
 from alder.catalog.field_types import column_name
 from alder.catalog.paths import RECORD_FIELDS, split
+from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
 from tailer.decode.model import Mask
 from tailer.rows.rules import Read, Rules
@@ -40,6 +41,16 @@ def json_texts(
     for tag in _SIMPLE_TAGS[1:]:
         texts = pc.coalesce(texts, _column(columns, tag, path))
     return _completed(texts, path, docs, rules.value_at, engine)
+
+
+def shard_by_texts(
+    sharding: Sharding, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
+) -> pa.Array | None:
+    """The value of the shard key as it is hashed; None if there is none besides the key."""
+    if sharding.path == sharding.key_path:
+        return None
+    read = json_texts if sharding.hashes_json else key_texts
+    return read(sharding.path, columns, docs, rules, engine)
 
 
 def deletes_key(

@@ -9,11 +9,11 @@ from typing import Final
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.shards import Replica, Shard
-from alder_common.catalog.slots import SLOTS, shard_indexes, slots_of_keys, slots_of_offsets
+from alder_common.catalog.sharding import Sharding
+from alder_common.catalog.slots import SLOTS, shard_indexes, slots_of_offsets
 
 Slots = NDArray[np.int32]
 RowIndices = NDArray[np.int64]
@@ -21,34 +21,23 @@ EVERY_SLOT: Final = -1
 """The slot of a row that goes to every shard."""
 
 
-def slots_of_texts(texts: pa.Array) -> Slots:
-    """Hashes each string to its slot. The array must have no nulls."""
-    encoded = texts.dictionary_encode()
-    slots = slots_of_keys(text.encode() for text in encoded.dictionary.to_pylist())
-    chosen: Slots = slots[encoded.indices.to_numpy()]
-    return chosen
-
-
 def slots_of_rows(
     source: str,
     partition: int,
     offsets: NDArray[np.int64],
-    keys: pa.Array | None,
-    shard_by: pa.Array | None,
+    sharding: Sharding,
+    texts: pa.Array | None,
 ) -> Slots:
     """Returns the slot (int32) of each row.
 
-    The slot is computed from the row's key if the collection has keys. Otherwise it is computed
-    from the row's ``shard_by`` value, or from its offset if the row has no such value.
+    ``texts`` has each row's value of the hashed field. A row without one is routed by its offset.
     """
-    if keys is not None:
-        return slots_of_texts(keys)
+    if texts is not None and not texts.null_count:
+        return sharding.slots_of_texts(texts)
     slots = slots_of_offsets(source, partition, offsets)
-    if shard_by is None or shard_by.null_count == len(shard_by):
-        return slots
-    has_value = pc.is_valid(shard_by)
-    slots = slots.copy()
-    slots[has_value.to_numpy(zero_copy_only=False)] = slots_of_texts(shard_by.filter(has_value))
+    if texts is not None and texts.null_count < len(texts):
+        has_value = texts.is_valid().to_numpy(zero_copy_only=False)
+        slots[has_value] = sharding.slots_of_texts(texts.drop_null())
     return slots
 
 

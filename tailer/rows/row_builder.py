@@ -19,6 +19,7 @@ from alder.catalog.field_types import split_column_name
 from alder.catalog.time_paths import is_auto, is_usual
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
+from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.records import patch_modes
 from alder_common.records.change_events import CHANGE, DECLARED_TYPES
@@ -29,10 +30,11 @@ from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
+from tailer.rows.composite_keys import missing_shard_key, paired_keys, shard_values_in
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
 from tailer.rows.event_time import event_times, warn_if_missing
-from tailer.rows.path_values import deletes_key, has_simple_value, json_texts, key_texts
+from tailer.rows.path_values import deletes_key, has_simple_value, key_texts, shard_by_texts
 from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows, take_rows
 from tailer.rows.rules import rules_of
 from tailer.rows.versions import version_numbers
@@ -54,8 +56,7 @@ _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 class RowSpec:
     """What a row builder needs to know: the source partition, and the paths of special fields.
 
-    If ``key_path`` is set, ``shard_by_path`` is ignored, because all versions of a key must be on
-    the same shard. ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`, and ``copy`` is
+    ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`, and ``copy`` is
     :attr:`alder.catalog.model.Collection.copy_begin`.
     """
 
@@ -121,6 +122,7 @@ class RowBuilder:
         self._tables = TableDecoder(decoder)
         self._engine = decoder.engine
         self._rules = rules_of(spec.rules, spec.envelope, spec.time_zone)
+        self._sharding = Sharding(spec.key_path, spec.shard_by_path, spec.rules)
         self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -130,11 +132,12 @@ class RowBuilder:
         raw = split.raw
         decoded, docs = self._decode(raw)
         quarantined.extend(self._rejected(raw, decoded, split.originals))
-        table, shard_by = self._table(raw, decoded, docs)
+        table = self._table(raw, decoded, docs)
+        hashed = shard_by_texts(self._sharding, decoded.batch, docs, self._rules, self._engine)
         if self._spec.key_path:
-            table, refused_rows = self._with_keys(table, decoded, docs, split)
+            table, hashed, refused_rows = self._with_keys(table, decoded, docs, split, hashed)
             quarantined.extend(refused_rows)
-        slots = self._slots(table, shard_by)
+        slots = self._slots(table, hashed)
         if split.deletes is not None:
             table, slots = self._with_deletes(table, slots, split.deletes)
         quarantined.sort(key=lambda record: record.offset)
@@ -178,19 +181,44 @@ class RowBuilder:
         if not spec.key_path:
             return Split(raw)
         if not spec.envelope:
-            return split_deletes(raw, spec.key_path, self._rules, self._engine)
+            return self._with_routable_deletes(
+                split_deletes(raw, self._sharding, self._rules, self._engine)
+            )
         if isinstance(raw.records, pa.Table):
             texts = _one_array(self._tables.documents(raw.records), pa.string())
             raw = replace(raw, records=texts.cast(pa.binary()))
-        return unwrapped(
+        split = unwrapped(
             raw,
-            spec.key_path,
+            self._sharding,
             spec.version_path,
             spec.is_sole,
             self._rules,
             self._engine,
             spec.copy,
         )
+        return self._with_routable_deletes(split)
+
+    def _with_routable_deletes(self, split: Split) -> Split:
+        """Refuses the deletions whose composite key lacks the shard key."""
+        deletes = split.deletes
+        if deletes is None or not self._sharding.is_composite:
+            return split
+        keys = _one_array(deletes.column("_key"), pa.string())
+        lacks = self._hashed_in(keys).is_null()
+        if CHANGE in deletes.column_names:
+            lacks = pc.and_(lacks, deletes.column(CHANGE).combine_chunks().is_null())
+        reason, mask = missing_shard_key(self._sharding), lacks.to_numpy(zero_copy_only=False)
+        refused = _refused_documents(deletes.column("_offset"), keys, mask, reason)
+        kept = deletes.filter(pc.invert(lacks))
+        return replace(
+            split, deletes=kept if len(kept) else None, refused=(*split.refused, *refused)
+        )
+
+    def _hashed_in(self, keys: pa.Array) -> pa.Array:
+        """The part of each key that decides its slot."""
+        if not self._sharding.is_composite:
+            return keys
+        return shard_values_in(self._sharding, keys, self._rules, self._engine)
 
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
@@ -231,8 +259,8 @@ class RowBuilder:
         if reads_texts or not self._rules.can.row_layouts or has_json_columns(records):
             return None
         wanted = np.ones(len(decoded.kept), np.bool_)
-        if path := spec.key_path or spec.shard_by_path:
-            wanted = has_simple_value(path, decoded.batch)
+        for path in filter(None, {spec.key_path, spec.shard_by_path}):
+            wanted &= has_simple_value(path, decoded.batch)
         return row_layouts(records, decoded, wanted)
 
     def _texts(self, records: pa.Table, rows: NDArray[np.int64]) -> pa.Array:
@@ -242,10 +270,8 @@ class RowBuilder:
             return _one_array(self._tables.documents(records), pa.string()).take(rows)
         return _one_array(self._tables.documents(chosen), pa.string())
 
-    def _table(
-        self, raw: RawBatch, decoded: Decoded, docs: pa.Array
-    ) -> tuple[pa.Table, pa.Array | None]:
-        """Returns the table of rows without its key columns, and the ``shard_by`` values."""
+    def _table(self, raw: RawBatch, decoded: Decoded, docs: pa.Array) -> pa.Table:
+        """Returns the table of rows without its key columns."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine, docs)
@@ -259,33 +285,43 @@ class RowBuilder:
             "_log_time": _timestamps(log_times),
             "_doc": docs,
         }
-        shard_by = (
-            json_texts(spec.shard_by_path, columns, docs, self._rules, self._engine)
-            if spec.shard_by_path and not spec.key_path
-            else None
-        )
         # A leaf merges patches, then makes the columns of the merged document. So a patch has only
         # the columns of its record: key and headers.
         own = [] if raw.columns is None else raw.columns.column_names
         fields = columns.select(own) if spec.merge else columns
-        table = pa.table([*system.values(), *fields.columns], names=[*system, *fields.column_names])
-        return table, shard_by
+        return pa.table([*system.values(), *fields.columns], names=[*system, *fields.column_names])
 
     def _with_keys(
-        self, table: pa.Table, decoded: Decoded, docs: pa.Array, split: Split
-    ) -> tuple[pa.Table, list[Quarantined]]:
+        self,
+        table: pa.Table,
+        decoded: Decoded,
+        docs: pa.Array,
+        split: Split,
+        shard_by: pa.Array | None,
+    ) -> tuple[pa.Table, pa.Array, list[Quarantined]]:
         """Adds keys, versions and deletion flags to the rows.
 
-        Returns the rows, and quarantine entries for the documents that lack a required key or
-        version.
+        Returns the rows, the texts that decide their slots, and quarantine entries for the
+        documents that lack a required key or version.
         """
         spec, columns = self._spec, decoded.batch
         kept = pa.array(decoded.kept)
         keys = key_texts(spec.key_path, columns, docs, self._rules, self._engine)
+        keys, named = self._rules.same_keys(keys), f"'{spec.key_path}'"
+        if shard_by is not None:
+            shard_by = self._rules.same_keys(shard_by)
+        if is_paired := self._sharding.is_paired:
+            keys = paired_keys(self._sharding, keys, shard_by)
+            named += f" or '{spec.shard_by_path}'"
         if split.keys is not None:
             keys = pc.coalesce(keys, split.keys.take(kept))
-        keys = self._rules.same_keys(keys)
-        required = [(keys, f"no value at key path '{spec.key_path}'")]
+        required = [(keys, f"no value at key path {named}")]
+        hashed: pa.Array = keys if shard_by is None else shard_by
+        if shard_by is not None and (shard_by.null_count or not is_paired):
+            # If the field differs from the key's member, a query would look in another shard.
+            hashed = self._hashed_in(keys)
+            hashed = pc.if_else(pc.not_equal(hashed, shard_by).fill_null(False), None, hashed)
+            required.append((hashed, missing_shard_key(self._sharding)))
         added = {"_key": keys}
         if split.changes is not None:
             added[CHANGE] = split.changes.take(kept)
@@ -314,7 +350,9 @@ class RowBuilder:
             is_whole &= ~lacks
             originals = docs if split.originals is None else split.originals.take(kept)
             refused.extend(_refused_documents(table.column("_offset"), originals, lacks, reason))
-        return (table.filter(pa.array(is_whole)) if refused else table), refused
+        if refused:
+            return table.filter(is_whole), hashed.filter(is_whole), refused
+        return table, hashed, refused
 
     def _rejected(
         self, raw: RawBatch, decoded: Decoded, originals: pa.Array | None
@@ -349,15 +387,15 @@ class RowBuilder:
             if is_stored and not (has_modes and one.path == patch_modes.MEMBER)
         }
 
-    def _slots(self, table: pa.Table, shard_by: pa.Array | None) -> Slots:
-        keys = _one_array(table.column("_key"), pa.string()) if self._spec.key_path else None
-        offsets = table.column("_offset").to_numpy()
-        return slots_of_rows(self._spec.source, self._spec.partition, offsets, keys, shard_by)
+    def _slots(self, table: pa.Table, hashed: pa.Array | None) -> Slots:
+        spec, offsets = self._spec, table.column("_offset").to_numpy()
+        return slots_of_rows(spec.source, spec.partition, offsets, self._sharding, hashed)
 
     def _with_deletes(
         self, table: pa.Table, slots: Slots, deletes: pa.Table
     ) -> tuple[pa.Table, Slots]:
-        delete_slots = self._slots(deletes, None)
+        keys = _one_array(deletes.column("_key"), pa.string())
+        delete_slots = self._slots(deletes, self._hashed_in(keys))
         if CHANGE in deletes.column_names:
             delete_slots[deletes.column(CHANGE).is_valid().to_numpy()] = EVERY_SLOT
         joined = pa.concat_tables([table, deletes], promote_options="default")

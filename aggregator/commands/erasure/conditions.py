@@ -15,6 +15,7 @@ from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.catalog.table_copy import system_column
 from alder.v1.erasure_pb2 import TextCondition
+from alder_common.catalog.sharding import Sharding
 from alder_common.records.erasures import text_matches
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Comparison, Conjunction, Expression, Or
@@ -60,7 +61,7 @@ def named_keys(node: Expression, alias: str, collection: Collection) -> list[str
         return [key for one in node.operands for key in named_keys(one, alias, collection)]
     names, values = _equalities(node)
     key = paths.split(collection.key_path)
-    is_key = _unescape(names) in (key, [alias, *key])
+    is_key = _unescape(names) in (key, [alias, *key]) and not Sharding.of(collection).is_paired
     system = [[SYSTEM, "_id"], [alias, SYSTEM, "_id"]]
     if system_column(collection.table, "_id") == "_id":
         system += [["_id"], [alias, "_id"]]

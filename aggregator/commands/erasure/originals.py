@@ -58,7 +58,8 @@ class Originals:
                 if source == LOG_SOURCE:
                     await self._read_log(partition, end)
         names = {name.lower() for parts in tree.column_names(self.condition) for name in parts}
-        key_names = {"_id", *(one.lower() for one in paths.split(collection.key_path))}
+        parts = (one for path in collection.key_paths for one in paths.split(path))
+        key_names = {"_id", *map(str.lower, parts)}
         tests_keys = bool(names & key_names) and not self._names_only_keys()
         self._has_untested_tombstones = bool(names & {*paths.RECORD_FIELDS})
         records = RecordSet.of(self._matches) - matched

@@ -51,7 +51,7 @@ class RowFormat:
         settings = collection.settings
         self._paths = [paths.join([key]) for key in keys]
         required = [paths.join([one.name]) for one in settings.columns if one.required]
-        required += filter(None, (collection.key_path, settings.version_path))
+        required += collection.required_paths
         if (
             settings.converts_records
             or collection.table
@@ -110,7 +110,7 @@ class RowFormat:
             path, tag = self._paths[at], row[at].tag
             if (
                 tag == NULL.tag
-                or (path == collection.key_path and tag not in {"int", "string"})
+                or (path in collection.key_paths and tag not in {"int", "string"})
                 or (path == collection.settings.version_path and tag != "int")
             ):
                 raise NotPlain

@@ -33,6 +33,7 @@ from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
+from alder_common.catalog.sharding import Sharding
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Constant, Expression, Select
@@ -183,15 +184,15 @@ def _overlap(path: str, other: str) -> bool:
 
 
 def _check_updatable(collection: Collection, changed: Sequence[str]) -> None:
-    key = collection.key_path
-    if collection.settings.converts_records or key in paths.RECORD_FIELDS:
+    keys = collection.key_paths
+    if collection.settings.converts_records or collection.key_path in paths.RECORD_FIELDS:
         raise unsupported(
             f"the documents of {collection.name} can't be appended again, because it has a "
             "transformation, an envelope or the keys of Kafka records; use DELETE and INSERT"
         )
     for path in changed:
         is_system = path.partition(".")[0] in {*SYSTEM_TYPES, *paths.RECORD_FIELDS}
-        if is_system or _overlap(path, key) or _overlap(key, path):
+        if is_system or any(_overlap(path, key) or _overlap(key, path) for key in keys):
             raise unsupported(f"UPDATE can't change {path}; use DELETE and INSERT")
     for path, other in permutations(changed, 2):
         if _overlap(path, other):
@@ -255,6 +256,8 @@ class _Changes:
 
     def _with_own_key(self, document: dict[str, Any], key: str) -> dict[str, Any]:
         """A patch removes null members, also from an object that is the key. Puts them back."""
+        if Sharding.of(self.collection).is_paired:
+            key = orjson.loads(key)[self.collection.key_path]
         if not key.startswith("{"):
             return document
         keys = paths.split(self.collection.key_path)
@@ -277,7 +280,7 @@ class _Changes:
             after = _with(after, own, value)
         if not collection.settings.merge:
             return after
-        needed = collection.key_path, collection.settings.version_path, collection.time_path
+        needed = *collection.required_paths, collection.time_path
         times = usual_paths(after) if is_auto(collection.time_path, collection.rules) else ()
         sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}

@@ -34,8 +34,8 @@ class Checks:
 
     def __init__(self, collection: Collection) -> None:
         settings = collection.settings
-        wanted = () if settings.converts_records else (collection.key_path, settings.version_path)
-        self.required: Final = {path: paths.split(path) for path in wanted if path}
+        wanted = () if settings.converts_records else collection.required_paths
+        self.required: Final = {path: paths.split(path) for path in wanted}
         self.allows_nan: Final = collection.capabilities.repairs_json
 
     def problems(self, texts: Sequence[bytes]) -> dict[int, str]:

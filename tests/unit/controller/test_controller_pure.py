@@ -203,7 +203,7 @@ def kept(retain_us: int = 0, history_us: int = 0) -> catalog_pb2.CollectionSetti
         ({"shards": 4097}, Reason.INVALID_ARGUMENT),
         ({"log_partitions": -1}, Reason.INVALID_ARGUMENT),
         ({"key_path": "a\\x"}, Reason.INVALID_ARGUMENT),
-        ({"key_path": "a", "shard_by_path": "b"}, Reason.INVALID_ARGUMENT),
+        ({"key_path": "a.b", "shard_by_path": "a"}, Reason.INVALID_ARGUMENT),
         ({"time_path": "x" * 5_000}, Reason.LIMIT),
         ({"settings": clustered("a\\x")}, Reason.INVALID_ARGUMENT),
         ({"settings": clustered("a", "a")}, Reason.INVALID_ARGUMENT),

@@ -113,6 +113,10 @@ class Records:
                 f"the collection {name} can't honor _id, because it has no key or converts its "
                 "records; leave _id out, or write to a new index"
             )
+        if action.kind == "delete" and len(self._collection.key_paths) > 1:
+            raise ValueError(
+                f"the key of {name} has several fields, so delete with SQL, not by _id"
+            )
         if action.kind == "delete":
             return [b""]
         if merges and not self._collection.capabilities.patch_modes:

@@ -194,7 +194,7 @@ def test_deletes_keep_their_order_and_are_routed_by_their_key() -> None:
     batch = raw(
         b'{"id":"a","t":1}', b"", b'{"id":"b","t":2}', b"", keys=[b"", b"a", b"", b""], begin=10
     )
-    rows = build(batch, key="id", shard_by="t")
+    rows = build(batch, key="id")
     assert rows.table.column("_offset").to_pylist() == [10, 11, 12]
     assert rows.table.column("_key").to_pylist() == ["a", "a", "b"]
     assert rows.table.column("_doc").null_count == 1

@@ -52,7 +52,8 @@ def test_keys_by_rules_version(rules: int) -> None:
         1: ['{"a":1,"b":2}', '{"a":1,"b":2}', "1", "1", "1.0", '{"a":1,"b":2}'],
     }[min(rules, 1)]
     assert column(rows, "_key") == expected
-    assert rows.slots.tolist() == [slot_of_key(key.encode()) for key in expected]
+    hashed = [key.removesuffix(".0") for key in expected] if rules >= 8 else expected
+    assert rows.slots.tolist() == [slot_of_key(key.encode()) for key in hashed]
 
 
 @pytest.mark.parametrize("rules", RULES)
@@ -60,6 +61,7 @@ def test_values_that_decide_the_shard(rules: int) -> None:
     collection = Collection("c", 1, shard_by_path="k", rules=rules)
     slots = built(collection, b'{"k":1}', b'{"k":1.0}', b'{"k":"1"}').slots.tolist()
     texts = {0: ["1", "1.0", '"1"'], 1: ["1", "1", '"1"']}[min(rules, 1)]
+    texts = ["1"] * 3 if rules >= 8 else texts
     assert slots == [slot_of_key(text.encode()) for text in texts]
 
 

@@ -1,0 +1,178 @@
+"""How a collection's key or shard key decides the slot of a row.
+
+Tailers route rows by these rules, leaves split shards by them, and aggregators skip shards by them.
+
+Since rules 8, a value is hashed in a *normal form*, which is the same for all values that a query
+may find equal: `42`, `42.0` and `"042"` share a slot, and so do the spellings of a UUID. Before,
+a key was hashed as its text, and a shard key as its JSON.
+
+With both a key and another shard key, the key is *composite*: a JSON object that has the shard
+key's value as a member. So a deletion, which has only a key, finds its shard too.
+"""
+
+import json
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from functools import reduce
+from math import isfinite
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from alder.catalog import paths
+from alder.catalog.capabilities import capabilities_of
+from alder.catalog.model import Collection
+from alder_common.catalog.slots import slot_of_key, slots_of_keys
+
+Slots = NDArray[np.int32]
+_BLANKS: Final = r"[ \t\n\r\f\v]*"
+_NUMERAL: Final = rf"^{_BLANKS}[+-]?([0-9]+([.][0-9]*)?|[.][0-9]+)([eE][+-]?[0-9]+)?{_BLANKS}$"
+_PLAIN_INTEGER: Final = r"^(0|-?[1-9][0-9]*)$"
+_UUID: Final = r"^\{?(-*[0-9a-fA-F]){32}-*\}?$"
+_UUID_MARKS: Final = r"[-{}]"
+_NESTED: Final = r'^\s*(\{\s*["}]|\[)'
+_IS_NUMERAL, _IS_UUID = re.compile(_NUMERAL).match, re.compile(_UUID).fullmatch
+_DIGITS: Final = re.compile(r"([+-]?)([0-9]+)([.]0*)?")
+_AS_TEXTS: Final = json.JSONDecoder(parse_int=str, parse_float=str)
+_EXACT_MAX: Final = 1 << 53
+_FEW: Final = 16
+"""Up to this many values are examined faster one by one."""
+
+
+def normal_form(text: str) -> str:
+    """The text that is hashed for a string, or for another value that is written as ``text``.
+
+    Stored rows depend on the result, so it must never change.
+    """
+    if _IS_UUID(text):
+        text = re.sub(_UUID_MARKS, "", text).lower()
+    if not _IS_NUMERAL(text):
+        return text
+    if whole := _DIGITS.fullmatch(text.strip()):
+        digits = whole[2].lstrip("0")
+        return whole[1].strip("+") + digits if digits else "0"
+    if not isfinite(number := float(text)):
+        return text
+    if abs(number) >= _EXACT_MAX:  # Its float may not be the integer that was written.
+        return str(int(Decimal(text.strip())))
+    return str(int(number)) if number.is_integer() else repr(number)
+
+
+def normal_forms(texts: pa.Array) -> pa.Array:
+    """:func:`normal_form` of each string. Usual values need no Python call."""
+    if len(texts) <= _FEW:
+        return pa.array(map(normal_form, texts.to_pylist()), pa.string())
+    if (is_uuid := pc.match_substring_regex(texts, _UUID)).true_count:
+        bare = texts.filter(is_uuid)
+        for mark in "-{}":
+            bare = pc.replace_substring(bare, mark, "")
+        texts = pc.replace_with_mask(texts, is_uuid, pc.ascii_lower(bare))
+    is_odd = pc.match_substring_regex(texts, _NUMERAL)
+    if is_odd.true_count:
+        is_odd = pc.and_not(is_odd, pc.match_substring_regex(texts, _PLAIN_INTEGER))
+    return rewrite_where(texts, is_odd, normal_form)
+
+
+def rewrite_where(texts: pa.Array, mask: pa.Array, rewrite: Callable[[str], str]) -> pa.Array:
+    """Applies a function to the few strings that a mask selects."""
+    if not mask.true_count:
+        return texts
+    rewritten = pa.array(map(rewrite, texts.filter(mask).to_pylist()), pa.string())
+    return pc.replace_with_mask(texts, mask, rewritten)
+
+
+def hash_name(rules: int, keyed: bool) -> tuple[int, bool]:
+    """Equal for two collections that give every string the same slot."""
+    can = capabilities_of(rules)
+    return can.slot_hash, keyed or can.hashes_normal_form
+
+
+@dataclass(frozen=True, slots=True)
+class Sharding:
+    """The paths and the version of the rules by which a collection is sharded."""
+
+    key_path: str
+    shard_by_path: str
+    rules: int
+
+    @classmethod
+    def of(cls, collection: Collection) -> "Sharding":
+        """The sharding of a collection."""
+        return cls(collection.key_path, collection.shard_by_path, collection.rules)
+
+    @property
+    def path(self) -> str:
+        """The field whose value is hashed; empty if rows are sharded by their offsets."""
+        return self.shard_by_path or self.key_path
+
+    @property
+    def hashes_normal_form(self) -> bool:
+        """True if equal values have the same slot, whatever their types and spellings."""
+        return capabilities_of(self.rules).hashes_normal_form
+
+    @property
+    def hashes_json(self) -> bool:
+        """True if strings are hashed with their quotes."""
+        return not (self.key_path or self.hashes_normal_form)
+
+    @property
+    def is_composite(self) -> bool:
+        """True if the key is an object, and only one of its members is hashed."""
+        return bool(self.key_path) and self.path != self.key_path
+
+    @property
+    def is_paired(self) -> bool:
+        """True if the composite key is made of two fields, as `{"id":"7","tenant":"a"}`.
+
+        Otherwise the key is an object already: that of a Kafka record, or one in the document.
+        """
+        is_inside = self.shard_by_path.startswith(f"{self.key_path}.")
+        return self.is_composite and not (is_inside or self.key_path in paths.RECORD_FIELDS)
+
+    @property
+    def member(self) -> Sequence[str]:
+        """Where a composite key has the value of the shard key."""
+        if self.is_paired:
+            return [self.shard_by_path]
+        is_of_record = self.key_path in paths.RECORD_FIELDS
+        outer = 0 if is_of_record else len(paths.split(self.key_path))
+        return paths.split(self.shard_by_path)[outer:]
+
+    def slot_of_text(self, text: str) -> int:
+        """The slot for one value of the hashed field."""
+        return slot_of_key((normal_form(text) if self.hashes_normal_form else text).encode())
+
+    def slots_of_texts(self, texts: pa.Array) -> Slots:
+        """The slot for each value of the hashed field. The array must have no nulls."""
+        encoded = texts.dictionary_encode()
+        distinct = encoded.dictionary.cast(pa.string())
+        if self.is_composite:
+            # Objects and lists share one slot, so that their text inside the key does not matter.
+            distinct = pc.if_else(pc.match_substring_regex(distinct, _NESTED), "", distinct)
+        if self.hashes_normal_form:
+            distinct = normal_forms(distinct)
+        hashed = slots_of_keys(distinct.cast(pa.binary()).to_pylist())
+        slots: Slots = hashed[encoded.indices.to_numpy()]
+        return slots
+
+    def slots_of_keys(self, keys: Sequence[bytes]) -> Slots:
+        """The slot for each stored key."""
+        if not self.hashes_normal_form:
+            return slots_of_keys(keys)
+        texts = [self._member_text(one.decode()) for one in keys] if self.is_composite else keys
+        return self.slots_of_texts(pa.array(texts, pa.string()))
+
+    def _member_text(self, key: str) -> str:
+        value = reduce(_member_of, self.member, _AS_TEXTS.decode(key))
+        return value if isinstance(value, str) else json.dumps(value)
+
+
+def _member_of(value: object, name: str) -> object:
+    if isinstance(value, list):
+        return value[int(name)]
+    return value.get(name) if isinstance(value, dict) else None
