@@ -85,9 +85,24 @@ class CutSelector:
             if found and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, found))
         run.scatter_us += since_us(begin)
+        return self.begin(run, found)
+
+    def begin(self, run: Run, at: Cut) -> Cut:
+        """Begins an attempt of a query at a cut, and returns the cut."""
         run.progress.begin_attempt()
-        run.progress.lag_us = partial(self._lag_us, found)
-        return found
+        run.progress.lag_us = partial(self._lag_us, at)
+        return at
+
+    def least_positions(self, run: Run, collection: Collection) -> PositionVector:
+        """What the cut of some shards must reach, if the query has no AS OF."""
+        key = collection.collection_id
+        owed = {id(one): one for one in self.scatter.served[key].owed(collection).values()}
+        wanted = [*owed.values(), self.inserts.position(collection)]
+        if run.request.min_positions:
+            wanted.append(_min_positions(run.request, {"": collection}, {})[key])
+        if collection.initial_ends:
+            wanted.append(log_positions(collection.initial_ends))
+        return reduce(PositionVector.merged, wanted)
 
     def _stamps(self, run: Run, collections: Mapping[str, Collection]) -> list[object] | None:
         """All that the cut depends on, if that is the newest one and needs no call to be known."""
@@ -134,10 +149,18 @@ class CutSelector:
             wanted[key] = wanted[key].merged(end.positions)
         inserted = {name: at for name, at in inserted.items() if name not in as_of_cuts}
         awaited = {collections[name].collection_id: at for name, at in inserted.items()}
-        await self.scatter.surveyor.refresh(unique.values())
+        is_latest = run.request.consistency == query_pb2.CONSISTENCY_LATEST
+        newest_of = {
+            one.collection_id for name, one in collections.items() if name not in as_of_cuts
+        }
         routes = self.scatter.router.routes(unique.values(), run.coverage)
         responses = await gather(
-            [self._state(run, one, wanted[key], awaited.get(key)) for key, one in routes.items()]
+            [
+                self._state(
+                    run, one, wanted[key], awaited.get(key), key in newest_of and not is_latest
+                )
+                for key, one in routes.items()
+            ]
         )
         routes = {route.collection.collection_id: route for route, _ in responses}
         states = {route.collection.collection_id: state for route, state in responses}
@@ -163,7 +186,7 @@ class CutSelector:
         }
         served = self.scatter.served
         for key, one in by_id.items():
-            served[key] = served[key].with_cut(one, states[key], newest[key])
+            served[key] = served[key].with_cut(one, newest[key], not states[key].missing)
         own_end = None
         for key, end in ends.items():
             if by_id[key].name == run.writes_to:
@@ -252,7 +275,12 @@ class CutSelector:
         }
 
     async def _state(
-        self, run: Run, route: Route, wanted: PositionVector, inserted: PositionVector | None
+        self,
+        run: Run,
+        route: Route,
+        wanted: PositionVector,
+        inserted: PositionVector | None,
+        at_one_cut: bool,
     ) -> tuple[Route, State]:
         left = left_s(run, self.settings.margin_s)
         wait_s = left - self.settings.margin_s if wanted.offsets else 0.0
@@ -270,13 +298,13 @@ class CutSelector:
         if inserted is not None and inserted.offsets:
             left = left_s(run, self.settings.margin_s)
             route, state = await self.inserts.wait(route, state, inserted, Needs.ROWS, left)
-        if behind := served.behind(route.collection, state):
+        if behind := served.behind(route.collection, state, at_one_cut):
             later = reduce(PositionVector.merged, behind.values(), wanted)
             with suppress(AlderError):
                 wait_s = min(CATCH_UP_S_MAX, left / 2)
                 route, state = await self.scatter.state(route, later, left, wait_s)
         if behind or state.incomplete:
-            served.check(route.collection, state)
+            served.check(route.collection, state, at_one_cut)
         return route, state
 
     async def _initial_rows(self, run: Run, collection: Collection) -> PositionVector:

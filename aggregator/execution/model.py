@@ -12,6 +12,7 @@ from aggregator.engine.engine import EngineSettings, Input
 from aggregator.execution.recent_inserts import unindexed_warning
 from aggregator.execution.table_copies import copy_warnings
 from aggregator.gather.answers import Gathered
+from aggregator.gather.assumed_cut import AssumedCut
 from aggregator.gather.coverage import WAIT_SHARE, Coverage, Missing, share_of
 from aggregator.gather.routing import Route
 from aggregator.planning.join_strategy import JoinLimits
@@ -165,7 +166,9 @@ class Cut:
     the lag. ``log_end``: set if a statement reads the collection that it writes to. ``earlier``:
     the tables that a query reads AS OF an earlier position than the newest. ``shares_memory``: all
     leaves are in this process. ``unindexed``: the tables that lack rows of an acknowledged INSERT,
-    because the query could not wait any longer.
+    because the query could not wait any longer. ``narrowed``: the collections of which only the
+    shards that can match are listed, each with the number of all its shards. ``assumed``: the
+    collections whose cut the first fragment confirms or chooses; that also updates ``positions``.
     """
 
     collections: Mapping[str, Collection]
@@ -178,6 +181,8 @@ class Cut:
     earlier: frozenset[str] = frozenset()
     shares_memory: bool = False
     unindexed: tuple[str, ...] = ()
+    narrowed: Mapping[int, int] = field(default_factory=dict)
+    assumed: Mapping[int, AssumedCut] = field(default_factory=dict)
 
     def of(self, names: Sequence[str]) -> "Cut":
         """Returns the same cut, restricted to the given collections."""
@@ -309,19 +314,21 @@ def _collection_read(
     as_of = TableName.decode(name).as_of
     scans = [scan for answer in answers for scan in answer.scans]
     missing = prepared.at.missing.get(collection.collection_id, {})
+    # Unless a shard is missing, the others that have not answered could not match.
+    asked = scans if scans and not missing else collection.shards
     lag_us = prepared.at.lags_us.get(collection.collection_id)
     return query_pb2.CollectionRead(
         collection=collection.name,
         as_of="" if as_of is None else str(as_of),
         positions=prepared.at.positions[name].to_proto(),
-        shards_asked=sorted([*missing, *map(_SHARD, collection.shards)]),
+        shards_asked=sorted({*missing, *map(_SHARD, asked)}),
         shards_answered=sorted({*map(_SHARD, scans)}),
         scans=scans,
         shards_missing=[
             query_pb2.MissingShard(shard=one.shard, leaf=one.leaf, reason=one.why)
             for _, one in sorted(missing.items())
         ],
-        coverage=share_of(collection),
+        coverage=share_of(collection) if missing else 1.0,
         lag_us=None if lag_us is None else round(lag_us),
     )
 

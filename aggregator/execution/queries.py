@@ -3,13 +3,17 @@
 The steps are: parse and check the statement; request positions and schema from the leaves; select
 the cut; plan for that schema; run the fragments at the cut; combine their results. Leaves send the
 schema in the same response as the positions, so the planner knows every field of the rows in the
-cut, and a new field never causes a retry.
+cut, and a new field never causes a retry. Most queries of a cluster save the first request, and
+skip shards (:mod:`aggregator.execution.early_plans`).
 """
 
 import asyncio
+import itertools
 import time
-from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -19,11 +23,13 @@ from aggregator.engine.engine import Engine, Input
 from aggregator.execution.attempts import Attempts
 from aggregator.execution.authorize import Authorized, authorized
 from aggregator.execution.cut import CutSelector
+from aggregator.execution.early_plans import EarlyPlans, check_plan, narrowed
 from aggregator.execution.finish import combine
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import (
     AggregatorSettings,
     Answered,
+    Cut,
     Prepared,
     Run,
     left_s,
@@ -35,7 +41,7 @@ from aggregator.execution.staleness import LagSources
 from aggregator.execution.subqueries import Subqueries
 from aggregator.execution.warmup import warm_up
 from aggregator.execution.zoned_results import in_zone
-from aggregator.gather.coverage import Coverage
+from aggregator.gather.coverage import Coverage, LeafError
 from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.served import unavailable
@@ -44,7 +50,7 @@ from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
-from aggregator.reads.plan import State
+from aggregator.reads.plan import Plan, State
 from aggregator.statement import published, sorted_numbers, views
 from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.evaluator import Evaluator
@@ -60,6 +66,7 @@ from alder.rpc.plan_classes import PlanClass
 from alder.v1 import catalog_pb2, query_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.cluster.membership import CatalogFollower
+from alder_common.fragments.assumed_state import is_outdated, outdated
 from alder_common.interfaces.tiers import LogClient, NodeDirectory
 from alder_common.lru import LruCache
 from alder_common.syntax.nodes import Query
@@ -114,6 +121,7 @@ class Queries:
             lag_sources,
             self.inserts,
         )
+        self._early_plans = EarlyPlans(self.scatter, self._cut_selector)
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
         self._attempts = Attempts(self._metadata, self.scatter, self._plans, self.poison_statements)
         self._subqueries = Subqueries(
@@ -127,24 +135,28 @@ class Queries:
 
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
+        await self._early_plans.close()
         await self.scatter.surveyor.close()
         await self._planning.close()
         await asyncio.to_thread(self._finishing.threads.shutdown)
         self._engine.close()
 
-    async def prepare(self, run: Run) -> Prepared:
-        """Plans a query and selects its cut, but runs nothing."""
+    async def prepare(self, run: Run, skips_shards: bool = False) -> Prepared:
+        """Plans a query and selects its cut, but runs nothing. See :meth:`with_plan`."""
 
         async def nothing_more(prepared: Prepared) -> Prepared:
             return prepared
 
-        return await self.with_plan(run, await self.authorize(run), nothing_more, runs=False)
+        return await self.with_plan(
+            run, await self.authorize(run), nothing_more, False, skips_shards
+        )
 
     async def answer(self, run: Run) -> Answered:
         """Runs a query."""
         try:
             allowed = await self.authorize(run)
-            run.answered = await self.with_plan(run, allowed, lambda one: self.run_plan(run, one))
+            step = partial(self.run_plan, run)
+            run.answered = await self.with_plan(run, allowed, step, skips_shards=True)
         except AlderError as error:
             if run.lent_by and error.reason in _VALUE_ERRORS:
                 await self.columns(run)  # If the error needs no rows, raise it in full.
@@ -164,7 +176,7 @@ class Queries:
 
         DuckDB derives them from empty tables, so no leaf sends rows.
         """
-        return (await self._dry_run(run))[1]
+        return (await self._dry_run(run, skips_shards=True))[1]
 
     async def bound(self, run: Run, version: Version) -> tuple[Version, pa.Schema]:
         """Checks a version of a view or saved query, and binds its names to the current fields.
@@ -218,11 +230,11 @@ class Queries:
             return []
         return [(column,) for column in columns.names]
 
-    async def _dry_run(self, run: Run) -> tuple[Prepared, pa.Schema]:
+    async def _dry_run(self, run: Run, skips_shards: bool = False) -> tuple[Prepared, pa.Schema]:
         request = query_pb2.ExecuteRequest()
         request.CopyFrom(run.request)
         request.plan_class = PlanClass.GATHER
-        prepared = await self.prepare(replace(run, request=request))
+        prepared = await self.prepare(replace(run, request=request), skips_shards)
         plan = prepared.plan
         inputs = [
             Input(read.table, read.columns, pa.table({n: pa.nulls(0) for n, _ in read.columns}))
@@ -343,6 +355,7 @@ class Queries:
 
     async def run_plan(self, run: Run, prepared: Prepared) -> Answered:
         """Runs a plan once. Call it in a step of :meth:`with_plan`, which retries it."""
+        check_plan(prepared, is_helper=run.prepared is None)
         try:
             answered = await self._plan_runner.run(run, prepared)
         except AlderError as error:
@@ -367,21 +380,49 @@ class Queries:
         allowed: Authorized,
         step: Callable[[Prepared], Awaitable[T]],
         runs: bool = True,
+        skips_shards: bool = False,
     ) -> T:
         """Prepares a query and calls ``step`` with the prepared query.
 
         After an error, repeats the preparation and the step if another attempt can help. ``runs``:
-        the step runs the plan.
+        the step runs the plan. ``skips_shards``: the step needs no shard that the plan excludes,
+        and reads the cut only after it has run the plan.
         """
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
-        statement = allowed.statement
+        statement, attempts = allowed.statement, itertools.count()
+        select, early = partial(self._cut_selector.select, run), self._early_plans
+        run.shape_id = statement.shape.id
 
         async def attempt(collections: Mapping[str, Collection]) -> T:
             allowed.check(collections.values())
-            at = await self._cut_selector.select(run, collections)
             run.sorted_numbers = frozenset() if runs and not run.incremental else None
+            await self.scatter.surveyor.refresh(collections.values())
+            plan, is_retry = (
+                partial(self._subqueries.plan_alone, run, statement),
+                next(attempts) > 0,
+            )
+            outline = (
+                await early.outline(run, collections, plan, is_retry) if skips_shards else None
+            )
+            if outline and runs and (at := early.assume_cut(run, collections, outline.needed)):
+                with _unless_outdated():
+                    return await run_at(at, outline.plan_for(at))
+            if outline and outline.needed != collections:
+                with _unless_outdated():
+                    return await run_at(narrowed(await select(outline.needed), collections))
+            return await run_at(await select(collections))
+
+        async def prepare_at(at: Cut) -> Prepared:
+            try:
+                return await self._subqueries.prepare(run, statement, at, runs)
+            except AlderError as error:
+                if at.assumed and not isinstance(error, LeafError):
+                    raise outdated(error.message) from error  # A newer schema may have a field.
+                raise
+
+        async def run_at(at: Cut, plan: Plan | None = None) -> T:
             while True:
-                run.prepared = await self._subqueries.prepare(run, statement, at, runs)
+                run.prepared, plan = Prepared(plan, at) if plan else await prepare_at(at), None
                 try:
                     return await step(run.prepared)
                 except AlderError as error:
@@ -401,3 +442,12 @@ class Queries:
         finally:
             if is_trial:
                 self.poison_statements.tried(run.sql, succeeded)
+
+
+@contextmanager
+def _unless_outdated() -> Iterator[None]:
+    try:
+        yield
+    except AlderError as error:
+        if not is_outdated(error):
+            raise

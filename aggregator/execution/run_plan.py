@@ -36,6 +36,7 @@ from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
+from aggregator.reads.shard_keys import may_skip_shards, slots_for, with_slots
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.model import Collection
 from alder.catalog.positions import vectors_of_text
@@ -158,7 +159,7 @@ class PlanRunner:
             if _reads_latest(run, read):
                 collection = at.collections[read.collection]
                 key = collection.collection_id
-                served[key] = served[key].with_scans(collection, at.states[key], answer)
+                served[key] = served[key].with_scans(collection, answer)
 
     async def _finished(
         self, run: Run, prepared: Prepared, answers: Sequence[Gathered]
@@ -203,13 +204,26 @@ class PlanRunner:
         request.hands_over_only_few = not _may_hand_over(prepared.plan)
         route, died = at.route(read.collection), run.coverage.died.add
         joined = None if colocated is None else at.route(colocated.collection)
+        if joined is None and may_skip_shards(collection):
+            schema = at.states[collection.collection_id].schema
+            collection = with_slots(collection, slots_for(read.fragment.terms, collection, schema))
+            route = route.only(collection)
+        assumed = at.assumed.get(collection.collection_id)
+        if assumed and not assumed.is_confirmed and read.fragment.HasField("estimate"):
+            assumed, request.latest = None, True
 
         async def call(groups: leaf_pb2.WantedGroups, leaves: Container[str] | None) -> Gathered:
             own = leaf_pb2.FragmentRequest()
             own.CopyFrom(request)
             own.groups.CopyFrom(groups)
             return await self._scatter.run(
-                route, own, left_s(run, self._settings.margin_s), budget, leaves, died
+                route,
+                own,
+                left_s(run, self._settings.margin_s),
+                budget,
+                leaves,
+                died,
+                assumed=assumed,
             )
 
         if read.distinct_column:
@@ -232,6 +246,7 @@ class PlanRunner:
             died=died,
             unfinished=unfinished and _accepts_rows(read, collection),
             joined=joined,
+            assumed=assumed,
         )
 
 

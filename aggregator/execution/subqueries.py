@@ -7,6 +7,7 @@ The spellings of strings that the planner needs are fetched here too.
 
 import time
 from collections.abc import Awaitable, Callable, Set
+from contextlib import suppress
 from dataclasses import replace
 
 from aggregator.execution.model import Answered, Cut, Prepared, Run, since_us
@@ -26,6 +27,10 @@ from alder_common.telemetry.metrics import Cache, count_lookup
 
 RunPlan = Callable[[Run, Prepared], Awaitable[Answered]]
 """A function that runs a prepared plan."""
+
+
+class _NeedsCut(Exception):
+    """A helper query can't run yet."""
 
 
 class Subqueries:
@@ -50,6 +55,14 @@ class Subqueries:
         while statement.open_pivot is not None:
             statement = await self._with_values(run, statement, statement.open_pivot, at)
         return Prepared(await self._plan(run, statement, at, runs), at)
+
+    async def plan_alone(self, run: Run, statement: ParsedStatement, at: Cut) -> Plan | None:
+        """Plans a statement without a cut; None if it needs helper queries. Raises AlderError."""
+        if statement.open_pivot is not None:
+            return None
+        with suppress(_NeedsCut):
+            return await self._plan(run, statement, at)
+        return None
 
     async def _with_values(
         self,
@@ -98,6 +111,8 @@ class Subqueries:
             elif plan.error is not None:
                 raise plan.error
             elif wanted := tuple(one for one in plan.statistics if one not in texts):
+                if not at.routes:
+                    raise _NeedsCut
                 texts = {**texts, **await self._statistics(run, wanted, at)}
             else:
                 raise AssertionError("the planner still lacks something that was fetched")
@@ -108,8 +123,9 @@ class Subqueries:
         for name, path in wanted:
             paths.setdefault(at.collections[name].collection_id, set()).add(path)
         begin, left_s = time.monotonic(), self._left_s(run)
+        routes = at.routes or {key: self._scatter.seen_route(at.by_id()[key]) for key in paths}
         answers = await gather(
-            [self._scatter.spellings_of(at.routes[key], list(paths[key]), left_s) for key in paths]
+            [self._scatter.spellings_of(routes[key], list(paths[key]), left_s) for key in paths]
         )
         run.scatter_us += since_us(begin)
         states = dict(at.states)

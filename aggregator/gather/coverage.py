@@ -141,7 +141,7 @@ class Coverage:
             if (left := tuple(leaf for leaf in one.leaves if (one.shard, leaf) not in failed))
         )
         covered, missing = replace(collection, shards=shards), self.of(collection)
-        share = share_of(covered)
+        share = share_of(covered) / share_of(collection)
         if share < self.policy.coverage_min:
             listed = "; ".join(
                 f"shard {one.shard} on {one.leaf}: {one.why}" for one in missing.values()

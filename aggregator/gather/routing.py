@@ -14,7 +14,7 @@ from dataclasses import dataclass, field, replace
 from operator import itemgetter
 from typing import Final
 
-from aggregator.gather.coverage import Coverage, leaf_of, name_for
+from aggregator.gather.coverage import Coverage, leaf_of, name_for, share_of
 from aggregator.reads.distribution import slots_of
 from alder.catalog.model import Collection, Shard, Snapshot
 from alder.catalog.positions import PositionVector
@@ -60,6 +60,10 @@ class Route:
             if one.shard in leaves
         )
         return replace(self, collection=replace(self.collection, shards=shards))
+
+    def only(self, collection: Collection) -> "Route":
+        """Returns a route that reads only some of the shards."""
+        return self if collection is self.collection else replace(self, collection=collection)
 
     def name(self, leaf: str, shard: int) -> str:
         """Returns the name by which a shard's requests to a leaf are grouped.
@@ -179,13 +183,19 @@ class Router:
 
     def _route(self, whole: Collection, route: Route, others: Iterable[Route]) -> Route:
         known, covered = self._known[whole.collection_id], route.collection
-        if known.shards is not whole.shards and known.shards != whole.shards:
-            known.homes = homes_of(whole.shards, known.homes)
-        known.shards = whole.shards
+        shards = whole.shards
+        if share_of(whole) < 1:  # The query skips shards, but homes are spread over all of them.
+            current = self._snapshot().collections.get(whole.name, whole)
+            is_same = (current.collection_id, current.epoch) == (whole.collection_id, whole.epoch)
+            shards = current.shards if is_same else shards
+        if known.shards is not shards and known.shards != shards:
+            known.homes = homes_of(shards, known.homes)
+        known.shards = shards
         replicas = {one.shard: one.leaves for one in covered.shards}
         best = {shard: self.healthiest(route, shard, leaves) for shard, leaves in replicas.items()}
         chosen = {
-            shard: self._least_busy(leaves, known.homes[shard]) for shard, leaves in best.items()
+            shard: self._least_busy(leaves, known.homes.get(shard, ""))
+            for shard, leaves in best.items()
         }
         for other in others:
             alike = _alike(covered.shards, best, other.collection)

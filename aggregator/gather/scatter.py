@@ -7,7 +7,7 @@ partial (invariant I5). The total bytes that a query gathers from all leaves are
 import time
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import chain
@@ -16,9 +16,11 @@ from typing import Final
 
 from aggregator.gather import decisions
 from aggregator.gather.answers import Answer, Gathered, gathered, leaf_answer
-from aggregator.gather.coverage import leaf_of
+from aggregator.gather.assumed_cut import AssumedCut
+from aggregator.gather.coverage import Coverage, leaf_of, share_of
 from aggregator.gather.hedging import Call, Hedger
-from aggregator.gather.leaf_calls import LeafCall, gather
+from aggregator.gather.last_seen import LastSeen
+from aggregator.gather.leaf_calls import HANGS_S, LeafCall, gather
 from aggregator.gather.routing import Route, Router
 from aggregator.gather.schemas import LeafSchema, Schemas, schema_in
 from aggregator.gather.served import Served
@@ -33,16 +35,20 @@ from aggregator.statement.assumptions import KnownSpellings
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import over_memory, unavailable
+from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import Take
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
+from alder_common.lru import LruCache
 from alder_common.sql.inner_strings import is_about_values, merged_for, structure_path
 from alder_common.sql.spellings import NONE
 
 LATE_SHARE: Final = 1 / 3
 """After this fraction of its timeout, a fragment request counts as late and can be hedged."""
+_BRIEF_US: Final = 20_000
+_SHAPES_MAX: Final = 1_024
 _SHARD: Final = attrgetter("shard")
 _ROWS_SCANNED: Final = attrgetter("rows_scanned")
 _SEVERITY: Final = {
@@ -104,6 +110,9 @@ class Scatter:
         self.schemas = Schemas()
         self.spellings = SpellingsMemory()
         self.served: defaultdict[int, Served] = defaultdict(Served)
+        self.last_seen: defaultdict[int, LastSeen] = defaultdict(LastSeen)
+        self.brief_shapes: LruCache[tuple[int, int], None] = LruCache(_SHAPES_MAX)
+        """The collection ids and shapes of statements whose last fragment was cheap to repeat."""
         self.circuits = Circuits()
         self.router = Router(snapshot, time.monotonic)
         self.surveyor = Surveyor(directory, self.router, self.circuits)
@@ -113,8 +122,9 @@ class Scatter:
         """Drops the cached state of all collections except the given ones."""
         for part in (self.schemas, self.spellings, self.router, self.surveyor):
             part.keep(collection_ids)
-        for key in self.served.keys() - collection_ids:
-            del self.served[key]
+        for by_id in (self.served, self.last_seen):
+            for key in by_id.keys() - collection_ids:
+                del by_id[key]
 
     async def state(
         self, route: Route, wanted: PositionVector, timeout_s: float, wait_s: float = 0.0
@@ -124,7 +134,7 @@ class Scatter:
         Also returns the route of the replicas that responded. Raises AlderError: UNAVAILABLE, or
         DEADLINE if ``wanted`` is not reached within ``wait_s``.
         """
-        collection = route.collection
+        collection, asked_s = route.collection, time.monotonic()
 
         async def ask(leaf: str, shards: list[int]) -> _Report:
             request = leaf_pb2.PositionsRequest(
@@ -148,7 +158,7 @@ class Scatter:
         decisions.check_answers(
             [entry.shard for entry in collection.shards], [entry.shard for entry in entries]
         )
-        positions = {entry.shard: PositionVector.from_proto(entry.positions) for entry in entries}
+        positions = _positions_in(entries)
         if not all(one.answer.reached for one in reported) and wanted.offsets:
             raise decisions.not_reached(collection.name, decisions.behind(wanted, positions))
         if route.replicas:
@@ -157,9 +167,12 @@ class Scatter:
             )
             route = replace(route, reported=positions)
         checked = all(one.answer.knows_spellings for one in reported)
+        parts = self._note(collection, reported, asked_s).schemas.parts
+        if route.missing:  # Otherwise the fields of skipped shards count too.
+            parts = tuple(one.schema for one in reported)
         return route, State(
             positions,
-            self.schemas.union(collection, [one.schema for one in reported]),
+            self.schemas.union(collection, parts),
             route.missing,
             sum(entry.rows_stored for entry in entries),
             {entry.shard: entry.opening for entry in entries},
@@ -169,6 +182,55 @@ class Scatter:
             all(entry.only_appended for entry in entries),
             sum(entry.quarantined for entry in entries),
         )
+
+    async def survey(self, collection: Collection) -> None:
+        """Asks all shards for their state. Those that don't respond soon are left out."""
+        [route] = self.router.routes([collection], Coverage()).values()
+
+        async def ask(leaf: str, shards: list[int]) -> _Report | None:
+            request = leaf_pb2.PositionsRequest(
+                collection=collection.name, collection_id=collection.collection_id, shards=shards
+            )
+            with suppress(AlderError):
+                return await self._positions(leaf, request, HANGS_S)
+            return None
+
+        asked_s = time.monotonic()
+        found = await gather([ask(*one) for one in route.collection.shards_by_leaf().items()])
+        reported = sorted(filter(None, found), key=attrgetter("leaf"))
+        heard = {entry.shard for one in reported for entry in one.answer.shards}
+        own = tuple(one for one in collection.shards if one.shard in heard)
+        seen = self._note(replace(collection, shards=own), reported, asked_s)
+        seen.surveyed_s = time.monotonic()
+        seen.silent = frozenset(map(_SHARD, collection.shards)) - heard
+
+    def seen_state(self, collection: Collection) -> State:
+        """The state of some shards as they last reported it, but without positions."""
+        key, shards = collection.collection_id, [*map(_SHARD, collection.shards)]
+        seen = self.last_seen[key]
+        return State(
+            {},
+            self.schemas.union(collection, seen.schemas.parts),
+            rows_stored=sum([seen.rows_stored.get(one, 0) for one in shards]),
+            spellings=self.spellings.of(key),
+            quarantined=sum(seen.quarantined.values()),
+        )
+
+    def seen_route(self, collection: Collection) -> Route:
+        """A route to the shards that have responded to the last survey."""
+        silent = self.last_seen[collection.collection_id].silent
+        own = tuple(one for one in collection.shards if one.shard not in silent)
+        [route] = self.router.routes([replace(collection, shards=own)], Coverage()).values()
+        return route
+
+    def _note(self, collection: Collection, reported: list[_Report], asked_s: float) -> LastSeen:
+        seen, is_whole = self.last_seen[collection.collection_id], share_of(collection) == 1
+        entries = [entry for one in reported for entry in one.answer.shards]
+        seen.note_reports([one.schema for one in reported], entries, is_whole)
+        seen.note_positions(_positions_in(entries), asked_s)
+        if is_whole:
+            seen.surveyed_s = asked_s
+        return seen
 
     async def spellings_of(
         self, route: Route, paths: Sequence[str], timeout_s: float
@@ -249,13 +311,14 @@ class Scatter:
         died: Callable[[str], None] | None = None,
         unfinished: bool = False,
         joined: Route | None = None,
+        assumed: AssumedCut | None = None,
     ) -> Gathered:
         """Runs a fragment on all shards. ``request.shards`` is set here, per leaf.
 
         ``leaves``: call only these leaves; None for all. ``died`` is called with each leaf whose
         connection breaks meanwhile. ``unfinished``: leaves in this process may return input rows
         instead of running the fragment. ``joined``: a second collection that each leaf joins from
-        its local shards.
+        its local shards. ``assumed``: it has the cut, which this call may have to close.
         """
         joined_shards = {} if joined is None else joined.collection.shards_by_leaf()
         routed = route.collection.shards_by_leaf()
@@ -270,10 +333,12 @@ class Scatter:
 
         async def send(first: str, leaf: str, shards: list[int]) -> Answer:
             own = request
-            if len(by_leaf) > 1 or route.replicas:
+            if len(by_leaf) > 1 or route.replicas or assumed:
                 own = leaf_pb2.FragmentRequest()
                 own.CopyFrom(request)
             own.shards.extend(shards)
+            if assumed is not None:
+                assumed.add_to(own)
             if joined is not None:
                 own.joined.shards.extend(joined_shards[first])
             hedge = leaf != first
@@ -315,17 +380,48 @@ class Scatter:
             return answers
 
         async def hedged(leaf: str, shards: list[int]) -> list[Answer]:
-            fits = partial(_can_replace, request, len(routed) == 1, joined, leaf)
+            def fits(others: list[str]) -> bool:
+                # A replica that lags would choose an old cut.
+                is_healthy = partial(self.router.is_healthy, route.collection.collection_id)
+                if assumed and assumed.is_open and not is_healthy(dict.fromkeys(others, shards)):
+                    return False
+                return _can_replace(request, len(routed) == 1, joined, leaf, others)
+
             call = Call(partial(send, leaf), kind, fits=fits, delay_s_max=timeout_s * LATE_SHARE)
             answers = await self._hedger.ask(route, leaf, shards, call)
             budget.take(sum(one.size_bytes for _, one in answers) - taken[leaf])
             return answers
 
-        found = await gather([ask(leaf, shards) for leaf, shards in by_leaf.items()])
-        result = gathered([*chain(*found)], request.fragment.sql)
+        async def ask_all(names: Sequence[str]) -> dict[str, list[Answer]]:
+            answers = await gather([ask(leaf, by_leaf[leaf]) for leaf in names])
+            return dict(zip(names, answers, strict=True))
+
+        found = await ask_all([*by_leaf])
+        if len(by_leaf) > 1 or assumed:
+            self._note_answers(request, [*chain(*found.values())], begin_s)
+        if assumed and not assumed.is_confirmed and (ahead := assumed.close(found)):
+            found |= await ask_all(ahead)
+        result = gathered([*chain(*found.values())], request.fragment.sql)
         decisions.check_answers(chain(*by_leaf.values()), map(_SHARD, result.scans))
         decisions.check_answers(chain(*joined_shards.values()), map(_SHARD, result.joined))
         return result
+
+    def _note_answers(
+        self,
+        request: leaf_pb2.FragmentRequest,
+        answers: Sequence[Answer],
+        asked_s: float,
+    ) -> None:
+        seen, shape = (
+            self.last_seen[request.collection_id],
+            (request.collection_id, request.shape_id),
+        )
+        scans = [scan for one, _ in answers for scan in one.trailer.shards]
+        seen.note_positions(_positions_in(scans), asked_s)
+        if all(one.elapsed_us < _BRIEF_US and one.size_bytes < SMALL_BYTES for _, one in answers):
+            self.brief_shapes.put(shape, None)
+        else:
+            self.brief_shapes.remove(shape)
 
     async def check_index(
         self, route: Route, seed: int, timeout_s: float
@@ -363,6 +459,18 @@ class Scatter:
         )
         checks.sort(key=lambda one: (one.shard, one.path, _SEVERITY.get(one.verdict, 0)))
         return list({(one.shard, one.path): one for one in checks}.values())
+
+
+def _positions_in(
+    entries: Sequence[leaf_pb2.ShardPositions] | Sequence[leaf_pb2.ShardScan],
+) -> dict[int, PositionVector]:
+    """By shard. Most shards have equal positions, which are converted once."""
+    found, message, vector = {}, None, PositionVector()
+    for one in entries:
+        if one.positions != message:
+            message, vector = one.positions, PositionVector.from_proto(one.positions)
+        found[one.shard] = vector
+    return found
 
 
 def _is_unchecked(request: leaf_pb2.FragmentRequest, trailer: leaf_pb2.FragmentTrailer) -> bool:

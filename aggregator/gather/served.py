@@ -3,10 +3,12 @@
 This makes reads monotonic (invariant I8). Positions are kept per slot range and not per shard,
 because slots stay the same when shards are moved, split or merged.
 
-A replica can lose data only when it is reopened: after a crash that lost its latest writes, or from
-an older copy of its disk. So positions are compared only after a reopen, or when a different
-replica is read. The leaf itself remembers what a replica served to other aggregators
+A replica can be behind them after a crash that lost its latest writes, or because another replica
+was read before. The leaf itself remembers what a replica served to other aggregators
 (:mod:`leaf.shard.completeness`), unless a crash erased that information.
+
+A query for one key may read its shard further than the other shards have got. A later query over
+several shards reads them at one cut, so all of them must first get that far.
 """
 
 from collections.abc import Mapping
@@ -15,7 +17,7 @@ from functools import reduce
 from typing import Final
 
 from aggregator.gather.answers import Gathered
-from aggregator.gather.coverage import LeafError, leaf_of
+from aggregator.gather.coverage import LeafError, leaf_of, share_of
 from aggregator.reads.plan import State
 from alder.catalog.model import Collection, Shard
 from alder.catalog.positions import PositionVector
@@ -24,85 +26,84 @@ from alder_common.catalog.slots import SLOTS
 
 Slots = tuple[int, int]
 _ALL: Final = (0, SLOTS)
+_BEGINNING: Final = PositionVector()
 
 
 @dataclass(frozen=True, slots=True)
 class Served:
     """The positions at which results of one collection were already served.
 
-    ``cuts``: the highest served positions, by slot range. ``reached_by``: for each shard, a replica
-    that is known to have reached these positions. The replica is identified by its leaf and by a
-    number that changes each time the replica is opened. The ``collection`` argument of the methods
-    must come from a Route, so that it contains only the chosen replica of each shard.
+    ``cuts``: the highest served positions, by slot range. ``front``: the highest cut of any
+    complete result. The ``collection`` argument of the methods has only the shards that are read.
     """
 
     cuts: Mapping[Slots, PositionVector] = field(default_factory=dict)
-    reached_by: Mapping[int, tuple[str, int]] = field(default_factory=dict)
+    front: PositionVector = _BEGINNING
 
-    def with_cut(self, collection: Collection, state: State, cut: PositionVector) -> "Served":
+    def with_cut(
+        self, collection: Collection, cut: PositionVector, is_complete: bool = True
+    ) -> "Served":
         """Returns an updated copy after a query has read these shards at ``cut``."""
-        if state.missing:
-            return self._with(collection, state, {_slots(one): cut for one in collection.shards})
-        return self._with(collection, state, {_ALL: cut})
+        slots = [_ALL] if share_of(collection) == 1 else map(_slots, collection.shards)
+        front = _highest(self.front, cut) if is_complete else self.front
+        return Served(self._with(dict.fromkeys(slots, cut)), front)
 
-    def with_scans(self, collection: Collection, state: State, answer: Gathered) -> "Served":
-        """Returns a copy of this object that includes the positions which a query has just read."""
-        read = {scan.shard: PositionVector.from_proto(scan.positions) for scan in answer.scans}
-        cuts = {_slots(one): read[one.shard] for one in collection.shards}
-        served = self._with(collection, state, cuts)
-        # A hedged request may have read further than the route's replicas have reached.
-        return Served(served.cuts) if any(one.overtaken_by for one in answer.leaves) else served
+    def with_scans(self, collection: Collection, answer: Gathered) -> "Served":
+        """Returns an updated copy after a query has read the newest rows of each shard."""
+        slots = {one.shard: _slots(one) for one in collection.shards}
+        read = {slots[one.shard]: PositionVector.from_proto(one.positions) for one in answer.scans}
+        return Served(self._with(read), self.front)
 
-    def behind(self, collection: Collection, state: State) -> dict[int, PositionVector]:
-        """Finds the shards whose chosen replica is behind a result that was already served.
+    def owed(self, collection: Collection, at_one_cut: bool = True) -> dict[int, PositionVector]:
+        """The positions that each shard must reach.
 
-        Returns the positions that each of these shards must reach.
+        ``at_one_cut`` is false if the query reads each shard's newest rows, or an earlier cut.
         """
-        behind = {}
+        least = self.front if at_one_cut and len(collection.shards) > 1 else _BEGINNING
+        beyond = [(*slots, cut) for slots, cut in self.cuts.items() if not least.reaches(cut)]
+        owed = {}
         for one in collection.shards:
-            if self.reached_by.get(one.shard) != _replica(one, state):
-                cuts = (
-                    cut
-                    for (begin, end), cut in self.cuts.items()
-                    if begin < one.slot_end and one.slot_begin < end
-                )
-                wanted = reduce(PositionVector.merged, cuts, PositionVector())
-                if not state.positions[one.shard].reaches(wanted):
-                    behind[one.shard] = wanted
-        return behind
+            own = (
+                cut for begin, end, cut in beyond if begin < one.slot_end and one.slot_begin < end
+            )
+            owed[one.shard] = reduce(_highest, own, least)
+        if removed := collection.removed_sources:
+            return {shard: one.without(removed) for shard, one in owed.items()}
+        return owed
 
-    def check(self, collection: Collection, state: State) -> None:
+    def behind(
+        self, collection: Collection, state: State, at_one_cut: bool = True
+    ) -> dict[int, PositionVector]:
+        """The shards whose chosen replica is behind an earlier result, with what they owe."""
+        owed = self.owed(collection, at_one_cut).items()
+        return {shard: cut for shard, cut in owed if not state.positions[shard].reaches(cut)}
+
+    def check(self, collection: Collection, state: State, at_one_cut: bool = True) -> None:
         """Raises LeafError(UNAVAILABLE) if a replica is incomplete or behind an earlier result."""
-        why = dict(state.incomplete)
-        for shard, cut in self.behind(collection, state).items():
+        why, has_lost = dict(state.incomplete), self.behind(collection, state, False)
+        for shard, cut in (self.behind(collection, state, at_one_cut) | has_lost).items():
             here = state.positions[shard]
             key, offset = next(one for one in cut.offsets.items() if here[one[0]] < one[1])
-            why.setdefault(
-                shard,
-                f"is at offset {here[key]} of {key[0]}/{key[1]}, but had served results up to "
-                f"{offset}; it is being refilled. Check `alder status` if it does not advance. If "
-                "the source itself was rolled back to an older copy, restart the aggregators to "
-                "continue with its current data",
+            reason = (
+                f"had served results up to {offset}; it is being refilled. Check `alder status` if "
+                "it does not advance. If the source itself was rolled back to an older copy, "
+                "restart the aggregators to continue with its current data"
+                if shard in has_lost
+                else f"other shards have served results up to {offset}; see `alder status` for why "
+                "it lags, or run SET consistency = 'latest' to read each shard as far as it is"
             )
+            why.setdefault(shard, f"is at offset {here[key]} of {key[0]}/{key[1]}, but {reason}")
         for one in collection.shards:
             if one.shard in why:
                 raise unavailable(collection, one, why[one.shard])
 
-    def _with(
-        self, collection: Collection, state: State, read: Mapping[Slots, PositionVector]
-    ) -> "Served":
-        cuts = dict(read)
-        for slots, old in self.cuts.items():
-            new = read.get(slots) or read.get(_ALL)
-            if new is None or not new.reaches(old):
-                cuts[slots] = old.merged(read.get(slots, old))
-        # Another query may have read further meanwhile, on other replicas.
-        behind = self.behind(collection, state)
-        reached_by = {key: self.reached_by[key] for key in state.missing if key in self.reached_by}
-        for one in collection.shards:
-            if one.shard not in behind:
-                reached_by[one.shard] = _replica(one, state)
-        return Served(cuts, reached_by)
+    def _with(self, read: Mapping[Slots, PositionVector]) -> dict[Slots, PositionVector]:
+        cuts, whole = dict(self.cuts), read.get(_ALL)
+        if whole is not None:
+            cuts = {slots: old for slots, old in cuts.items() if not whole.reaches(old)}
+        for slots, new in read.items():
+            cuts[slots] = _highest(cuts.get(slots, new), new)
+        return cuts
 
 
 def unavailable(collection: Collection, shard: Shard, why: str) -> LeafError:
@@ -115,5 +116,5 @@ def _slots(shard: Shard) -> Slots:
     return shard.slot_begin, shard.slot_end
 
 
-def _replica(shard: Shard, state: State) -> tuple[str, int]:
-    return leaf_of(shard.leaf), state.openings.get(shard.shard, 0)
+def _highest(old: PositionVector, new: PositionVector) -> PositionVector:
+    return new if new.reaches(old) else old.merged(new)

@@ -152,7 +152,7 @@ class PositionsRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ..., beyond: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class ShardPositions(_message.Message):
-    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended", "quarantined")
+    __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended", "quarantined", "schema_fingerprint")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_STORED_FIELD_NUMBER: _ClassVar[int]
@@ -162,6 +162,7 @@ class ShardPositions(_message.Message):
     REWRITES_FIELD_NUMBER: _ClassVar[int]
     ONLY_APPENDED_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
+    SCHEMA_FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_stored: int
@@ -171,7 +172,8 @@ class ShardPositions(_message.Message):
     rewrites: int
     only_appended: bool
     quarantined: int
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ..., rewrites: _Optional[int] = ..., only_appended: _Optional[bool] = ..., quarantined: _Optional[int] = ...) -> None: ...
+    schema_fingerprint: int
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_stored: _Optional[int] = ..., leader_epochs: _Optional[_Iterable[_Union[LeaderEpoch, _Mapping]]] = ..., opening: _Optional[int] = ..., incomplete: _Optional[str] = ..., rewrites: _Optional[int] = ..., only_appended: _Optional[bool] = ..., quarantined: _Optional[int] = ..., schema_fingerprint: _Optional[int] = ...) -> None: ...
 
 class LeaderEpoch(_message.Message):
     __slots__ = ("source", "partition", "leader_epoch")
@@ -461,8 +463,16 @@ class LocalStep(_message.Message):
     bytes_min: int
     def __init__(self, sql: _Optional[str] = ..., columns: _Optional[_Iterable[_Union[InputColumn, _Mapping]]] = ..., key: _Optional[str] = ..., time_zone: _Optional[str] = ..., bytes_min: _Optional[int] = ...) -> None: ...
 
+class AssumedState(_message.Message):
+    __slots__ = ("schemas", "reads_newest")
+    SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    READS_NEWEST_FIELD_NUMBER: _ClassVar[int]
+    schemas: _containers.RepeatedScalarFieldContainer[int]
+    reads_newest: bool
+    def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
+
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained", "shape_id", "hands_over_only_few")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained", "shape_id", "hands_over_only_few", "assumed")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -485,6 +495,7 @@ class FragmentRequest(_message.Message):
     EXPLAINED_FIELD_NUMBER: _ClassVar[int]
     SHAPE_ID_FIELD_NUMBER: _ClassVar[int]
     HANDS_OVER_ONLY_FEW_FIELD_NUMBER: _ClassVar[int]
+    ASSUMED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -507,7 +518,8 @@ class FragmentRequest(_message.Message):
     explained: Fragment
     shape_id: int
     hands_over_only_few: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ...) -> None: ...
+    assumed: AssumedState
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ...) -> None: ...
 
 class ShardScan(_message.Message):
     __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments", "storage_requests", "storage_bytes", "storage_hits")
@@ -554,7 +566,7 @@ class ShardScan(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
-    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members")
+    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members", "knows_assumed")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     ELAPSED_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
@@ -566,6 +578,7 @@ class FragmentTrailer(_message.Message):
     KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
     KNOWS_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    KNOWS_ASSUMED_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardScan]
     elapsed_us: int
     groups_left_out: bool
@@ -577,7 +590,8 @@ class FragmentTrailer(_message.Message):
     knows_spellings: bool
     time_zone: str
     knows_members: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., time_zone: _Optional[str] = ..., knows_members: _Optional[bool] = ...) -> None: ...
+    knows_assumed: bool
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., time_zone: _Optional[str] = ..., knows_members: _Optional[bool] = ..., knows_assumed: _Optional[bool] = ...) -> None: ...
 
 class FragmentResponse(_message.Message):
     __slots__ = ("arrow", "trailer", "step_arrow")

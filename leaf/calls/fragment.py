@@ -1,8 +1,8 @@
 """Handles the requests that queries send to a leaf: position requests and fragment requests.
 
-A fragment reads exactly the shards and the cut that its request specifies (invariants I4, I6). The
-request may come from any epoch, because the slots of a shard never change. The shards stay open
-until the response is built.
+A fragment reads exactly the shards and the cut that its request specifies (invariants I4, I6), or
+the newest cut if the request says so. The request may come from any epoch, because the slots of a
+shard never change. The shards stay open until the response is built.
 
 If a shard is missing or is being rebuilt, the request fails, because a result without that shard's
 rows would be wrong (I5). A shard that turns out to be damaged is reported for repair.
@@ -23,6 +23,7 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import level_of
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
+from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
 from alder_common.fragments.physical_plan import FragmentMode
 from alder_common.logs.queries import QUERY_ID
@@ -30,6 +31,7 @@ from alder_common.tasks.lanes import Workers
 from alder_common.tasks.watchdog import WATCHDOG, Owner
 from alder_common.telemetry.latency import LATENCIES, Timed
 from alder_common.traces import server_span
+from leaf.calls import assumed
 from leaf.calls.activity import Activity
 from leaf.calls.brief_runs import BriefRuns
 from leaf.calls.input_builds import InputBuilds
@@ -221,6 +223,8 @@ class FragmentCalls:
         started_s: float,
     ) -> T:
         self.readiness.check_open()
+        if request.HasField("assumed"):
+            await self._wait_briefly(request)
         has_except = request.HasField("except_at")
         except_at = PositionVector.from_proto(request.except_at) if has_except else None
         parts = [await self._wait_for_collection(request, except_at, timeout_s)]
@@ -238,6 +242,12 @@ class FragmentCalls:
             )
         except AlderError as error:
             raise self.on_error(error, keys) from error
+
+    async def _wait_briefly(self, request: leaf_pb2.FragmentRequest) -> None:
+        keys = [(request.collection_id, number) for number in request.shards]
+        reached = partial(self.readiness.have_reached, keys, PositionVector.from_proto(request.at))
+        if not await self.readiness.wait_for(reached, assumed.WAIT_S_MAX):
+            raise outdated(f"{request.collection} has not reached the requested positions")
 
     async def _wait_for_collection(
         self,
@@ -280,6 +290,9 @@ class FragmentCalls:
         own, fragment = parts[0], request.fragment
         stored = {key[1]: one for key in own.keys if (one := shards[key].partial_store)}
         views = own.views(shards)
+        cut = own.cut
+        if request.HasField("assumed"):
+            request, cut = assumed.resolve(request, [*views.values()])
         self.activity.note(request)
         cached = CachedResult(self.tools.partials, request, views.values())
         known = cached.get() or (self._tables.get(request, views.values()) if unfinished else None)
@@ -304,7 +317,7 @@ class FragmentCalls:
                 result = run_fragment(
                     views,
                     fragment,
-                    own.cut,
+                    cut,
                     own.collection.keyed,
                     self.tools.limited_to(request.memory_bytes_max),
                     cancellation,

@@ -20,6 +20,7 @@ from collections.abc import (
 from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import cache, partial
+from types import SimpleNamespace
 from typing import TypeVar
 
 import duckdb
@@ -45,8 +46,10 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, log_pb2, quarantine_pb2, query_pb2
 from alder_common.catalog import members
 from alder_common.catalog.schema import FirstSeen, Schema
-from alder_common.catalog.slots import SLOTS, slot_of_key, split_evenly
+from alder_common.catalog.sharding import Sharding
+from alder_common.catalog.slots import SLOTS, split_evenly
 from alder_common.cluster.membership import CatalogFollower
+from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.derived_columns import Derivation, derived_column
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take, joined
 from alder_common.interfaces.tiers import LeafClient, TailerClient
@@ -64,6 +67,7 @@ from alder_common.sql.text_times import ANY, Spellings, merged, spellings_of
 from controller.changes import CatalogState, Change
 from controller.collections import definitions
 from controller.settings import ControllerSettings
+from leaf.calls.assumed import fingerprint_of, resolve
 from leaf.engine.input_tables import engine_inputs, filtered_sql
 from leaf.snapshot.spellings import check_assumptions, other_values
 
@@ -178,10 +182,15 @@ class LeafModel(Streaming):
         self.silent_shards: frozenset[int] = frozenset()
         self.damaged_shards: frozenset[int] = frozenset()
         self.breaks_off = False
-        self.knows_spellings = self.knows_members = True
+        self.knows_spellings = self.knows_members = self.checks_assumed = True
+        self.positions_asked = 0
         self.spellings_asked: list[list[str]] = []
         self._flattened: dict[int, dict[tuple[str, str], object]] = {}
         self._schemas: dict[object, tuple[Schema, list[tuple[int, Document]]]] = {}
+
+    @property
+    def knows_assumed(self) -> bool:
+        return self.knows_spellings and self.knows_members and self.checks_assumed
 
     def schema(self, numbers: Iterable[int] | None = None) -> Schema:
         """The schema of the rows in these shards, or in all shards of this leaf."""
@@ -248,6 +257,7 @@ class LeafModel(Streaming):
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
         """Returns the current positions immediately, without waiting for ``min_positions``."""
+        self.positions_asked += not request.spellings_of
         wanted = PositionVector.from_proto(request.min_positions)
         vectors = {n: self._vector(self.shards[n]) for n in request.shards}
         schema = self.schema(request.shards)
@@ -263,7 +273,12 @@ class LeafModel(Streaming):
             ],
             shards=[
                 leaf_pb2.ShardPositions(
-                    shard=n, positions=vector.to_proto(), rows_stored=len(self.shards[n].rows)
+                    shard=n,
+                    positions=vector.to_proto(),
+                    rows_stored=len(self.shards[n].rows),
+                    schema_fingerprint=fingerprint_of(self.schema([n]))
+                    if self.knows_assumed
+                    else 0,
                 )
                 for n, vector in vectors.items()
             ],
@@ -284,6 +299,14 @@ class LeafModel(Streaming):
         if self.knows_spellings and self.knows_members:
             check_assumptions(request.fragment.columns, partial(self.spellings, request.shards))
         cut = PositionVector.from_proto(request.at)
+        if request.HasField("assumed") and self.knows_assumed:
+            views = [
+                SimpleNamespace(schema=self.schema([n]), positions=self._vector(self.shards[n]))
+                for n in request.shards
+            ]
+            if not all(one.positions.reaches(cut) for one in views):
+                raise outdated("behind")
+            request, cut = resolve(request, views)
         rows = [
             row
             for number in request.shards
@@ -295,6 +318,7 @@ class LeafModel(Streaming):
         if request.fragment.aggregation.HasField("top") and not request.groups.all:
             table, left_out = first_groups(request, table)
         trailer = leaf_pb2.FragmentTrailer(
+            knows_assumed=self.knows_assumed,
             knows_spellings=self.knows_spellings,
             knows_members=self.knows_spellings and self.knows_members,
         )
@@ -615,6 +639,13 @@ class LogModel:
         return log_pb2.ReadResponse(offset=request.offset, records=to_bytes(table), end_offset=end)
 
 
+def _slot_of(document: Document, sharding: Sharding) -> int | None:
+    if (value := document.get(sharding.path)) is None:
+        return None
+    is_bare = isinstance(value, str) and not sharding.hashes_json
+    return sharding.slot_of_text(value if is_bare else json.dumps(value))
+
+
 class Cluster:
     """Collections spread over shards and leaves, and an aggregator over them."""
 
@@ -625,6 +656,7 @@ class Cluster:
         settings: AggregatorSettings | None = None,
         shard_by: Mapping[str, str] | None = None,
         leaves: int = 2,
+        rules: int = 0,
     ) -> None:
         """``shard_by``: top-level fields by whose values the rows of collections are sharded."""
         self._runner = asyncio.Runner()
@@ -635,10 +667,8 @@ class Cluster:
         for index, (name, documents) in enumerate(collections.items()):
             models = [ShardModel(number) for number in range(shards)]
             for offset, document in enumerate(documents):
-                value = document.get((shard_by or {}).get(name, ""))
-                place = offset * 7 % shards
-                if value is not None:
-                    place = slot_of_key(json.dumps(value).encode()) * shards // SLOTS
+                slot = _slot_of(document, Sharding("", (shard_by or {}).get(name, ""), rules))
+                place = offset * 7 % shards if slot is None else slot * shards // SLOTS
                 models[place].rows.append((offset, document))
                 ends[name] = offset + 1
             for model in models:
@@ -652,6 +682,7 @@ class Cluster:
                 name,
                 index + 1,
                 shard_by_path=(shard_by or {}).get(name, ""),
+                rules=rules,
                 sources=(Source(LOG_SOURCE, "log", "t", (SourcePartition(0),)),),
                 shards=tuple(
                     Shard(number, begin, end, placed[number])
@@ -705,9 +736,12 @@ class Cluster:
         leaves = [leaf for leaf in self.leaves.values() if leaf.collection == collection]
         shards = [shard for leaf in leaves for shard in leaf.shards.values()]
         offset = shards[0].next_offset
-        shards[0].rows.append((1 << 30 if only_schema else offset, document))
-        self._appended.append((leaves[0], shards[0], document))
-        leaves[0].changes += 1000
+        slot = _slot_of(document, Sharding.of(self.follower.snapshot.collections[collection]))
+        number = shards[0].number if slot is None else slot * len(shards) // SLOTS
+        leaf = next(one for one in leaves if number in one.shards)
+        leaf.shards[number].rows.append((1 << 30 if only_schema else offset, document))
+        self._appended.append((leaf, leaf.shards[number], document))
+        leaf.changes += 1000
         for shard in shards:
             shard.next_offset = offset + 1
 

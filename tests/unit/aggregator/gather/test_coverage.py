@@ -235,11 +235,14 @@ def hold_back(cluster: Cluster, leaf: str, shard: int, next_offset: int) -> None
     model.rows = [row for row in model.rows if row[0] < next_offset]
 
 
-def test_a_shard_that_lags_fails_the_query_or_is_left_out(cluster: Cluster) -> None:
-    sql = "select count(*) c, max(n) m from ev"
-    table, trailer = cluster.ask(sql, policy=stale(0.0))
+def test_shards_at_the_end_of_the_log_have_no_lag(cluster: Cluster) -> None:
+    table, trailer = cluster.ask("select count(*) c, max(n) m from ev", policy=stale(0.0))
     assert table.to_pylist() == [{"c": 60, "m": 59}]
     assert trailer.collections[0].lag_us == 0
+
+
+def test_a_shard_that_lags_fails_the_query_or_is_left_out(cluster: Cluster) -> None:
+    sql = "select count(*) c, max(n) m from ev"
     hold_back(cluster, "ev-leaf-0", 2, 50)
     hold_back(cluster, "ev-leaf-1", 1, 58)
     table, trailer = cluster.ask(sql, policy=stale(10.0))
