@@ -41,7 +41,7 @@ from leaf.calls.quarantine import QuarantineCalls
 from leaf.calls.readiness import Readiness
 from leaf.calls.record_search import find_records
 from leaf.calls.replicas import ReplicaCalls
-from leaf.calls.responses import describe_caches, describe_shard, fragment_responses
+from leaf.calls.responses import describe_caches, describe_shard, each_response, fragment_responses
 from leaf.calls.samples import cache_samples, shard_samples, storage_samples
 from leaf.calls.uploads import Uploads
 from leaf.node.copying.build import BuildTools
@@ -381,7 +381,7 @@ class Leaf:
         :func:`leaf.query.executor.run_fragment`.
         """
         responses = await self._fragments.run(request, timeout_s, False, fragment_responses)
-        for response in responses:
+        async for response in each_response(responses):
             yield response
 
     async def answer(

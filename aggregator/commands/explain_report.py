@@ -17,7 +17,7 @@ from aggregator.functions.allowed import MATCH
 from aggregator.gather.answers import Gathered, LeafAnswer
 from aggregator.gather.coverage import Missing, share_of
 from aggregator.reads import pushdown
-from aggregator.reads.plan import Plan, Read
+from aggregator.reads.plan import LocalStep, Plan, Read
 from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.model import Collection
@@ -111,8 +111,14 @@ def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list
     names = _Names(prepared.plan)
     _add_joins(root, prepared.plan, names)
     for read in prepared.plan.reads:
-        _add_read(root, read, prepared.at.collections[read.collection], names, steps[read.table])
-    root.add(f"finish: {names.finish_sql()}")
+        collection = prepared.at.collections[read.collection]
+        branch = _add_read(root, read, collection, names, steps[read.table])
+        _add_local_step(branch, prepared.plan, read)
+    if prepared.plan.local is None:
+        root.add(f"finish: {names.finish_sql()}")
+    else:
+        root.add(f"finish: {names.local_finish_sql()}")
+        root.add(f"finish, if all leaves have few rows: {names.finish_sql()}")
     return root.lines()
 
 
@@ -126,6 +132,7 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
         f"finish {_ms(run.finish_us)}); {_count(answered.result.num_rows, 'row')} in the result"
     )
     names = _Names(prepared.plan)
+    has_stepped = any(one.stepped is not None for one in answered.answers)
     if answered.notes:
         joins = root.add("joins:")
         for line in answered.notes:
@@ -133,6 +140,8 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
     for read, answer in zip(prepared.plan.reads, answered.answers, strict=True):
         collection = prepared.at.collections[read.collection]
         branch = _add_read(root, read, collection, names)
+        if has_stepped:
+            _add_local_step(branch, prepared.plan, read)
         key = collection.collection_id
         _add_cut(branch, prepared.at.positions[read.collection], answer, ends.get(key, {}))
         for line in answer.notes:
@@ -143,7 +152,7 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
             branch.add(f"sent to the leaves: {_count(answer.input_bytes, 'byte')}")
         _add_missing(branch, collection, prepared.at.missing.get(key, {}))
         _add_leaves(branch, answer)
-    root.add(f"finish: {names.finish_sql()}")
+    root.add(f"finish: {names.local_finish_sql() if has_stepped else names.finish_sql()}")
     return root.lines()
 
 
@@ -202,6 +211,14 @@ def _add_read(
         branch.add(f"operator {step.operator}: {step.reason}")
     branch.add(f"fragment: {sql}")
     return branch
+
+
+def _add_local_step(branch: Branch, plan: Plan, read: Read) -> None:
+    for step in plan.local.steps if plan.local else ():
+        if step.table == read.table:
+            line = branch.add(f"local step, on the leaves: {_Names(plan).step_sql(step)}")
+            if step.message.key:
+                line.add("rows without a shard key are sent, and the step runs over them here")
 
 
 def _columns(bindings: Iterable[leaf_pb2.ColumnBinding]) -> Iterator[str]:
@@ -311,6 +328,7 @@ class _Names:
 
     def __init__(self, plan: Plan) -> None:
         self._plan = plan
+        self._user_names = plan.local.user_names if plan.local else plan.user_names
         self._labels = _labels(plan)
         partials = {read.table for read in plan.reads if read.read_class is PlanClass.PARTIALS}
         self._tables = {
@@ -330,10 +348,21 @@ class _Names:
         """The SQL that the aggregator runs over the tables that leaves return."""
         return self._print_sql(self._plan.shown_sql or self._plan.sql, {})[0]
 
+    def step_sql(self, step: LocalStep) -> str:
+        """The SQL that leaves run over the result of a fragment."""
+        return self._print_sql(step.shown_sql, {})[0]
+
+    def local_finish_sql(self) -> str:
+        """Like :meth:`finish_sql`, over the results of local steps."""
+        local = self._plan.local
+        assert local is not None
+        tables = {one.table: f"{self._labels[one.table]}_step" for one in local.steps}
+        return self._print_sql(local.shown_sql or local.sql, tables)[0]
+
     def _print_sql(self, sql: str, more: Mapping[str, str]) -> tuple[str, list[str]]:
         try:
             node = parse_statement(sql).node
-            aliases = _aliases(node, self._tables)
+            aliases = _aliases(node, {**self._tables, **more})
             renamed = tree.replace_all(
                 node,
                 Node,
@@ -367,12 +396,12 @@ class _Names:
 
     def _name(self, name: str, tables: Mapping[str, str]) -> str:
         return tables.get(name) or ".".join(
-            paths.split(self._plan.user_names.get(name) or paths.escape(_plain(name)))
+            paths.split(self._user_names.get(name) or paths.escape(_plain(name)))
         )
 
     def _column(self, names: Sequence[str], tables: Mapping[str, str]) -> list[str]:
         *qualifier, name = names
-        path = self._plan.user_names.get(name)
+        path = self._user_names.get(name)
         parts = [_plain(name)] if path is None else _parts(path)
         return [*(self._name(part, tables) for part in qualifier), *parts]
 

@@ -22,7 +22,6 @@ import pyarrow as pa
 
 from aggregator.engine.conversions import converted, result_type
 from aggregator.engine.copies import Copies
-from aggregator.engine.results import collected
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
 from alder.common_errors import unsupported
@@ -35,11 +34,12 @@ from alder_common.engine.prepared_connection import (
     PreparedSql,
 )
 from alder_common.engine.row_streams import RowStream, StreamSource, engine_error
+from alder_common.engine.spill_files import TableStream, collect, is_in_file
 from alder_common.fragments.fragment_answer import FixedRows
 from alder_common.sql import integer_ranges
 from alder_common.sql.engine_errors import plain_sentence, query_error
 
-BATCH_ROWS: Final = 1 << 16
+BATCH_ROWS: Final = 1 << 14
 """The number of rows that are fetched from DuckDB at once."""
 _COPIES_SHARE: Final = 4
 """Cached copies of rows may use a query's memory limit divided by this number.
@@ -56,12 +56,13 @@ class EngineSettings:
     """The DuckDB limits for one query, in bytes, and its number of threads.
 
     ``spill_bytes_max``: the most data that may spill to disk. ``result_memory_bytes_max``: a larger
-    result is kept in a file.
+    result is kept in a file. ``result_bytes_max`` limits that file, and also the files of the rows
+    that a query gathers.
     """
 
     memory_bytes_max: int = 1 << 30
     spill_bytes_max: int = 8 << 30
-    result_bytes_max: int = 4 << 30
+    result_bytes_max: int = 256 << 30
     result_memory_bytes_max: int = 64 << 20
     threads: int = 2
 
@@ -127,8 +128,16 @@ class Session:
 
     def attach(self, name: str, rows: pa.Table, ranges: bool) -> str:
         """Returns a FROM clause for some rows, optionally with the ranges of their integers."""
+        if is_in_file(rows):
+            return self.attach_stream(name, TableStream(rows))
         self.prepared.attach(name, rows)
         return integer_ranges.with_ranges(quote(name), rows) if ranges else quote(name)
+
+    def attach_stream(self, name: str, stream: RowStream) -> str:
+        """Returns a FROM clause for rows that are read while the statement runs."""
+        self.sources.append(StreamSource(stream))
+        self.prepared.attach(name, self.sources[-1])
+        return quote(name)
 
     def interrupt(self) -> None:
         """Interrupts the running statement. Any thread may call it."""
@@ -279,7 +288,7 @@ def _prepared_result(
 def _collected(engine: Engine, reader: pa.RecordBatchReader) -> pa.Table:
     settings = engine.settings
     in_memory, in_all = settings.result_memory_bytes_max, settings.result_bytes_max
-    return collected(reader.schema, reader, in_memory, in_all, engine.directory)
+    return collect(reader.schema, reader, in_memory, in_all, engine.directory)
 
 
 def _with_types(table: pa.Table, columns: Sequence[tuple[str, str]]) -> pa.Table:
@@ -336,19 +345,21 @@ def _query(session: Session, entry: Input, ranges: bool) -> str:
 
 def selected(columns: Sequence[tuple[str, str]], source: str) -> str:
     """Builds a SELECT that casts each named column to its SQL type; "" means no cast."""
-    items = [
+    return f"SELECT {select_list(columns)} FROM {source}"
+
+
+def select_list(columns: Sequence[tuple[str, str]]) -> str:
+    """The select list of :func:`selected`."""
+    return ", ".join(
         f"CAST({quote(name)} AS {sql_type}) AS {quote(name)}" if sql_type else quote(name)
         for name, sql_type in columns
-    ]
-    return f"SELECT {', '.join(items)} FROM {source}"
+    )
 
 
 def _source(session: Session, pending: Pending, name: str, ranges: bool) -> str:
     """Builds the FROM clause for a fragment's rows, using cached copies where they exist."""
     if pending.stream is not None:
-        session.sources.append(StreamSource(pending.stream))
-        session.prepared.attach(name, session.sources[-1])
-        return quote(name)
+        return session.attach_stream(name, pending.stream)
     rows, copied = pending.rows, list[str]()
     rest = [rows.slice(sum(fixed.rows for fixed in pending.fixed))]
     for fixed in pending.fixed:

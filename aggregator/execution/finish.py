@@ -17,6 +17,7 @@ from aggregator.reads.pushdown import ROWS
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.engine.prepared_connection import PreparedSql
+from alder_common.engine.spill_files import is_in_file
 from alder_common.tasks.lanes import Workers, watched
 
 _GROUPS_FINISHED: Final = frozenset(
@@ -118,6 +119,8 @@ def finished_directly(
         return None
     # A leaf of another release need not sort its rows.
     is_sorted = shares_memory and _is_sorted(plan.direct[0], plan.reads[0], answers[0])
+    if is_in_file(answers[0].rows) and (plan.direct[0].orders or plan.direct[0].constants):
+        return None  # Arrow would compute whole columns in memory.
     return finish_result(*plan.direct, answers[0].rows, is_sorted)
 
 

@@ -14,9 +14,9 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import EngineSettings
-from aggregator.engine.results import in_file
-from alder.conversion.arrow_ipc import CHUNK_BYTES, stream_pieces
+from alder.conversion.arrow_ipc import CHUNK_BYTES
 from alder.errors import AlderError, Reason
+from alder_common.engine.spill_files import is_in_file, pieces_of, size_bytes_of, to_file
 
 MEMORY_BYTES_MIN: Final = 256 << 20
 COPIES: Final = 4
@@ -42,9 +42,8 @@ class UnreadResults:
 
         Raises AlderError(OVERLOADED) before the first piece if the result fits nowhere.
         """
-        size_bytes = rows.nbytes
-        # Such a result is in a file already.
-        is_large = size_bytes > self._engine.result_memory_bytes_max
+        size_bytes = size_bytes_of(rows)
+        is_large = size_bytes > self._engine.result_memory_bytes_max or is_in_file(rows)
         held_bytes = rows.get_total_buffer_size()  # A slice keeps its whole table alive.
         is_crowded = self._memory_bytes + held_bytes > self._memory_bytes_max // 2
         directory = self._spill if is_large or (is_crowded and held_bytes > piece_bytes) else None
@@ -56,9 +55,9 @@ class UnreadResults:
         self._disk_bytes += disk_bytes
         self._by_user[user] += 1
         try:
-            if directory and not is_large:
+            if directory:
                 rows = await asyncio.to_thread(moved_to_file, rows, directory)
-            pieces = stream_pieces(rows, piece_bytes)
+            pieces = pieces_of(rows, piece_bytes)
             while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
                 yield piece
         finally:
@@ -74,10 +73,12 @@ class UnreadResults:
 
 
 def moved_to_file(rows: pa.Table, directory: Path) -> pa.Table:
-    """Returns a memory-mapped copy. Raises AlderError(OVERLOADED) if it can't be written."""
+    """Returns the rows in a file. Raises AlderError(OVERLOADED) if that can't be written."""
+    if is_in_file(rows):
+        return rows
     try:
-        return in_file(rows.schema, rows.to_batches(), iter(()), directory)
-    except OSError as error:
+        return to_file(rows.schema, rows.to_batches(), directory)
+    except AlderError as error:
         raise _full("memory, and this result could not be written to disk") from error
 
 

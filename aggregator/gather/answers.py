@@ -46,6 +46,7 @@ class Gathered:
     ``pending``: input rows over which the fragment must still run. ``notes``: lines for EXPLAIN
     ANALYZE about additional requests. ``input_bytes``: the size of the data sent with the fragment.
     ``joined``: scan statistics of a second collection that the leaves joined locally.
+    ``stepped``: the results of the fragment's local step, if any leaf has run it.
     """
 
     finished: pa.Table | None
@@ -55,6 +56,7 @@ class Gathered:
     input_bytes: int = 0
     pending: tuple[Pending, ...] = ()
     joined: tuple[leaf_pb2.ShardScan, ...] = ()
+    stepped: pa.Table | None = None
 
     @property
     def rows(self) -> pa.Table:
@@ -80,7 +82,7 @@ def leaf_answer(
         tuple(shards),
         trailer.elapsed_us,
         waited_us,
-        answer.rows.num_rows,
+        answer.rows.num_rows + (0 if answer.stepped is None else answer.stepped.num_rows),
         answer.size_bytes,
         trailer.groups_worst if trailer.groups_left_out else None,
         bool(answer.projection),
@@ -93,7 +95,7 @@ def leaf_answer(
 
 def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
     """Combines the responses of leaves to the fragment ``sql``."""
-    finished, pending = [], []
+    finished, pending, stepped = [], [], []
     scans: list[leaf_pb2.ShardScan] = []
     joined: list[leaf_pb2.ShardScan] = []
     for one, _ in answers:
@@ -101,6 +103,8 @@ def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
             pending.append(Pending(one.rows, one.projection, sql, one.fixed, one.stream))
         else:
             finished.append(one.rows)
+        if one.stepped is not None:
+            stepped.append(one.stepped)
         scans += one.trailer.shards
         joined += one.trailer.joined
     if len(finished) > 1:
@@ -111,6 +115,7 @@ def gathered(answers: Sequence[Answer], sql: str) -> Gathered:
         tuple(map(itemgetter(1), answers)),
         pending=tuple(pending),
         joined=tuple(joined),
+        stepped=pa.concat_tables(stepped) if stepped else None,
     )
 
 

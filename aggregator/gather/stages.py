@@ -18,12 +18,15 @@ from aggregator.gather import key_filters
 from aggregator.gather.answers import Gathered
 from aggregator.gather.estimates import Estimates, guessed, row_cost
 from aggregator.gather.leaf_calls import gather
+from aggregator.gather.local_steps import after_steps, with_step
 from aggregator.planning import join_order, join_strategy
 from aggregator.planning.join_order import Costs, Estimate, JoinOrder, Source
 from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size
 from aggregator.reads.plan import Plan, Read
 from alder.conversion.arrow_ipc import to_bytes
+from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
+from alder_common.engine.spill_files import is_in_file, size_bytes_of
 
 Call = Callable[[Read, Read | None, bool], Awaitable[Gathered]]
 """Runs a read on the leaves.
@@ -72,14 +75,16 @@ async def gathered_in_stages(
     costs = join_order.SHARED_MEMORY if shares_memory else join_order.NETWORK
     costs = costs if forced in join_strategy.AUTO else join_order.FORCED
     if len(plan.reads) == 1:
-        return StagedAnswers(plan, (await call(plan.reads[0], None, True),))
+        answer = await call(with_step(plan, plan.reads[0], forced), None, plan.local is None)
+        return StagedAnswers(*after_steps(plan, (answer,)))
     large = {one.table for one in plan.reads if bounds[one.collection] > costs.stage_rows}
     reading = {one.table: bounds[one.collection] * row_cost(one) for one in plan.reads}
     narrowed = {one.target for one in plan.reductions if reading[one.target] > costs.stage_rows}
     pays = any(reading[table] > costs.stage_rows * costs.stages_min for table in narrowed)
     if forced == "gather" or not (pays or (large and (plan.broadcasts or plan.colocated))):
-        answers = await gather([call(read, None, True) for read in plan.reads])
-        return StagedAnswers(plan, tuple(answers))
+        reads = [with_step(plan, read, forced) for read in plan.reads]
+        answers = await gather([call(read, None, plan.local is None) for read in reads])
+        return StagedAnswers(*after_steps(plan, answers))
     sizes = {read.table: guessed(read, bounds[read.collection]) for read in plan.reads}
     asked = [
         read
@@ -130,14 +135,24 @@ class _StagedGather:
             and not await self._gather_narrowed(other)
             and await self._gather_inputs(other)
         ):
-            plan = other
-        reads = {read.table: read for read in plan.reads}
+            try:
+                return await self._finish(replace(other, warnings=plan.warnings))
+            except AlderError as error:
+                if error.reason is not Reason.LIMIT:
+                    raise
+                self._notes.append("the join exceeded a limit of the leaves, so it runs here")
+        return await self._finish(plan)
+
+    async def _finish(self, plan: Plan) -> StagedAnswers:
+        """Gathers the tables of a plan that are still missing."""
+        reads = {read.table: with_step(plan, read, self.forced) for read in plan.reads}
         colocated = {read.joined: read.table for read in plan.reads if read.joined}
-        await self._gather_all((one for one in plan.reads if one.table not in colocated), True)
+        gathered = (read for table, read in reads.items() if table not in colocated)
+        await self._gather_all(gathered, plan.local is None)
         for table, big in colocated.items():
             self._answers[table] = _colocated_answer(reads[table], self._answers[big])
-        answers = tuple(self._answers[read.table] for read in plan.reads)
-        return StagedAnswers(plan, answers, tuple(self._notes))
+        answers = [self._answers[table] for table in reads]
+        return StagedAnswers(*after_steps(plan, answers), tuple(self._notes))
 
     def _read(self, table: str) -> Read:
         return next(read for read in self.plan.reads if read.table == table)
@@ -196,7 +211,7 @@ class _StagedGather:
         inputs = {table for read in plan.reads for table in read.inputs}
         await self._gather_all((one for one in plan.reads if one.table in inputs), False)
         tables = [self._answers[table].rows for table in inputs]
-        rows, size_bytes = sum(map(len, tables)), sum(table.nbytes for table in tables)
+        rows, size_bytes = sum(map(len, tables)), sum(map(size_bytes_of, tables))
         limits = self.limits
         if rows <= limits.broadcast_rows_max and size_bytes <= limits.broadcast_bytes_max:
             return True
@@ -244,7 +259,7 @@ class _StagedGather:
             self._too_large.add(table)
             self._notes.append(f"not a source of keys: {read.name} has more than {keys_max} rows")
             return
-        if read.join.kept_groups_sql:
+        if read.join.kept_groups_sql and not is_in_file(rows):
             rows = await self._kept_groups(read, rows)
             answer = replace(answer, finished=rows)
         self._answers[table] = answer

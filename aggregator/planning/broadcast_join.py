@@ -9,7 +9,7 @@ If two collections are sharded the same way by their join key, matching rows are
 leaf, and the second collection need not be sent (a colocated join).
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from aggregator.binding.binder import Bound
@@ -28,6 +28,7 @@ from alder_common.syntax.nodes import (
     Join,
     NoTable,
     Select,
+    Star,
     Subquery,
     TableRef,
 )
@@ -90,6 +91,12 @@ def over_join(leaf: Select, join: Select) -> Select:
     return tree.replace_outermost(leaf, BaseTable, lambda _: DerivedTable(join, alias=ROWS))
 
 
+def filtered_table(table: BaseTable, name: str, conditions: Sequence[Expression]) -> TableRef:
+    """What a leaf reads in place of a gathered table: the rows of ``name`` that meet conditions."""
+    rows = tree.select([Star()], tree.table(name), tree.conjunction(conditions))
+    return DerivedTable(rows, alias=table.alias)
+
+
 def _build_join(
     bound: Bound, node: Select, pushed: Pushed, big: Reference, colocated: Reference | None = None
 ) -> Joined:
@@ -101,9 +108,11 @@ def _build_join(
         if name in used
     ]
     conditions = [*tree.conjuncts(node.where), *pushed.conditions[big.alias]]
-    conditions += pushed.conditions[colocated.alias] if colocated else []
 
     def rename(table: BaseTable) -> TableRef:
+        if colocated and table.name == colocated.table:
+            # In the WHERE, a condition from the ON of an outer join would drop the unmatched rows.
+            return filtered_table(table, table.name, pushed.conditions[colocated.alias])
         return table.replace(name=ROWS) if table.name == big.table else table
 
     join = tree.select(

@@ -8,6 +8,7 @@ not used.
 """
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -17,6 +18,7 @@ import duckdb
 import pyarrow as pa
 
 from aggregator.engine.engine import selected
+from aggregator.engine.tables import with_tables
 from aggregator.functions.allowed import SKETCHES
 from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
@@ -28,7 +30,7 @@ from aggregator.reads.plan import PartialsMerge
 from alder.catalog.field_types import quote
 from alder.sql import duckdb_engine
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cte, Node, Query, Select, SqlText
+from alder_common.syntax.nodes import BaseTable, Cte, Node, Query, Select, SqlText
 from alder_common.syntax.printing import to_sql
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
@@ -51,6 +53,26 @@ class Finished:
     distinct_column: str = ""
     merge: PartialsMerge | None = None
     has_list_states: bool = False
+    empty: pa.Table | None = None
+    """The gathered table without rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class TableShape:
+    """The columns of a gathered table. If some have no SQL type, ``empty`` has the Arrow types."""
+
+    columns: tuple[tuple[str, str], ...]
+    empty: pa.Table | None = None
+
+
+class FinalGroups(Query, frozen=True):
+    """The query that combines the partials in ``table`` into one row for each group."""
+
+    table: str
+    sql: str
+
+    def lower(self) -> Node:
+        return SqlText((self.sql,))
 
 
 class _Text(Query, frozen=True):
@@ -72,25 +94,65 @@ class Types:
         """Closes the DuckDB connection."""
         self._connection.close()
 
-    def finish_split(self, split: Split, columns: list[tuple[str, str]]) -> Finished | None:
+    def finish_split(
+        self, split: Split, columns: list[tuple[str, str]], counts_apart: bool = True
+    ) -> Finished | None:
         """Builds the SQL that combines the leaves' partials into the result of a split aggregate.
 
         Returns None if the split would not give the same result as the original statement.
+        ``counts_apart``: a lone distinct count may be computed without DuckDB.
         """
         cursor = self._connection.cursor()
         try:
-            return _finish_split(cursor, split, columns)
+            return _finish_split(cursor, split, columns, counts_apart)
+        except duckdb.Error:
+            return None
+        finally:
+            cursor.close()
+
+    def columns_of(
+        self, query: Query, tables: Mapping[str, TableShape]
+    ) -> tuple[tuple[str, str], ...] | None:
+        """The names and SQL types of a query's columns; None if DuckDB can't bind it."""
+        read, queries = count_tables(query), {}
+        cursor = self._connection.cursor()
+        try:
+            for name in read.keys() & tables.keys():
+                shape = tables[name]
+                if shape.empty is None:
+                    queries[name] = _no_rows(shape.columns)
+                else:
+                    cursor.register(f"{name}_raw", shape.empty)
+                    queries[name] = selected(shape.columns, quote(f"{name}_raw"))
+            relation = cursor.sql(with_tables(to_sql(query), queries))
+            return tuple(zip(relation.columns, map(str, relation.types), strict=True))
         except duckdb.Error:
             return None
         finally:
             cursor.close()
 
 
-def _finish_split(
-    cursor: duckdb.DuckDBPyConnection, split: Split, columns: list[tuple[str, str]]
-) -> Finished | None:
+def count_tables(query: Query) -> Counter[str]:
+    """How often a query reads each table."""
+    return Counter(
+        node.name if isinstance(node, BaseTable) else node.table
+        for node in tree.walk(query)
+        if isinstance(node, BaseTable | FinalGroups)
+    )
+
+
+def _no_rows(columns: Sequence[tuple[str, str]]) -> str:
     nothing = [f"NULL::{sql_type} AS {quote(name)}" for name, sql_type in columns] or ["NULL AS n"]
-    rows = Cte(pushdown.ROWS, _Text(f"SELECT {', '.join(nothing)} WHERE false"))
+    return f"SELECT {', '.join(nothing)} WHERE false"
+
+
+def _finish_split(
+    cursor: duckdb.DuckDBPyConnection,
+    split: Split,
+    columns: list[tuple[str, str]],
+    counts_apart: bool,
+) -> Finished | None:
+    rows = Cte(pushdown.ROWS, _Text(_no_rows(columns)))
 
     def over_no_rows(query: Select) -> duckdb.DuckDBPyRelation:
         return cursor.sql(to_sql(query.replace(ctes=(rows,))))
@@ -116,7 +178,7 @@ def _finish_split(
         return None
     restored = (*((key, types[key]) for key in keys), *((one, own.get(one, "")) for one in states))
     empty: pa.Table = over_no_rows(split.leaf.replace(where=None)).to_arrow_table()
-    distinct_column = _distinct_column(split, types)
+    distinct_column = _distinct_column(split, types) if counts_apart else ""
     if distinct_column:
         restored = ((distinct_column, "BIGINT"),)
         empty = pa.table({distinct_column: pa.array([], pa.int64())})
@@ -136,7 +198,7 @@ def _finish_split(
             f" GROUP BY GROUPING SETS ({', '.join(f'({_list_names(one)})' for one in split.sets)})"
         )
     inner = f"SELECT {', '.join(finals)} FROM {quote(split.table)}{groups}"
-    query = split.outer.replace(ctes=(Cte(GROUPS, _Text(inner)),))
+    query = split.outer.replace(ctes=(Cte(GROUPS, FinalGroups(split.table, inner)),))
     gathered = selected(restored, _GATHERED)
     # A condition that indexes understand is valid. DuckDB is slow to parse the tests for words.
     pairs = zip(split.where.conditions, split.where.predicates, strict=True)
@@ -154,8 +216,9 @@ def _finish_split(
         partials = cursor.sql(gathered)
         stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
         merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
+    result_types = tuple(map(str, whole.types))
     return Finished(
-        query, restored, tuple(map(str, whole.types)), search, distinct_column, merge, has_lists
+        query, restored, result_types, search, distinct_column, merge, has_lists, empty.slice(0, 0)
     )
 
 

@@ -18,7 +18,8 @@ from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
 from aggregator.planning.any_groups import any_groups
-from aggregator.planning.finishing_sql import Types
+from aggregator.planning.finishing_sql import Finished, TableShape, Types
+from aggregator.planning.local_plans import Finishing, LocalPlanner
 from aggregator.planning.prepared_sql import needs_no_optimizer
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown, scan
@@ -37,7 +38,6 @@ from alder_common.syntax.nodes import (
     Constant,
     Expression,
     Function,
-    Node,
     NoTable,
     Operator,
     Query,
@@ -45,16 +45,6 @@ from alder_common.syntax.nodes import (
     Star,
 )
 from alder_common.syntax.printing import to_sql
-
-
-class _Finishing(Query, frozen=True):
-    """The query that combines the partials of ``table``."""
-
-    table: str
-    query: Select
-
-    def lower(self) -> Node:
-        return self.query
 
 
 class Planner:
@@ -82,17 +72,23 @@ class Planner:
         the statement.
 
         ``distributions``: how collections are distributed over leaves. ``joins_on_leaves``: also
-        plan broadcast and colocated joins. ``accelerated``: leaves may have stored the partials of
-        the statement's aggregates. Raises
-        AlderError(INVALID_ARGUMENT) if the wanted class can't run the statement.
+        plan broadcast and colocated joins, and local steps. ``accelerated``: leaves may have stored
+        the partials of the statement's aggregates. Raises AlderError(INVALID_ARGUMENT) if the
+        wanted class can't run the statement.
         """
         if wanted_class and wanted_class not in CODES.values():
             raise invalid(
                 f"unknown plan class {wanted_class!r}; use a (partials), b (rows) or e (gather)"
             )
         plan = None
-        if wanted_class in {"", PlanClass.PARTIALS}:
-            plan, _ = self._plan_aggregate(bound, distributions, accelerated) or (None, None)
+        if wanted_class in {"", PlanClass.PARTIALS} and (
+            found := self._plan_aggregate(bound, distributions, accelerated)
+        ):
+            plan, finished = found
+            if joins_on_leaves and not wanted_class:
+                shapes = {plan.reads[0].table: TableShape(finished.columns, finished.empty)}
+                local = LocalPlanner(bound, finished.query, shapes, distributions, self._types)
+                plan = replace(plan, local=local.plan_steps(plan.reads))
         if plan is None and wanted_class in {"", PlanClass.ROWS}:
             plan = self._plan_scan(bound)
         if plan is None and wanted_class == "":
@@ -109,7 +105,7 @@ class Planner:
 
     def _plan_aggregate(
         self, bound: Bound, distributions: Mapping[str, Distribution], accelerated: bool
-    ) -> tuple[Plan, Select] | None:
+    ) -> tuple[Plan, Finished] | None:
         """The plan of an aggregate over one collection, and its final query; else None."""
         bindings = bound.bindings
         reference = pushdown.lone_reference(bound.node, bindings)
@@ -143,6 +139,7 @@ class Planner:
             join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
             merge=finished.merge,
             has_list_states=finished.has_list_states,
+            has_distinct_keys=bool(split.distinct_keys),
             any_groups=None if accelerated else any_groups(split, bindings, reference),
             shown_sql=fragments.print_for_people(split.leaf, bindings),
         )
@@ -150,7 +147,7 @@ class Planner:
             (split.direct, finished.types) if split.direct and not split.distinct_keys else None
         )
         plan = _build_plan(PlanClass.PARTIALS, bindings, finished.query, [read])
-        return replace(plan, direct=direct, whole_sql=to_sql(split.whole)), finished.query
+        return replace(plan, direct=direct, whole_sql=to_sql(split.whole)), finished
 
     def _plan_scan(self, bound: Bound) -> Plan | None:
         bindings = bound.bindings
@@ -179,6 +176,7 @@ class Planner:
         bindings = bound.bindings
         made: dict[str, Read] = {}
         aggregates: dict[str, join_inputs.Aggregate] = {}
+        shapes: dict[str, TableShape] = {}
 
         def split_inner(select: Select) -> Query:
             # The whole statement was tried before.
@@ -187,9 +185,10 @@ class Planner:
                 names = [item.alias or default_name(item) for item in select.items]
                 inner = Bound(select, bindings, names)
                 if found := self._plan_aggregate(inner, distributions, accelerated):
-                    [read], finishing = found[0].reads, found[1]
+                    [read], finishing = found[0].reads, found[1].query
+                    shapes[read.table] = TableShape(read.columns, found[1].empty)
                     made[read.table], aggregates[read.table] = read, (select, finishing)
-                    return _Finishing(read.table, finishing)
+                    return Finishing(read.table, finishing)
             return tree.map_children(
                 select, lambda child: tree.replace_outermost(child, Select, split_inner)
             )
@@ -220,20 +219,22 @@ class Planner:
         plan = _build_plan(PlanClass.GATHER, bindings, pushed.rest, reads)
         if aggregates and not joins_on_leaves:
             whole = tree.replace_outermost(
-                pushed.rest, _Finishing, lambda one: aggregates[one.table][0]
+                pushed.rest, Finishing, lambda one: aggregates[one.table][0]
             )
             plan = replace(plan, whole_sql=to_sql(whole))
         plan = join_inputs.with_reductions(plan, bound, accelerated)
-        joins = []
-        if joins_on_leaves:
-            known = {
-                name: replace(one, field_of=bindings.field_of)
-                for name, one in distributions.items()
-            }
-            joins = broadcast_join.list_joins(bound, pushed, plan.reductions, known)
-        if plan.reductions or joins:
+        if not joins_on_leaves:
+            if plan.reductions:
+                return join_inputs.describe_inputs(plan, bound, wheres, endings, aggregates)
+            return plan
+        shapes = {read.table: TableShape(read.columns) for read in reads} | shapes
+        local = LocalPlanner(bound, pushed.rest, shapes, distributions, self._types)
+        joins = broadcast_join.list_joins(bound, pushed, plan.reductions, local.distributions)
+        if plan.reductions or joins or local.list_pairs(reads):
             plan = join_inputs.describe_inputs(plan, bound, wheres, endings, aggregates)
-        return self._with_joins(plan, bound, wheres, joins)
+        plan = self._with_joins(plan, bound, wheres, joins)
+        colocated = (*plan.colocated, *local.plan_joins(plan, wheres, aggregates))
+        return replace(plan, colocated=colocated, local=local.plan_steps(reads))
 
     def _with_joins(
         self,

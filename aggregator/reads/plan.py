@@ -73,6 +73,7 @@ class Read:
     rows, to choose a join strategy. ``inputs``: gathered tables to broadcast with the fragment.
     ``joined``: a colocated table that each leaf joins from its own shards.
     ``has_list_states``: the state of an aggregate, such as a median, is the list of all its values.
+    ``has_distinct_keys``: leaves also group by the argument of a DISTINCT aggregate.
     """
 
     collection: str
@@ -89,6 +90,7 @@ class Read:
     join: JoinInput = JoinInput()
     merge: PartialsMerge | None = None
     has_list_states: bool = False
+    has_distinct_keys: bool = False
     any_groups: AnyGroups | None = None
     shown_sql: str = ""
     """What EXPLAIN shows, if that is not the SQL of the fragment."""
@@ -97,6 +99,29 @@ class Read:
     def name(self) -> str:
         """The collection's name, without a version or an AS OF."""
         return TableName.decode(self.collection).name
+
+
+@dataclass(frozen=True, slots=True)
+class LocalStep:
+    """What leaves may run over the result of a fragment (:mod:`aggregator.planning.local_plans`).
+
+    ``columns`` are those of the step's result, which then becomes the gathered table ``table``.
+    """
+
+    table: str
+    message: leaf_pb2.LocalStep
+    columns: tuple[tuple[str, str], ...]
+    shown_sql: str
+
+
+@dataclass(frozen=True, slots=True)
+class LocalSteps:
+    """The local steps of a plan, and the fields of the plan that change if they run."""
+
+    steps: tuple[LocalStep, ...]
+    sql: str
+    user_names: Mapping[str, str]
+    shown_sql: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +135,8 @@ class Plan:
 
     ``reductions``: the possible semi-joins. ``broadcasts`` and ``colocated``: alternative plans,
     keyed by the table whose leaves run the join. In a colocated plan those leaves also read a
-    second collection locally. ``assumed``: the paths on whose spellings the plan depends.
+    second collection locally. ``local``: the work on the shard key that leaves may take over.
+    ``assumed``: the paths on whose spellings the plan depends.
     ``instants``: the positions of result columns in UTC that stand for a TIMESTAMPTZ.
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
@@ -129,6 +155,7 @@ class Plan:
     reductions: tuple[Reduction, ...] = ()
     broadcasts: tuple[tuple[str, "Plan"], ...] = ()
     colocated: tuple[tuple[str, "Plan"], ...] = ()
+    local: LocalSteps | None = None
     assumed: frozenset[StringPath] = frozenset()
     instants: tuple[int, ...] = ()
     whole_sql: str = ""

@@ -42,12 +42,15 @@ def to_bytes(table: pa.Table | pa.RecordBatch, compression: str | None = None) -
     return bytes(sink.getvalue())
 
 
-def stream_pieces(table: pa.Table, size_bytes: int = CHUNK_BYTES) -> Iterator[bytes]:
+def stream_pieces(
+    table: pa.Table, size_bytes: int = CHUNK_BYTES, table_bytes: int = 0
+) -> Iterator[bytes]:
     """Encodes a table as an Arrow IPC stream, in pieces of about ``size_bytes``.
 
-    Pieces are produced lazily, so a large table is never in memory twice.
+    Pieces are produced lazily, so a large table is never in memory twice. ``table_bytes`` is the
+    table's size, if the caller knows it.
     """
-    rows = max(1, table.num_rows * size_bytes // max(table.nbytes, 1))
+    rows = max(1, table.num_rows * size_bytes // max(table_bytes or table.nbytes, 1))
     sink = _Sink()
     with pa.ipc.new_stream(pa.PythonFile(sink, mode="w"), table.schema) as writer:
         for batch in table.to_batches(max_chunksize=rows):

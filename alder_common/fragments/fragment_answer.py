@@ -8,6 +8,7 @@ running the fragment's SQL. The aggregator then runs that SQL as a part of the w
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
 from dataclasses import dataclass
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pyarrow as pa
@@ -15,12 +16,16 @@ import pyarrow as pa
 from alder.common_errors import unavailable
 from alder.conversion.arrow_ipc import SMALL_BYTES, join_chunks
 from alder.v1 import leaf_pb2
+from alder_common.engine.spill_files import SpillFile
 
 if TYPE_CHECKING:
     from alder_common.engine.row_streams import RowStream
 
-Take = Callable[[int], None]
-"""A callback that reserves bytes of memory. Raises AlderError(LIMIT) if the budget is exceeded."""
+Take = Callable[[int], Path | None]
+"""A callback that reserves bytes for a result. Raises AlderError(LIMIT) if there is no space.
+
+If the memory is used up, it returns the directory in which the result must be stored instead.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +57,8 @@ class FragmentAnswer:
       table and have no gaps.
     - ``stream``: if set, it has the fragment's input, and ``rows`` is empty. The leaf keeps its
       shards open until the caller calls ``release``, which also completes the trailer's statistics.
+    - ``stepped``: the result of the fragment's local step, if the leaf has run it. ``rows`` then
+      has only the rows that the step has not read.
     """
 
     rows: pa.Table
@@ -61,24 +68,69 @@ class FragmentAnswer:
     fixed: tuple[FixedRows, ...] = ()
     stream: "RowStream | None" = None
     release: Callable[[], None] | None = None
+    stepped: pa.Table | None = None
+
+
+class _ReceivedStream:
+    """The pieces of one Arrow stream, in memory or in a file."""
+
+    def __init__(self) -> None:
+        self.parts: list[bytes] = []
+        self.size_bytes = 0
+        self._file: SpillFile | None = None
+
+    async def add(self, piece: bytes, directory: Path | None) -> None:
+        """Adds a piece. With a ``directory``, this and all other pieces go to a file there."""
+        self.parts.append(piece)
+        self.size_bytes += len(piece)
+        if self._file is None and directory is not None and self.size_bytes > SMALL_BYTES:
+            self._file = SpillFile(directory)
+        if self._file is not None:
+            await asyncio.to_thread(self._write, self._file)
+
+    def _write(self, file: SpillFile) -> None:
+        for part in self.parts:
+            file.write(part)
+        self.parts = []
+
+    async def table(self) -> pa.Table:
+        """Decodes the stream. Raises AlderError(CORRUPT)."""
+        if self._file is not None:
+            return await asyncio.to_thread(self._file.table, True)
+        if self.size_bytes <= SMALL_BYTES:
+            return join_chunks(self.parts)
+        return await asyncio.to_thread(join_chunks, self.parts)
+
+    def close(self) -> None:
+        """Frees the file, unless the table uses it."""
+        if self._file is not None:
+            self._file.close()
 
 
 async def joined(stream: AsyncIterator[leaf_pb2.FragmentResponse], take: Take) -> FragmentAnswer:
     """Assembles a fragment's result from the messages that a leaf streams.
 
+    A message is read only after the previous one was stored, so a slow disk slows the leaf down.
     Raises AlderError(UNAVAILABLE) if the stream ends before the trailer.
     """
-    parts: list[bytes] = []
+    rows, stepped = _ReceivedStream(), _ReceivedStream()
     trailer: leaf_pb2.FragmentTrailer | None = None
-    async for response in stream:
-        take(len(response.arrow))
-        parts.append(response.arrow)
-        if response.HasField("trailer"):
-            trailer = response.trailer
-    if trailer is None:
-        raise unavailable("the leaf's response ended early; try again")
-    size_bytes = sum(map(len, parts))
-    if size_bytes <= SMALL_BYTES:
-        return FragmentAnswer(join_chunks(parts), trailer, size_bytes)
-    rows = await asyncio.to_thread(join_chunks, parts)
-    return FragmentAnswer(rows, trailer, size_bytes)
+    try:
+        async for response in stream:
+            if piece := response.arrow:
+                await rows.add(piece, take(len(piece)))
+            if piece := response.step_arrow:
+                await stepped.add(piece, take(len(piece)))
+            if response.HasField("trailer"):
+                trailer = response.trailer
+        if trailer is None:
+            raise unavailable("the leaf's response ended early; try again")
+        return FragmentAnswer(
+            await rows.table(),
+            trailer,
+            rows.size_bytes + stepped.size_bytes,
+            stepped=await stepped.table() if stepped.size_bytes else None,
+        )
+    finally:
+        rows.close()
+        stepped.close()

@@ -1,20 +1,25 @@
 """Converts fragment results and shard states to response messages."""
 
+import asyncio
 import threading
 import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 from dataclasses import replace
 from functools import reduce
 from typing import Final
 
+import pyarrow as pa
+
 from alder.catalog.positions import PositionVector
 from alder.common_errors import ignoring
-from alder.conversion.arrow_ipc import chunks, to_bytes
+from alder.conversion.arrow_ipc import CHUNK_BYTES, exceeds, to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
 from alder_common.catalog.schema import Schema
+from alder_common.engine.spill_files import pieces_of, size_bytes_of
 from alder_common.fragments.fragment_answer import FragmentAnswer
 from alder_common.lru import CacheUsage
+from leaf.calls.assumed import fingerprint_of
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.node.open_shards import ShardKey
 from leaf.node.served import ServedShard
@@ -30,15 +35,47 @@ _STORAGE_WAIT_S: Final = 0.5
 _TINY_BYTES: Final = 8 << 10
 
 
-def fragment_responses(result: FragmentResult, started_s: float) -> list[leaf_pb2.FragmentResponse]:
-    """Serializes a fragment's result as an Arrow stream, split over response messages.
+def fragment_responses(
+    result: FragmentResult, started_s: float
+) -> Iterable[leaf_pb2.FragmentResponse]:
+    """Serializes a fragment's result as response messages, of which the last has the trailer.
 
-    The last message also carries the trailer.
+    A large result is serialized only as the messages are taken, with :func:`each_response`.
     """
-    pieces = chunks(to_bytes(result.table))
-    responses = [leaf_pb2.FragmentResponse(arrow=piece) for piece in pieces]
-    responses[-1].trailer.CopyFrom(_trailer(result, started_s))
-    return responses
+    table, stepped, trailer = result.table, result.stepped, _trailer(result, started_s)
+    if _is_large(table) or (stepped is not None and _is_large(stepped)):
+        return _in_pieces(table, stepped, trailer)
+    step_arrow = b"" if stepped is None else to_bytes(stepped)
+    return [
+        leaf_pb2.FragmentResponse(arrow=to_bytes(table), step_arrow=step_arrow, trailer=trailer)
+    ]
+
+
+def _is_large(table: pa.Table) -> bool:
+    # A few rows may be a slice of large buffers.
+    return exceeds(table, CHUNK_BYTES) and size_bytes_of(table) > CHUNK_BYTES
+
+
+def _in_pieces(
+    table: pa.Table, stepped: pa.Table | None, trailer: leaf_pb2.FragmentTrailer
+) -> Iterator[leaf_pb2.FragmentResponse]:
+    for piece in pieces_of(table):
+        yield leaf_pb2.FragmentResponse(arrow=piece)
+    for piece in () if stepped is None else pieces_of(stepped):
+        yield leaf_pb2.FragmentResponse(step_arrow=piece)
+    yield leaf_pb2.FragmentResponse(trailer=trailer)
+
+
+async def each_response(
+    responses: Iterable[leaf_pb2.FragmentResponse],
+) -> AsyncIterator[leaf_pb2.FragmentResponse]:
+    """Yields the messages of :func:`fragment_responses` as fast as the aggregator takes them."""
+    if isinstance(responses, Iterator):
+        while (piece := await asyncio.to_thread(next, responses, None)) is not None:
+            yield piece
+    else:
+        for response in responses:
+            yield response
 
 
 def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
@@ -48,8 +85,12 @@ def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     is_whole = result.fixed and sum(one.rows for one in result.fixed) == len(table)
     size_bytes = table.get_total_buffer_size()
     if size_bytes > _TINY_BYTES and not is_whole:
-        size_bytes = table.nbytes
-    answer = FragmentAnswer(table, trailer, size_bytes, result.projection, result.fixed)
+        size_bytes = size_bytes_of(table)
+    if result.stepped is not None:
+        size_bytes += size_bytes_of(result.stepped)
+    answer = FragmentAnswer(
+        table, trailer, size_bytes, result.projection, result.fixed, stepped=result.stepped
+    )
     final_scans = result.final_scans
     if result.stream is None or final_scans is None:
         return answer
@@ -68,6 +109,7 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
         joined=result.joined,
         knows_spellings=True,
         knows_members=True,
+        knows_assumed=True,
         time_zone=result.zone,
     )
     if result.omitted is not None:
@@ -103,6 +145,7 @@ def positions_response(
                 positions=view.positions.to_proto(),
                 rows_stored=view.rows_stored,
                 quarantined=view.counters.quarantined,
+                schema_fingerprint=fingerprint_of(view.schema),
                 opening=shards[key].opening,
                 incomplete=missing[key],
                 rewrites=view.rows_redriven + view.erasures.applied_until,

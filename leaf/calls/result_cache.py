@@ -61,6 +61,8 @@ class CachedResult:
         if not self._key or not all(map(_is_from_partials, result.scans)):
             return
         size_bytes = result.table.get_total_buffer_size()
+        if result.stepped is not None:
+            size_bytes += result.stepped.get_total_buffer_size()
         if size_bytes <= SMALL_BYTES:
             # The callback would keep the snapshots, and so their files, alive.
             entry = _Entry(self._rows_read, replace(result, final_scans=None))

@@ -5,7 +5,7 @@ A fragment's input table is named ``rows``. It has no access to files, extension
 
 import re
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from copy import copy
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ from alder_common.engine.prepared_connection import (
     PreparedResult,
     StatementSize,
 )
-from alder_common.engine.row_streams import RowStream, StreamSource, bounded_table, engine_error
+from alder_common.engine.row_streams import RowStream, StreamSource, engine_error
 from alder_common.sql.engine_errors import query_error
 from alder_common.sql.integer_ranges import with_ranges
 from leaf.engine.projection import TABLE
@@ -35,7 +35,9 @@ from leaf.engine.projection import TABLE
 ROWS: Final = "rows"
 """The table that fragments read."""
 BRIEF_ROWS: Final = 1 << 14
-_BATCH_ROWS: Final = 1 << 16
+_BATCH_ROWS: Final = 1 << 14
+Collect = Callable[[pa.Schema, Iterable[pa.RecordBatch]], pa.Table]
+"""Makes a table of the batches of a result. Raises AlderError(LIMIT) if they are too large."""
 _NUMBER: Final = "row number"
 _MAY_JOIN: Final = re.compile(r"\b(?:IN|SELECT|format_type)\b", re.IGNORECASE)
 """`format_type` is the only allowed macro of DuckDB that has a subquery."""
@@ -124,6 +126,10 @@ class EngineInput:
         return f"SELECT {self.select_list} FROM {source}"
 
 
+def _collect_all(schema: pa.Schema, batches: Iterable[pa.RecordBatch]) -> pa.Table:
+    return pa.Table.from_batches(list(batches), schema)
+
+
 class Engine:
     """Runs SQL in pooled DuckDB databases. Thread-safe; calls block."""
 
@@ -139,6 +145,7 @@ class Engine:
         It uses ``threads`` threads, or fewer if ``memory_bytes`` is too small for them.
         """
         threads = engine_threads(threads, memory_bytes)
+        self.directory = directory
         self._for_tables = Pool(memory_bytes)
         self._for_streams = Pool(memory_bytes, threads, directory, spill_bytes_max)
 
@@ -156,20 +163,20 @@ class Engine:
         sql: str,
         cancellation: Cancellation,
         inputs: Sequence[EngineInput] = (),
-        result_bytes_max: int = 1 << 62,
+        collect: Collect = _collect_all,
         zone: str = "",
     ) -> pa.Table:
         """Runs a fragment's ``sql`` in DuckDB, and returns the result.
 
         The table ``physical`` holds the stored columns. The query ``projection_sql`` converts these
         columns to the fragment's main input, the table ``rows``. ``inputs`` are any other tables
-        that the fragment reads. ``zone`` is the time zone; "" is UTC.
+        that the fragment reads. ``zone`` is the time zone; "" is UTC. ``collect`` limits the result
+        of a query over a stream.
 
         Raises the AlderError of :func:`query_error`, and the errors of streams.
         """
         streams = not isinstance(physical, pa.Table)
         tables = {entry.registered_as: entry.physical for entry in inputs} | {TABLE: physical}
-        bytes_max = result_bytes_max if streams else None
         pool = self._for_streams if streams else self._for_tables
         out_of_memory: list[StatementSize] = []
 
@@ -185,7 +192,9 @@ class Engine:
                         rows = sources.enter_context(StreamSource(rows))
                     connection.attach(name, rows)
                 try:
-                    return _result(connection, projection_sql, sql, inputs, bytes_max)
+                    return _result(
+                        connection, projection_sql, sql, inputs, collect if streams else None
+                    )
                 except duckdb.OutOfMemoryException:
                     out_of_memory.append(connection.statement_size())
                     raise
@@ -275,15 +284,15 @@ def _result(
     projection_sql: str,
     sql: str,
     inputs: Sequence[EngineInput],
-    bytes_max: int | None,
+    collect: Collect | None,
 ) -> pa.Table:
     """Defines the table ``rows`` and the input tables, runs ``sql``, and returns its result.
 
     The tables are defined as CTEs if ``sql`` starts with SELECT. Otherwise they are temporary
-    views, which cost more. ``bytes_max`` limits the result of a query over a stream; it is None for
+    views, which cost more. ``collect`` takes the result of a query over a stream; it is None for
     a query over a table.
     """
-    tables = {entry.name: entry.query(bytes_max is not None) for entry in inputs}
+    tables = {entry.name: entry.query(collect is not None) for entry in inputs}
     tables[ROWS] = projection_sql
     plain = sql.startswith("SELECT ")
     if plain:
@@ -293,12 +302,12 @@ def _result(
         for name, query in tables.items():
             connection.duckdb.execute(f"CREATE OR REPLACE TEMP VIEW {quote(name)} AS {query}")
     relation = connection.relation(sql, cached=plain)
-    if bytes_max is None:
+    if collect is None:
         result: pa.Table = relation.to_arrow_table()
     else:
         try:
             reader = relation.to_arrow_reader(_BATCH_ROWS)
-            result = bounded_table(reader.schema, reader, bytes_max)
+            result = collect(reader.schema, filter(len, reader))
         except (pa.ArrowException, OSError) as error:
             raise engine_error(error) from error
     if not plain:

@@ -5,7 +5,7 @@ tables are part of the cache key of the fragment's partials, so a cached partial
 the same input tables.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder.catalog.field_types import quote
@@ -43,15 +43,19 @@ def engine_inputs(fragment: leaf_pb2.Fragment, bytes_max: int) -> tuple[EngineIn
                 "columns"
             )
         taken.add(entry.name)
-        known_as = engine_names(len(names))
-        items = [
-            f"CAST({own} AS {column.sql_type}) AS {quote(column.name)}"
-            if column.sql_type
-            else f"{own} AS {quote(column.name)}"
-            for own, column in zip(known_as, entry.columns, strict=True)
-        ]
-        made.append(EngineInput(entry.name, rows.rename_columns(known_as), ", ".join(items)))
+        renamed = rows.rename_columns(engine_names(len(names)))
+        made.append(EngineInput(entry.name, renamed, typed_columns(entry.columns)))
     return tuple(made)
+
+
+def typed_columns(columns: Sequence[leaf_pb2.InputColumn]) -> str:
+    """The select list that restores the names and SQL types of an Arrow table's columns."""
+    return ", ".join(
+        f"CAST({own} AS {column.sql_type}) AS {quote(column.name)}"
+        if column.sql_type
+        else f"{own} AS {quote(column.name)}"
+        for own, column in zip(engine_names(len(columns)), columns, strict=True)
+    )
 
 
 def filtered_sql(projection_sql: str, filters: Iterable[leaf_pb2.KeyFilter]) -> str:

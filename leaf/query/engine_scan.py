@@ -95,7 +95,7 @@ class EngineScan:
             fragment.sql,
             self.cancellation,
             inputs,
-            tools.scan_bytes_max,
+            tools.collect,
             fragment.time_zone,
         )
 

@@ -38,6 +38,7 @@ from leaf.query.few_rows import (
     kernels_over_few_rows,
 )
 from leaf.query.kernel_choice import Choice, choose
+from leaf.query.local_step import run_local_step
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
@@ -82,6 +83,25 @@ def run_fragment(
     Raises AlderError: SCHEMA_CHANGED where a bound path has values of a type that its binding does
     not list, LIMIT where too much would be read, CORRUPT, and what :meth:`Engine.run` raises.
     """
+    if fragment.HasField("local_step"):
+        first = leaf_pb2.Fragment()
+        first.CopyFrom(fragment)
+        first.ClearField("local_step")
+        mode = replace(mode, hands_over=False, hands_over_few=False)
+        rows = run_fragment(
+            views,
+            first,
+            cut,
+            keyed,
+            tools,
+            cancellation,
+            mode,
+            requested,
+            stored,
+            except_at,
+            joined,
+        )
+        return run_local_step(rows, fragment.local_step, tools, cancellation)
     check_overflow(views, fragment)
     ordered = sorted(views.items())
     schemas = [view.schema for _, view in ordered]

@@ -11,6 +11,7 @@ from alder.client import Connection
 STATEMENTS = """
 select count(*), sum(o.n), sum(i.price) from o join i on o.k = i.k
 select o.word, count(*), sum(i.price) from o join i on o.k = i.k group by 1
+select o.word, count(*), count(i.price) from o left join i on o.k = i.k and i.price > 45 group by 1
 select o.word, count(i.price) from o left join i on o.k = i.k and i.price > 20 group by 1
 select o.word, count(*) from o anti join i on o.k = i.k group by 1
 select o.word, count(*) from o semi join i on o.k = i.k where o.n > 10 group by 1

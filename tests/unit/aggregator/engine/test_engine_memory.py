@@ -9,9 +9,9 @@ import pytest
 from aggregator_model import Cluster
 
 from aggregator.engine.engine import Engine, EngineSettings, run
-from aggregator.engine.results import collected
 from alder.conversion.arrow_ipc import CHUNK_BYTES, from_bytes, stream_pieces
 from alder.errors import AlderError, Reason
+from alder_common.engine.spill_files import collect
 
 SORTED = (
     "SELECT count(*) c, max(w) m FROM (SELECT lag(s) OVER (ORDER BY h) || s w "
@@ -74,11 +74,11 @@ def test_a_large_result_is_kept_in_an_unlinked_file(spilling: Engine) -> None:
 def test_without_a_directory_results_stay_in_memory_and_are_bounded() -> None:
     batches = [pa.record_batch({"n": pa.array(range(1000), pa.int64())})] * 10
     schema = batches[0].schema
-    assert collected(schema, batches, 80_000, 10**9, None).num_rows == 10_000
+    assert collect(schema, batches, 80_000, 10**9, None).num_rows == 10_000
     with pytest.raises(AlderError) as caught:
-        collected(schema, batches, 79_999, 10**9, None)
+        collect(schema, batches, 79_999, 10**9, None)
     assert caught.value.reason is Reason.LIMIT
-    assert collected(schema, [], 1, 1, None).num_rows == 0
+    assert collect(schema, [], 1, 1, None).num_rows == 0
 
 
 def test_spill_files_of_an_earlier_process_are_removed(tmp_path: Path) -> None:

@@ -53,9 +53,9 @@ def test_a_large_result_that_bypasses_duckdb_is_kept_in_a_file(tmp_path):
     settings = AggregatorSettings(engine=EngineSettings(result_memory_bytes_max=100))
     cluster = Cluster({"ev": [{"n": n} for n in range(50)]}, settings=settings)
     cluster.aggregator._queries._engine.directory = tmp_path
-    with patch.object(unread_results, "in_file", wraps=unread_results.in_file) as in_file:
+    with patch.object(unread_results, "to_file", wraps=unread_results.to_file) as to_file:
         assert cluster.rows("select n from ev order by n limit 40") == [(n,) for n in range(40)]
-    assert in_file.call_count == 1
+    assert to_file.call_count == 1
     cluster.close()
 
 
