@@ -8,6 +8,7 @@ more than a plain gRPC call.
 import re
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from types import MappingProxyType, ModuleType, SimpleNamespace
 from typing import Any, Final, cast
 
@@ -43,6 +44,7 @@ from alder_common.messages.log_read import parsed_read
 from alder_common.messages.piece import parsed_response
 from alder_common.messages.push import serialized
 from alder_common.rpc.append_forwarder import AppendForwarder, OpenStream
+from alder_common.rpc.reused_streams import REUSABLE, ReusedStreams, repeated
 from alder_common.rpc.uploads import Upload
 
 _PEERS: Final = {
@@ -158,7 +160,11 @@ def _client(
     for method in methods(module.DESCRIPTOR.services_by_name[service]):
         codecs = serializers.get(method.name), parsers.get(method.name)
         wrap = _stream if method.server_streaming else _unary
-        calls[method.name] = wrap(method.on(channel, *codecs), peer)
+        calls[method.name] = call = wrap(method.on(channel, *codecs), peer)
+        if method.path in REUSABLE:
+            open_stream = partial(repeated(method).on(channel, bytes), None)
+            convert = partial(_error, peer=peer)
+            calls[method.name] = ReusedStreams(call, open_stream, convert, _late(peer)).call
     return SimpleNamespace(**calls)
 
 
@@ -205,8 +211,9 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
         kind = Silent if _TIMED_OUT.search(why) else Unreachable
         return kind(error.reason, f"{peer} can't be reached ({why}); check that it runs")
     if error.reason is Reason.DEADLINE:
-        return AlderError(
-            error.reason,
-            f"{peer} did not answer before the deadline; it may be stuck or overloaded",
-        )
+        return AlderError(error.reason, _late(peer))
     return error
+
+
+def _late(peer: str) -> str:
+    return f"{peer} did not answer before the deadline; it may be stuck or overloaded"

@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
 from operator import methodcaller
-from typing import Any, Final
+from typing import Any, Final, cast
 
 import grpc
 import grpc.aio
@@ -32,6 +32,7 @@ from alder.rpc.security import AUTHORIZATION
 from alder.rpc.tls import TlsFiles
 from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
+from alder_common.rpc.reused_streams import REUSABLE, repeated, split_request
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
@@ -94,6 +95,7 @@ class Server:
         self._health = health_aio.HealthServicer()
         self._authenticate = authenticate
         self._tls = tls
+        self._is_stopping = False
         self._names = [HEALTH.full_name, REFLECTION.full_name]
 
     def add(self, service: ServiceDescriptor, implementation: object) -> None:
@@ -107,7 +109,9 @@ class Server:
         for method in methods(service):
             handlers = works if method.server_streaming else others
             name = method.path.rsplit("/", 1)[1]
-            handlers[name] = self._handler(method, getattr(implementation, method.name))
+            handlers[name] = self._handler(method, call := getattr(implementation, method.name))
+            if method.path in REUSABLE:
+                works[repeated(method).path.rsplit("/", 1)[1]] = self._repeating(method, call)
         self._names.append(service.full_name)
         generic = grpc.method_handlers_generic_handler(service.full_name, others)
         self._server.add_generic_rpc_handlers((generic,))
@@ -163,6 +167,7 @@ class Server:
 
     async def stop(self, grace_s: float) -> None:
         """Refuses new calls, and cancels the calls that still run after ``grace_s`` seconds."""
+        self._is_stopping = True
         await self._health.enter_graceful_shutdown()
         await self._server.stop(grace_s)
 
@@ -233,6 +238,27 @@ class Server:
         if method.server_streaming and _TRAILER in method.response.DESCRIPTOR.fields_by_name:
             return self._register(replace(method, server_streaming=False), result, bytes)
         return self._register(method, stream if method.server_streaming else unary)
+
+    def _repeating(self, method: Method, call: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+        """Serves one call after another (:mod:`alder_common.rpc.reused_streams`)."""
+
+        async def serve(requests: Any, context: Context) -> None:
+            try:
+                await self._admit(replace(method, client_streaming=True), requests, context)
+                while isinstance(data := await context.read(), bytes) and not self._is_stopping:
+                    if self._authenticate:  # The credentials may have been revoked.
+                        await self._authenticate(method.path)
+                    timeout_s, request = split_request(data)
+                    running = call(method.request.FromString(request), timeout_s=timeout_s)
+                    async with aclosing(running) as responses:
+                        async for response in responses:
+                            await _write(context, response)
+            except Exception as error:
+                await _abort(context, method, error)
+                raise
+
+        handler: Any = grpc.stream_stream_rpc_method_handler(serve, None, _SERIALIZE)
+        return cast("grpc.RpcMethodHandler[Any, Any]", handler)
 
     def _register(
         self, method: Method, answer: Any, serializer: Callable[[Any], bytes] = _SERIALIZE
