@@ -31,6 +31,7 @@ from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
 from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
+from aggregator.gather.shared_served import ServedJournal, SharedServed
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
 from aggregator.protection.running import Progress, Running, Stage
@@ -79,6 +80,7 @@ class Aggregator:
         node: NodeAccess | None = None,
         spill: Path | None = None,
         siblings: Sequence[QueryService] = (),
+        served: ServedJournal | None = None,
         wall_clock_us: Callable[[], int] = lambda: time.time_ns() // 1000,
         new_query_id: Callable[[], str] | None = None,
     ) -> None:
@@ -87,7 +89,8 @@ class Aggregator:
         ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
         the service that places replicas; without it, SET REPLICAS is refused. ``guarded_log``:
         the log behind the checks of the caller's privileges and quota, for statements that write.
-        Without ``node``, this aggregator evaluates no alerts.
+        Without ``node``, this aggregator evaluates no alerts. ``served`` keeps reads monotonic
+        across siblings that read remote leaves.
         """
         self._follower = follower
         self._directory = directory
@@ -97,6 +100,8 @@ class Aggregator:
         self._wall_clock_us = wall_clock_us
         self._new_query_id = new_query_id or _query_ids()
         self._queries = Queries(follower, directory, self._settings, wall_clock_us, log, spill)
+        if served is not None:
+            self._queries.scatter.served = SharedServed(served)
         self._running = Running(wall_clock_us, siblings)
         self._unread = UnreadResults(self._settings.engine, spill)
         self._slow_log = SlowLog(self._queries, self._settings.slow_query_s)

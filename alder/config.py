@@ -122,6 +122,7 @@ class NodeConfig:
     - ``pg_port``, ``http_port``: the ports of an aggregator's gateways, or ``"off"``.
     - ``auth``, ``tls``: authentication and encryption.
     - ``memory_bytes``: the memory budget of a leaf or an aggregator; 0 for the default.
+    - ``query_processes``: how many further processes of a leaf or an aggregator run queries.
     """
 
     node_id: str
@@ -141,6 +142,7 @@ class NodeConfig:
     tls: TlsSettings = field(default_factory=TlsSettings)
     memory_bytes: int = 0
     storage: str = ""
+    query_processes: int | None = None
 
     def __post_init__(self) -> None:
         check_listen(self.listen)

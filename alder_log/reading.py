@@ -22,7 +22,7 @@ from alder_log.topics import Partition
 
 READ_BYTES_MAX: Final = 32 << 20
 """The largest response to one read. It has to fit into one gRPC message."""
-WAIT_S_MAX: Final = 60.0
+WAIT_S_MAX: Final = 600.0
 """Longest time that a read waits for a new record."""
 _ANSWER_MARGIN_S: Final = 0.05
 """How long before its deadline a read stops waiting, so that the empty response arrives in time."""
@@ -38,6 +38,7 @@ class Reads:
         self._topics = topics
         self._disk = disk
         self._newest = newest
+        self._may_wait = True
         self.found_expired = False
         """Set when a read finds that the store has expired records by itself, as Kafka does.
 
@@ -72,6 +73,13 @@ class Reads:
             generation, end = partition.history.generation_at(offset, end)
         records = await self._records(partition, request, end)
         return Read(offset, records, partition.bounds.end, waited_us, max(generation, 0))
+
+    def end_waits(self) -> None:
+        """Makes reads return without waiting, so that a stopping server need not wait for them."""
+        self._may_wait = False
+        for topic in self._topics.by_name.values():
+            for partition in topic.partitions:
+                partition.wake_readers()
 
     async def first_after(self, partition: Partition, moment_us: int) -> int:
         """The offset of the first record after ``moment_us``; the end offset if there is none.
@@ -190,6 +198,8 @@ class Reads:
         try:
             async with asyncio.timeout(wait_s):
                 while partition.bounds.end <= offset and topics.is_open and not topic.deleted:
+                    if not self._may_wait:
+                        return
                     await partition.changed()
         except TimeoutError:
             return

@@ -277,7 +277,7 @@ class Leaf:
         self._loops.supervise("refills", self._refills.run_forever)
         self._loops.supervise("purge", self._purger.run_forever)
         self._loops.supervise(
-            "snapshot release", partial(release_snapshots_forever, self._shards.all)
+            "snapshot release", partial(release_snapshots_forever, self._shards.active)
         )
         self._loops.supervise("view partials", self._view_partials.run_forever)
         self._loops.supervise("scrubber", self._scrubber.scrub_forever)
@@ -302,9 +302,19 @@ class Leaf:
             self._readiness.changed()
 
     def open_shards(self) -> Mapping[ShardKey, Shard]:
-        """Returns the open shards that queries may read, for sharing with query processes."""
+        """Returns the open shards that queries may read."""
         joins = self._shards.placement.joins
         return {key: shard for key, shard in self._shards.all().items() if not joins(key)}
+
+    @property
+    def shards(self) -> Shards:
+        """The leaf's shards, for publishing them to query processes."""
+        return self._shards
+
+    @property
+    def fragments(self) -> FragmentCalls:
+        """The calls that run fragments in this process."""
+        return self._fragments
 
     def watch(self, changed: Callable[[], object]) -> None:
         """Sets a callback for changes to shards.
@@ -370,6 +380,13 @@ class Leaf:
         shard.
         """
         return await self._fragments.positions(request, timeout_s)
+
+    async def openings(
+        self, request: leaf_pb2.OpeningsRequest, timeout_s: float | None = None
+    ) -> leaf_pb2.OpeningsResponse:
+        """Reports the collections whose replicas were opened since an earlier response."""
+        last, collection_ids = self._shards.opened_after(request.after)
+        return leaf_pb2.OpeningsResponse(last=last, collection_ids=collection_ids)
 
     async def execute(
         self, request: leaf_pb2.FragmentRequest, timeout_s: float | None = None
@@ -447,7 +464,7 @@ class Leaf:
         }
         ids = {name: number for number, name in names.items()}
         serving = list(filter(self._shards.placement.serves, self._shards.all()))
-        with self._shards.using(serving) as shards:
+        with self._shards.using(serving, activates=False) as shards:
             descriptions = await uninterrupted(
                 self._query_threads,
                 lambda: [

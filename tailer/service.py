@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import Protocol
+from typing import Final, Protocol
 
 import pyarrow as pa
 
@@ -64,6 +64,8 @@ from tailer.sources.model import PartitionSource
 
 logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
+PARTITIONS_PER_CHECK: Final = 50
+"""For each such number of partitions, problems are looked for one interval less often."""
 
 
 class Follower(Protocol):
@@ -90,6 +92,7 @@ class Tailer:
         drivers: Drivers | None = None,
         is_replay: bool = False,
         appends: LogClient | None = None,
+        log_in_kafka: bool = False,
     ) -> None:
         """Creates the tailer.
 
@@ -107,7 +110,7 @@ class Tailer:
         self._trials = Trials(self._settings)
         self._ends = EndOffsets(self._drivers, self._settings)
         self._executor = ThreadPoolExecutor(self._settings.worker_threads, "tailer")
-        self._workload = Workload(self._settings)
+        self._workload = Workload(self._settings, log_in_kafka)
         self._audit = Audit(directory, self._settings.ask_timeout_s)
         self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
         self._advances = Advances(directory, self._settings)
@@ -438,7 +441,8 @@ class Tailer:
     async def _log_problems_forever(self) -> None:
         log = ProblemLog(self._settings.slow_leaf_s, self._is_read)
         while True:
-            await asyncio.sleep(self._settings.audit_interval_s)
+            rounds = 1 + len(self._partitions) // PARTITIONS_PER_CHECK
+            await asyncio.sleep(rounds * self._settings.audit_interval_s)
             # Without a lease nothing is read, so the state of the sources is unknown.
             if self._holds_lease():
                 stalled = [work.progress() for work, _ in self._partitions.values() if work.error]

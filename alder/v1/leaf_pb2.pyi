@@ -53,6 +53,20 @@ INDEX_VERDICT_DIFFERENT: IndexVerdict
 INDEX_VERDICT_DAMAGED: IndexVerdict
 INDEX_VERDICT_UNFINISHED: IndexVerdict
 
+class OpeningsRequest(_message.Message):
+    __slots__ = ("after",)
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    after: int
+    def __init__(self, after: _Optional[int] = ...) -> None: ...
+
+class OpeningsResponse(_message.Message):
+    __slots__ = ("last", "collection_ids")
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_IDS_FIELD_NUMBER: _ClassVar[int]
+    last: int
+    collection_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, last: _Optional[int] = ..., collection_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class ShardRows(_message.Message):
     __slots__ = ("shard", "from_offset", "to_offset", "rows", "quarantine", "empty_offsets")
     SHARD_FIELD_NUMBER: _ClassVar[int]

@@ -216,6 +216,10 @@ class PushClient(Protocol):
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse: ...
 
+    async def openings(
+        self, request: leaf_pb2.OpeningsRequest, timeout_s: float | None = None
+    ) -> leaf_pb2.OpeningsResponse: ...
+
     async def redrive(
         self, request: quarantine_pb2.LeafRedriveRequest, timeout_s: float | None = None
     ) -> quarantine_pb2.LeafRedriveResponse: ...

@@ -6,6 +6,7 @@ brokers apply the retention of their topics.
 
 import asyncio
 import logging
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -70,22 +71,33 @@ class LogTrimmer:
 
     async def _trim_forever(self) -> None:
         interval_s = self._log.settings.trim_interval_s
+        seen, due_s = None, 0.0
         while starts := self._log.starts:
-            serving = [one for one in self._snapshot().collections.values() if not one.topic]
-            before, self._rounds, self._silent = self._rounds, {}, set()
-            for one in serving:
-                last = before.get(one.collection_id)
-                if not last or last.trimming != one.log_trimming or last.due_s <= time.monotonic():
-                    await self.run_round(starts, one)
-                    share_s = min(limits.period_us(one) / 1e6 / ROUNDS_PER_PERIOD, ROUND_S_MAX)
-                    last = _Round(time.monotonic() + max(interval_s, share_s), one.log_trimming)
-                self._rounds[one.collection_id] = last
+            if seen is not self._snapshot() or due_s <= time.monotonic():
+                seen = self._snapshot()
+                due_s = await self._run_due_rounds(starts, seen)
             try:
                 await starts.reclaim()
             except AlderError as error:
                 logger.warning("the disk space of trimmed records was not freed: %s", error)
                 await asyncio.sleep(interval_s)
             await asyncio.sleep(min(TICK_S, interval_s))
+
+    async def _run_due_rounds(self, starts: Starts, snapshot: Snapshot) -> float:
+        """Returns the time at which the next round is due."""
+        interval_s = self._log.settings.trim_interval_s
+        before, self._rounds, self._silent = self._rounds, {}, set()
+        for one in (one for one in snapshot.collections.values() if not one.topic):
+            last = before.get(one.collection_id)
+            if not last or last.trimming != one.log_trimming or last.due_s <= time.monotonic():
+                await self.run_round(starts, one)
+                share_s = min(limits.period_us(one) / 1e6 / ROUNDS_PER_PERIOD, ROUND_S_MAX)
+                # Without retention, only a change of `log_trimming` can give a round work.
+                if not one.settings.retain_us and limits.kept_by_choice(one):
+                    share_s = ROUND_S_MAX if one.collection_id in before else 0.0
+                last = _Round(time.monotonic() + max(interval_s, share_s), one.log_trimming)
+            self._rounds[one.collection_id] = last
+        return min((one.due_s for one in self._rounds.values()), default=math.inf)
 
     async def run_round(self, starts: Starts, collection: Collection) -> None:
         """Trims the topic of one collection, and notes what holds its start."""

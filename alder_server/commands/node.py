@@ -57,16 +57,28 @@ def _command(name: str, summary: str) -> click.Command:
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)
             THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
-            start: Start = getattr(quick_import(f"alder_server.nodes.{name}"), f"{name}_node")
+            module = quick_import(f"alder_server.nodes.{name}")
             warnings = warnings_of(node.listen, auth_of(node), node.tls)
-            run_until_signal(lambda stack: start(stack, node), warnings)
+            if run_with_query_processes := getattr(module, f"run_{name}", None):
+                run_with_query_processes(node, warnings)
+            else:
+                start: Start = getattr(module, f"{name}_node")
+                run_until_signal(lambda stack: start(stack, node), warnings)
 
     return command
 
 
+_query_processes_option = click.option(
+    "--query-processes",
+    type=click.IntRange(0, 63),
+    help="Number of processes that run queries beside the main one.  [default: 0 to 3 on Linux, by "
+    "cores and memory; 0 elsewhere]",
+)
 controller = _command("controller", "Run a controller of a cluster.")
-leaf = memory_option(_command("leaf", "Run a leaf of a cluster."))
+leaf = _query_processes_option(memory_option(_command("leaf", "Run a leaf of a cluster.")))
 tailer = _command("tailer", "Run a tailer of a cluster.")
 aggregator = gateway_options(
-    memory_option(_command("aggregator", "Run an aggregator of a cluster."))
+    _query_processes_option(
+        memory_option(_command("aggregator", "Run an aggregator of a cluster."))
+    )
 )

@@ -18,11 +18,11 @@ from alder.rpc.ports import check_ports
 from alder_common.host.machine import THIS_HOST
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
+from alder_server.nodes.processes.shares import starts_on_demand
 from alder_server.serve.separated import run_separated
 from alder_server.serve.shares import (
     default_query_processes,
     server_budget,
-    starts_on_demand,
     tailer_processes_for,
     within_budget,
 )

@@ -223,6 +223,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Leaf.Apply": NODES_ONLY,
     "Leaf.Advance": NODES_ONLY,
     "Leaf.Positions": NODES_ONLY,
+    "Leaf.Openings": NODES_ONLY,
     "Leaf.Execute": NODES_ONLY,
     "Leaf.ListQuarantine": NODES_ONLY,
     "Leaf.Redrive": NODES_ONLY,

@@ -92,6 +92,7 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         await metrics(stack, config, keepers=leading.keepers)
         address = await serve(stack, config.listen, leading.services, security.server())
         stack.push_async_callback(controller.drain)
+        stack.callback(log.reads.end_waits)
     return f"alder controller {config.node_id} ready on {address}"
 
 

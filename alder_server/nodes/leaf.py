@@ -1,6 +1,8 @@
 """Starts a leaf of a cluster."""
 
+from collections.abc import Sequence
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -13,6 +15,8 @@ from alder_common.interfaces.tiers import LogClient
 from alder_server.nodes.budget import (
     INGEST_RESERVE_BYTES,
     LEAF_WEIGHT,
+    PROCESS_RESERVE_BYTES,
+    MemoryBudget,
     leaf_defaults,
     memory_budget,
     process_limit_bytes,
@@ -32,7 +36,14 @@ from alder_server.nodes.parts import (
     start,
     without_table,
 )
-from alder_server.nodes.process import FAIL
+from alder_server.nodes.process import FAIL, run_until_signal
+from alder_server.nodes.processes.leaf_processes import offloading, query_process, remove_leftovers
+from alder_server.nodes.processes.query_processes import (
+    QueryProcesses,
+    further_processes,
+    query_processes,
+)
+from alder_server.nodes.processes.shares import leaf_share
 from alder_server.nodes.readiness import Readiness
 from alder_server.nodes.security import secure_node
 from alder_server.nodes.watched_process import watch_process
@@ -77,21 +88,33 @@ async def start_leaf(
     return leaf
 
 
-async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
-    """Starts a leaf node, and returns the "ready" message for the process to print."""
+def run_leaf(config: NodeConfig, warnings: Sequence[str]) -> None:
+    """Runs a leaf node with its query processes, until SIGTERM or SIGINT."""
+    count, on_demand = further_processes(config)
+    if not count:
+        run_until_signal(lambda stack: leaf_node(stack, config), warnings)
+        return
+    settings, _ = _settings(config, count)
+    with query_processes(count, on_demand, partial(query_process, config, settings)) as processes:
+        run_until_signal(lambda stack: leaf_node(stack, config, processes), warnings)
+
+
+async def leaf_node(
+    stack: AsyncExitStack, config: NodeConfig, processes: QueryProcesses | None = None
+) -> str:
+    """Starts a leaf node's main process, and returns the "ready" message to print."""
     security = await secure_node(stack, config)
     catalog, log = controller_clients(controllers_of(stack, config, security))
-    own, decode = without_table("decode", config)
-    settings = settings_from(LeafSettings, own, "settings")
-    budget = memory_budget(config.memory_bytes, INGEST_RESERVE_BYTES, LEAF_WEIGHT)
-    settings = with_defaults(settings, own, leaf_defaults(budget, own))
-    limits = settings_from(DecodeLimits, decode, "settings.decode")
+    settings, budget = _settings(config, len(processes.siblings.names) - 1 if processes else 0)
+    limits = settings_from(DecodeLimits, without_table("decode", config)[1], "settings.decode")
     follower, directory = await join(stack, catalog, security)
     place = LeafPlace(config.node_id, data_of(config), config.checkpoints, config.storage)
     leaf = await start_leaf(stack, place, settings, limits, log, follower, directory)
+    remove_leftovers(place.data)
+    served = await offloading(stack, leaf, follower, processes) if processes else leaf
     readiness = Readiness(config.node_id, follower, directory, settings.ready_lag_s)
     await metrics(stack, config, keepers=[leaf], probes=readiness.probes)
-    services = {LEAF: leaf, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
+    services = {LEAF: served, PROOF: leaf.prover, CHECKPOINTS: leaf.checkpoints}
     address = await serve(stack, config.listen, security.services(services), security.server())
     stack.callback(leaf.advances.end_streams)
     limit_bytes = process_limit_bytes([settings], None, ingests=True)
@@ -101,3 +124,13 @@ async def leaf_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     )
     budget.log()
     return f"alder leaf {config.node_id} ready on {address}"
+
+
+def _settings(config: NodeConfig, further: int) -> tuple[LeafSettings, MemoryBudget]:
+    """The settings of each process, if the node has ``further`` ones beside its main process."""
+    own, _ = without_table("decode", config)
+    settings = settings_from(LeafSettings, own, "settings")
+    reserve_bytes = INGEST_RESERVE_BYTES + PROCESS_RESERVE_BYTES * further
+    budget = memory_budget(config.memory_bytes, reserve_bytes, LEAF_WEIGHT)
+    settings = with_defaults(settings, own, leaf_defaults(budget, own, 1 + further))
+    return leaf_share(settings, 1 + further, 1 + further) if further else settings, budget

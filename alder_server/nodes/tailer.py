@@ -35,7 +35,15 @@ async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | 
     log = with_kafka(stack, config.log, log, follower)
     lease = lease or Lease()
     tailer = Tailer(
-        config.node_id, catalog, follower, directory, log, settings, lease.holds, appends=log
+        config.node_id,
+        catalog,
+        follower,
+        directory,
+        log,
+        settings,
+        lease.holds,
+        appends=log,
+        log_in_kafka=bool(config.log),
     )
     await start(stack, tailer.start, tailer.close)
     await metrics(stack, config, tailer)

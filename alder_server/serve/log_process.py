@@ -20,7 +20,7 @@ from alder_common.telemetry import metrics
 from alder_server.nodes.controller import lead
 from alder_server.nodes.metrics import samples_of, share_process_id
 from alder_server.nodes.parts import ACCESS, CATALOG, CLUSTER, GRACE_S, LOG, follow, serve, start
-from alder_server.serve.siblings import APPENDS, LOG_PROCESS, Siblings
+from alder_server.nodes.processes.siblings import APPENDS, LOG_PROCESS, Siblings
 from alder_server.serve.standalone import Standalone
 
 COMPARE: Final = "compare"

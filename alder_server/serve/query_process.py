@@ -4,14 +4,12 @@ The query process updates these copies with changes from the writer process.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, aclosing
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
 
-from aggregator.service import Aggregator
-from alder.v1 import log_pb2, query_pb2
+from aggregator.protection.query_quotas import forget_running_queries
+from alder.v1 import log_pb2
 from alder_common.backup.checkpoints import CheckpointRouter
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.checkpoints import CONTROLLER
@@ -35,9 +33,8 @@ from alder_server.nodes.parts import (
     serve,
     start,
 )
-from alder_server.nodes.watched_process import watch_process
-from alder_server.serve.demand import Demand
-from alder_server.serve.siblings import (
+from alder_server.nodes.processes.in_step import InStep
+from alder_server.nodes.processes.siblings import (
     APPENDS,
     LOG_PROCESS,
     UPDATES,
@@ -45,9 +42,9 @@ from alder_server.serve.siblings import (
     calling_log,
     calling_writer,
 )
+from alder_server.nodes.watched_process import watch_process
 from alder_server.serve.standalone import Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
-from leaf.following.subscriber import SILENT_S
 from leaf.following.watermark import Watermark
 from leaf.node.warmup import is_large
 
@@ -60,6 +57,7 @@ async def query_process(
     The process accepts client connections only after it has loaded the shards.
     """
     name, settings = siblings.names[number - 1], server.settings
+    forget_running_queries()
     remove_leftovers(server.data, name)
     stack.callback(remove_leftovers, server.data, name)
     security = await server.security(stack)
@@ -96,19 +94,13 @@ async def query_process(
         CLUSTER: wrapped(clients.cluster_client(channel), calling_log),
         CHECKPOINTS: CheckpointRouter(directory.checkpoints),
     }
-    others = [
-        clients.query_client(siblings.channel(stack, other))
-        for other in siblings.names
-        if other != name
-    ]
+    others = siblings.other_aggregators(stack, name)
     aggregator = await start_aggregator(
         stack, settings.aggregator, security, control, follower, directory, spill, siblings=others
     )
     await serve(stack, siblings.address(name), {QUERY: aggregator})
     demand = siblings.demand
-    queries = CaughtUp(
-        aggregator, leaves, follower, siblings.watermark, siblings.catalog, number, demand
-    )
+    queries = CaughtUp(aggregator, follower, siblings, number, leaves)
     services = {
         QUERY: WithWarnings(queries, server.warnings, follower),
         PROOF: aggregator.prover,
@@ -148,80 +140,23 @@ async def _note_revisions(follower: CatalogFollower, revisions: Watermark, place
 
 
 @dataclass(frozen=True, slots=True)
-class CaughtUp:
-    """Wraps the aggregator of a query process to give clients monotonic reads.
+class CaughtUp(InStep):
+    """Also keeps the copies of the shards in step, to give clients monotonic reads.
 
-    A client must never see older data than it saw before. The watermark is the newest snapshot
-    version that any client has seen. Each call first waits until the shard copies in this process
-    reach the watermark. If the copies can't catch up, query results are marked as stale.
+    The watermark is the newest snapshot version that any client has seen. Each call first waits
+    until the shard copies in this process reach the watermark. If the copies can't catch up, query
+    results are marked as stale.
     """
 
-    aggregator: Aggregator
     leaves: FollowingLeaves
-    follower: CatalogFollower
-    watermark: Watermark
-    catalog: Watermark
-    process: int
-    demand: Demand | None = None
-
-    def __getattr__(self, method: str) -> Any:
-        return getattr(self.aggregator, method)
-
-    async def execute(
-        self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
-    ) -> AsyncIterator[query_pb2.ExecuteResponse]:
-        """Catches up with the writer process, then runs :meth:`Aggregator.execute`.
-
-        If catching up failed, the result's trailer reports how stale the data is.
-        """
-        if self.demand:
-            self.demand.note_query(self._has_large_shard)
-        await self._catch_up()
-        stale_us = round(self.leaves.subscriber.stale_s * 1e6)
-        async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:
-            async for response in responses:
-                self.watermark.raise_to(self.process, self.leaves.shards.version)
-                if response.HasField("trailer"):
-                    response.trailer.stale_us = stale_us
-                yield response
-
-    async def subscribe(
-        self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
-    ) -> AsyncIterator[query_pb2.SubscribeResponse]:
-        """Catches up with the writer process, then runs :meth:`Aggregator.subscribe`."""
-        await self._catch_up()
-        async with aclosing(self.aggregator.subscribe(request, timeout_s)) as responses:
-            async for response in responses:
-                self.watermark.raise_to(self.process, self.leaves.shards.version)
-                yield response
-
-    async def describe_statement(
-        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
-    ) -> query_pb2.DescribeStatementResponse:
-        """Catches up with the writer process, then runs :meth:`Aggregator.describe_statement`."""
-        await self._catch_up()
-        return await self.aggregator.describe_statement(request, timeout_s)
-
-    async def describe_collection(
-        self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
-    ) -> query_pb2.DescribeCollectionResponse:
-        """Catches up with the writer process, then runs :meth:`Aggregator.describe_collection`."""
-        await self._catch_up()
-        return await self.aggregator.describe_collection(request, timeout_s)
-
-    async def status(
-        self, request: query_pb2.StatusRequest, timeout_s: float | None = None
-    ) -> query_pb2.StatusResponse:
-        """Catches up with the writer process, then runs :meth:`Aggregator.status`."""
-        await self._catch_up()
-        return await self.aggregator.status(request, timeout_s)
 
     def _has_large_shard(self) -> bool:
         return any(is_large(shard.view) for shard in self.leaves.shards.all().values())
 
-    async def _catch_up(self) -> None:
-        subscriber = self.leaves.subscriber
-        await subscriber.reach(self.watermark.version)
-        revision, follower = max(self.leaves.shards.revision, self.catalog.version), self.follower
-        if follower.snapshot.revision < revision and not follower.is_cut_off:
-            await follower.wait_until(lambda known: known.revision >= revision, SILENT_S)
+    def _note_shown(self) -> None:
+        self.siblings.watermark.raise_to(self.process, self.leaves.shards.version)
+
+    async def _catch_up(self) -> float:
+        await self.leaves.subscriber.reach(self.siblings.watermark.version)
+        await self._reach_revision(max(self.leaves.shards.revision, self.siblings.catalog.version))
+        return self.leaves.subscriber.stale_s

@@ -5,25 +5,24 @@ process. The writer process reads the log, and publishes its shards to the query
 """
 
 import logging
-import socket
 import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 
+from aggregator.protection.query_quotas import share_running_queries
 from alder_common.logs.repeats import ALWAYS
-from alder_common.rpc.server import address_taken
 from alder_server.nodes.process import say_ready
+from alder_server.nodes.processes.demand import Demand
+from alder_server.nodes.processes.shared_port import reserved
+from alder_server.nodes.processes.siblings import LOG_PROCESS, WRITER, Siblings
+from alder_server.nodes.processes.socket_directory import SocketDirectory
+from alder_server.nodes.processes.supervisor import Child, Supervisor
 from alder_server.nodes.watched_process import offences_file
-from alder_server.serve.demand import Demand
 from alder_server.serve.log_process import log_process
 from alder_server.serve.query_process import query_process
 from alder_server.serve.shares import share_of, writer_share
-from alder_server.serve.siblings import LOG_PROCESS, WRITER, Siblings
-from alder_server.serve.socket_directory import SocketDirectory
 from alder_server.serve.standalone import Standalone, remove_leftovers
-from alder_server.serve.supervisor import Child, Supervisor
 from alder_server.serve.writer_process import tailer_process, writer_process
 from leaf.following.watermark import Watermark
 
@@ -36,13 +35,14 @@ def run_separated(server: Standalone, processes: int, on_demand: bool = False) -
     With ``on_demand``, the second of two query processes starts when several clients need it.
     """
     with (
-        _reserved(server.listen) as listen,
+        reserved(server.listen) as listen,
         closing(SocketDirectory()) as sockets,
         closing(Supervisor()) as supervisor,
         closing(Demand()) as demand,
     ):
         if sys.platform == "linux":
             offences_file()
+        share_running_queries(processes + 1)
         whole = server.settings
         server = replace(server, listen=listen, settings=share_of(whole, processes))
         writer = replace(server, settings=writer_share(whole, processes, server.leaves))
@@ -63,36 +63,10 @@ def run_separated(server: Standalone, processes: int, on_demand: bool = False) -
         ]
         supervisor.start(tailers)
         if on_demand:
-            supervisor.start_later(queries.pop(), demand.requested)
+            supervisor.start_later([queries.pop()], demand.requested)
         supervisor.start(queries)
         say_ready(server.warnings, server.ready_line(listen))
         while not supervisor.run_until_signal(sockets.is_intact):
             message = "the sockets in %s were removed; restarting all processes"
             logger.error(message, sockets.path, extra=ALWAYS)
             supervisor.restart_all(sockets.renew)
-
-
-@contextmanager
-def _reserved(listen: str) -> Iterator[str]:
-    """Reserves a port for the query processes and yields its address. Port 0 picks a free port.
-
-    The query processes share the port with SO_REUSEPORT, so a second server could bind the same
-    port unnoticed and receive half of the connections. To prevent that, the port is first bound
-    exclusively, which fails if another server uses it.
-    """
-    host, _, port = listen.rpartition(":")
-    try:
-        family, *_, address = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)[0]
-        with socket.create_server(address, family=family) as alone:
-            address = alone.getsockname()
-        held = socket.socket(family)
-        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
-        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        held.bind(address)
-        # SO_REUSEADDR allowed binding despite connections left by an earlier server. Turning it off
-        # now keeps other servers from binding the port.
-        held.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 0)
-    except OSError as error:
-        raise address_taken(listen) from error
-    with held:
-        yield f"{host}:{address[1]}"

@@ -4,7 +4,6 @@ import sys
 from dataclasses import replace
 from typing import Final
 
-from aggregator.protection.admission import AdmissionSettings
 from alder.system.resources import usable_cores
 from alder_server.nodes.budget import (
     AGGREGATOR_WEIGHT,
@@ -19,15 +18,17 @@ from alder_server.nodes.budget import (
     memory_budget,
     with_defaults,
 )
+from alder_server.nodes.processes.shares import (
+    PROCESSES_DEFAULT_MAX,
+    aggregator_share,
+    leaf_share,
+    query_processes_for,
+)
 from alder_server.serve.standalone import StandaloneSettings
 
-PROCESSES_DEFAULT_MAX: Final = 4
-"""With more processes, each would get too small a share of the default caches and threads."""
 TAILERS_DEFAULT_MAX: Final = 3
 """All tailers push to the one writer process, so more of them would wait for each other."""
 _CORES_PER_TAILER: Final = 3
-_BYTES_PER_QUERY_PROCESS: Final = 1 << 30
-_BYTES_FOR_TWO_PROCESSES: Final = 4 << 30
 _BYTES_PER_TAILER: Final = 8 << 30
 WRITER_CACHE_DIVISOR: Final = 16
 """The caches of the writer process are this many times smaller than those of the query processes.
@@ -45,26 +46,6 @@ def default_query_processes(memory_bytes: int = 0) -> int:
     if sys.platform != "linux":
         return 0
     return query_processes_for(usable_cores(), server_budget(memory_bytes, 1).size_bytes)
-
-
-def query_processes_for(cores: int, memory_bytes: int = sys.maxsize) -> int:
-    """Returns how many query processes to run with this many cores and this memory budget.
-
-    A large machine has two cores for ingestion and two for each query process. A small one gets two
-    processes if it has the memory, because short queries keep an interpreter on one core. It always
-    gets one, so that queries don't compete with ingestion for the interpreter lock.
-    """
-    fitting = min(cores // 2 - 1, memory_bytes // _BYTES_PER_QUERY_PROCESS)
-    least = 2 if cores >= 2 and memory_bytes >= _BYTES_FOR_TWO_PROCESSES else 1
-    return max(least, min(fitting, PROCESSES_DEFAULT_MAX))
-
-
-def starts_on_demand(cores: int, processes: int) -> bool:
-    """True if the second of the default query processes should start only when it is needed.
-
-    That is so on a small machine, where it has no cores of its own.
-    """
-    return processes == 2 and cores // 2 - 1 < processes
 
 
 def tailer_processes_for(cores: int, memory_bytes: int) -> int:
@@ -105,31 +86,9 @@ def writer_share(settings: StandaloneSettings, processes: int, leaves: int) -> S
 
 def share_of(settings: StandaloneSettings, processes: int) -> StandaloneSettings:
     """Divides the server's budgets among its query processes. Per-query limits are unchanged."""
-    leaf, aggregator = settings.leaf, settings.aggregator
-
-    def part(whole: int) -> int:
-        return -(-whole // processes)
-
     return replace(
         settings,
-        leaf=replace(
-            leaf,
-            cache_bytes=part(leaf.cache_bytes),
-            codes_bytes=part(leaf.codes_bytes),
-            dictionary_bytes=part(leaf.dictionary_bytes),
-            partials_bytes=part(leaf.partials_bytes),
-            block_cache_bytes=part(leaf.block_cache_bytes),
-            query_threads=part(leaf.query_threads),
-            # The writer process holds the live tails, and each query process a copy.
-            tail_copies=processes + 1,
-        ),
-        aggregator=replace(
-            aggregator,
-            admission=AdmissionSettings(
-                part(aggregator.admission.running_max), part(aggregator.admission.waiting_max)
-            ),
-            query_threads=part(aggregator.query_threads),
-            gathered_total_bytes_max=part(aggregator.gathered_total_bytes_max),
-            known_values_bytes=part(aggregator.known_values_bytes),
-        ),
+        # The writer process holds the live tails, and each query process a copy.
+        leaf=leaf_share(settings.leaf, processes, tail_copies=processes + 1),
+        aggregator=aggregator_share(settings.aggregator, processes),
     )

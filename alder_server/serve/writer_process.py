@@ -15,9 +15,15 @@ from alder_common.rpc.wrapping import wrapped
 from alder_log.guard import START_WAIT_S
 from alder_server.nodes.metrics import share_process_id
 from alder_server.nodes.parts import CHECKPOINTS, LEAF, PROOF, TAILER, follow, serve, start
+from alder_server.nodes.processes.siblings import (
+    LOG_PROCESS,
+    UPDATES,
+    WRITER,
+    Siblings,
+    calling_log,
+)
 from alder_server.nodes.watched_process import watch_process
 from alder_server.serve.log_process import COMPARE, LogProcessMetrics
-from alder_server.serve.siblings import LOG_PROCESS, UPDATES, WRITER, Siblings, calling_log
 from alder_server.serve.standalone import Standalone
 from leaf.following.publisher import Publisher
 
@@ -28,11 +34,8 @@ async def writer_process(server: Standalone, siblings: Siblings, stack: AsyncExi
     first, *others = server.tailer_ids
     siblings.add_tailers(stack, directory, others)
     leaves = await server.start_leaves(stack, catalog, log, follower, directory)
-    publisher = Publisher(
-        siblings.sockets / UPDATES,
-        lambda: (one for leaf in leaves.values() for one in leaf.open_shards().items()),
-        lambda: follower.snapshot,
-    )
+    shards = [leaf.shards for leaf in leaves.values()]
+    publisher = Publisher.of(siblings.sockets / UPDATES, shards, lambda: follower.snapshot)
 
     @contextmanager
     def publishing() -> Iterator[None]:

@@ -123,6 +123,6 @@ class AdvanceCalls:
                     with self.shards.using([key]):
                         apply = partial(shard.apply, header, known[0], b"", b"", False, known[1])
                         decision = await uninterrupted(self.threads, apply)
-                self.maintenance.note_change(key)
+                self.shards.note_use(key)
                 reached += has_reached_end(decision, header)
         return reached == len(push.shards)

@@ -110,10 +110,12 @@ def update_for(request: UpdateRequest, sent: SnapshotVersion, newest: SnapshotVe
     full.
     """
     base = sent if request.version == sent.version else SnapshotVersion()
+    if base is newest and not request.lacking:
+        return Update(base.version, base.version, base.revision, {}, base.unfinished)
     shards: dict[ShardKey, ShardUpdate | None] = dict.fromkeys(base.shards - newest.shards.keys())
     for key, now in newest.shards.items():
         before = None if key in request.lacking else base.shards.get(key)
-        if not now.same_as(before):
+        if now is not before and not now.same_as(before):
             view = before.view if before and before.store.opening == now.store.opening else None
             shards[key] = ShardUpdate(now.store, change_between(view, now.view), view is None)
     return Update(base.version, newest.version, newest.revision, shards, newest.unfinished)

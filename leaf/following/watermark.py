@@ -27,6 +27,15 @@ class Watermark:
         """True if every process that has recorded any version has this one or a higher one."""
         return all(recorded >= version for recorded in self._versions if recorded)
 
+    def of(self, process: int) -> int:
+        """A process's entry; 0 if it has recorded nothing."""
+        return self._versions[process]
+
+    @property
+    def lowest(self) -> int:
+        """The lowest version among the processes that have recorded any."""
+        return min(filter(None, self._versions), default=0)
+
     @property
     def version(self) -> int:
         """The highest version that any process has recorded."""

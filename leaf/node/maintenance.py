@@ -33,7 +33,7 @@ MERGE_RETRY_S: Final = 60.0
 """Time after which a merge that failed is tried again."""
 SHARED_MERGE_ROWS_MIN: Final = 1 << 18
 """A smaller merge gains less from more worker processes than it takes to start them."""
-TURNS_PER_ROUND: Final = 100
+TURNS_PER_ROUND: Final = 16
 """How many idle shards one maintenance round visits."""
 SUSPENDS_PER_ROUND: Final = 20
 """How many idle stores one round closes. More would delay the next syncs."""
@@ -75,8 +75,9 @@ class Maintenance:
         self._tails: dict[ShardKey, int] = {}
         """The last measured size of each live tail. A push measures only its own shards."""
         self._tail_bytes = 0
-        self._active: set[ShardKey] = set()
         self._turns: list[ShardKey] = []
+        self._opened: set[ShardKey] = set()
+        """The shards whose files were open in the last round."""
         self._sealed = False
         self._draining = False
         self._gave_back_s = clock()
@@ -88,8 +89,9 @@ class Maintenance:
         while True:
             await self.measure_free_disk()
             await asyncio.sleep(self._settings.sync_interval_s)
-            await self._maintain_shards()
-            await self._suspend_idle_stores()
+            keys = self._next_round()
+            await self._maintain_shards(keys)
+            await self._suspend_idle_stores(keys)
             if self._merge is None:
                 self._workers.end_merging()
             if self._sealed and self._clock() - self._gave_back_s >= GIVE_BACK_S:
@@ -149,13 +151,9 @@ class Maintenance:
         any of them being sealed.
         """
         if shard := self._shards.get(key):
-            self._active.add(key)
+            self._shards.note_use(key)
             self._count_tail(key)
             self._seal_if_due(key, shard)
-
-    def note_change(self, key: ShardKey) -> None:
-        """Makes the next round sync a shard."""
-        self._active.add(key)
 
     def start_due_work(self, key: ShardKey) -> None:
         """Starts a seal or merge of a shard without waiting for the next round."""
@@ -179,23 +177,28 @@ class Maintenance:
             await asyncio.wait(running)
         self._merge_thread.shutdown()
 
-    async def _maintain_shards(self) -> None:
-        for key in self._next_round():
+    async def _maintain_shards(self, keys: Iterable[ShardKey]) -> None:
+        for key in keys:
             shard = self._shards.get(key)
             if shard is None:
                 continue
             self._seal_if_due(key, shard)
             self._merge_if_due(key, shard)
+            # Other loops do this work, and visit only active shards.
+            if shard.missing or shard.view.erasures.needs_purge or shard.needs_reopening:
+                self._shards.note_use(key)
             if shard.needs_maintenance or shard.failing:
-                self._active.add(key)
                 with self._shards.using([key]):
                     await self._sync(key, shard.maintain)
 
-    async def _suspend_idle_stores(self) -> None:
+    async def _suspend_idle_stores(self, keys: Iterable[ShardKey]) -> None:
         if self._disk_problem:  # Reopening a store needs disk space.
             return
         idle_s = self._settings.store_idle_s
-        opened = [one for one in self._shards.all().items() if not one[1].store.is_suspended]
+        self._opened.update(keys)
+        found = ((key, self._shards.get(key)) for key in self._opened)
+        opened = [(key, one) for key, one in found if one and not one.store.is_suspended]
+        self._opened = {key for key, _ in opened}
         excess = max(0, len(opened) - self._settings.open_stores)
         idle = (key for key, shard in opened if shard.store.is_idle(idle_s))
         for key in islice(idle, min(excess, SUSPENDS_PER_ROUND)):
@@ -206,7 +209,7 @@ class Maintenance:
     def _next_round(self) -> list[ShardKey]:
         """Chooses the shards that the next maintenance round visits.
 
-        These are the recently changed shards, plus the next few shards in rotation. If the total
+        These are the recently used shards, plus the next few shards in rotation. If the total
         size of the live tails has reached half of its limit, the round includes all shards that are
         left in the rotation.
         """
@@ -215,7 +218,7 @@ class Maintenance:
             self._turns = list(self._tails)
         is_full = self._tail_bytes >= self._settings.tail_bytes_max // 2
         count = len(self._turns) if is_full else TURNS_PER_ROUND
-        keys, self._active = self._active.union(self._turns[:count]), set()
+        keys = {*self._shards.active_keys(), *self._turns[:count]}
         del self._turns[:count]
         return sorted(keys)
 
@@ -246,7 +249,6 @@ class Maintenance:
 
     def _seal_ended(self, key: ShardKey, task: asyncio.Task[bool]) -> None:
         del self._seals[key]
-        self._active.add(key)
         self._count_tail(key)
         self._sealed = True
         self._changed()
@@ -329,7 +331,7 @@ class Maintenance:
         await self.measure_free_disk()
         if self._disk_problem:
             return
-        for key, shard in self._shards.all().items():
+        for key, shard in self._shards.active().items():
             if shard.needs_reopening:
                 logger.info("reopening shard %s, because it can't be written", key)
                 await asyncio.shield(self._shards.reopen(key))

@@ -15,13 +15,14 @@ Everything here runs on the event loop; stores are opened and closed on worker t
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Final, Protocol, TypeVar
 
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.origins import Origins
@@ -42,6 +43,8 @@ from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
 T = TypeVar("T")
+ACTIVE_S: Final = 15.0
+"""How long after its last use a shard counts as active."""
 _OpenFunction = Callable[[Path, Collection, int], Shard]
 """Opens a shard. The integer is the newest leaf generation in which it may have served queries."""
 
@@ -61,6 +64,7 @@ class Follower(Protocol):
 
 @dataclass(slots=True)
 class _OpenShard:
+    key: ShardKey
     shard: Shard
     users: int = 0
     unused: asyncio.Event = field(default_factory=asyncio.Event)
@@ -94,6 +98,10 @@ class Shards:
         self._changing = asyncio.Lock()
         self._served_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have served; new shards are absent."""
+        self._used_s: dict[ShardKey, float] = {}
+        self._last_opening = 0
+        self._openings: dict[int, int] = {}
+        """For each collection, the number of the last opening of one of its shards."""
 
     @property
     def generation(self) -> int:
@@ -114,27 +122,62 @@ class Shards:
 
     def of_collection(self, collection_id: int) -> list[int]:
         """The ascending numbers of a collection's shards that are open and serving."""
-        keys = (key for key in self._open if key[0] == collection_id)
-        return sorted(key[1] for key in keys if self.placement.serves(key))
+        serving = self.placement.serving.get(collection_id, ())
+        return [number for number in serving if (collection_id, number) in self._open]
 
     def all(self) -> dict[ShardKey, Shard]:
         """Every open shard."""
         return {key: entry.shard for key, entry in self._open.items()}
 
+    def active_keys(self) -> list[ShardKey]:
+        """The shards that were recently used, opened, closed or placed, or are still in use.
+
+        Frequent checks visit only these, so that idle shards cost nothing.
+        """
+        since_s, opened = time.monotonic() - ACTIVE_S, self._open
+        self._used_s = {
+            key: at_s
+            for key, at_s in self._used_s.items()
+            if at_s >= since_s or (key in opened and opened[key].users)
+        }
+        return list(self._used_s)
+
+    def active(self) -> dict[ShardKey, Shard]:
+        """The open shards among :meth:`active_keys`."""
+        return {key: self._open[key].shard for key in self.active_keys() if key in self._open}
+
+    def note_use(self, key: ShardKey) -> None:
+        """Makes a shard active. Call it for any change that is made outside of :meth:`using`."""
+        self._used_s[key] = time.monotonic()
+
+    def opened_after(self, opening: int) -> tuple[int, list[int]]:
+        """The number of the last opening of a shard, and the collections of those after a number.
+
+        The numbers also grow from one start of the leaf to the next.
+        """
+        later = self._openings.items() if opening != self._last_opening else ()
+        return self._last_opening, [owner for owner, number in later if number > opening]
+
     @contextmanager
-    def using(self, keys: list[ShardKey]) -> Iterator[dict[ShardKey, Shard]]:
+    def using(
+        self, keys: list[ShardKey], activates: bool = True
+    ) -> Iterator[dict[ShardKey, Shard]]:
         """Yields the requested shards, and keeps them open during the ``with`` block.
 
-        Shards that are not open are omitted.
+        Shards that are not open are omitted. Reports on all shards pass ``activates=False``.
         """
         held = {key: self._open[key] for key in keys if key in self._open}
         for entry in held.values():
             entry.users += 1
+            if activates:
+                self.note_use(entry.key)
         try:
             yield {key: entry.shard for key, entry in held.items()}
         finally:
             for entry in held.values():
                 entry.users -= 1
+                if activates:
+                    self.note_use(entry.key)
                 if not entry.users:
                     entry.unused.set()
 
@@ -175,6 +218,11 @@ class Shards:
         async with self._changing:
             stores, earlier = self._stores, self.placement
             now = self.placement = Placement.of(snapshot, self.node_id)
+            for key in earlier.replicas.keys() | now.replicas.keys():
+                if earlier.replicas.get(key) != now.replicas.get(key):
+                    self.note_use(key)
+            owners = {key[0] for key in now.replicas}
+            self._openings = {one: at for one, at in self._openings.items() if one in owners}
             stores.origins = snapshot.origins
             # Scanning all shard directories is slow, and most catalog changes drop no shard.
             look = not earlier.fed or bool(stores.kept or earlier.replicas - now.replicas.keys())
@@ -292,7 +340,10 @@ class Shards:
             return
         self._refusals.pop(key, None)
         self._served_in[key] = self.generation
-        self._open[key] = _OpenShard(shard)
+        self._open[key] = _OpenShard(key, shard)
+        self.note_use(key)
+        self._last_opening = max(self._last_opening, self.generation << 32) + 1
+        self._openings[key[0]] = self._last_opening
 
     async def _check_history(self, path: Path, collection: Collection, error: AlderError) -> None:
         try:
@@ -335,6 +386,7 @@ class Shards:
 
     async def _close(self, entry: _OpenShard) -> None:
         """Closes a shard once it is unused. Unwritten rows are later read from the log again."""
+        self.note_use(entry.key)
         while entry.users:
             entry.unused.clear()
             await entry.unused.wait()

@@ -19,17 +19,21 @@ class Placement:
     fed: Mapping[ShardKey, Collection] = field(default_factory=dict)
     dropped: Mapping[ShardKey, Collection] = field(default_factory=dict)
     _peers: Mapping[ShardKey, Sequence[str]] = field(default_factory=dict)
+    serving: Mapping[int, Sequence[int]] = field(default_factory=dict)
+    """The ascending numbers of the serving replicas, by collection id."""
 
     @classmethod
     def of(cls, snapshot: Snapshot, node_id: str) -> "Placement":
         """Extracts the placement of one leaf from a catalog snapshot."""
-        replicas, peers = {}, {}
+        replicas, peers, serving = {}, {}, {}
         fed: dict[ShardKey, Collection] = {}
         dropped: dict[ShardKey, Collection] = {}
         for collection in snapshot.collections.values():
             here = {one.shard: one for one in collection.in_transit if one.leaf == node_id}
             here |= {s.shard: s.on(node_id) for s in collection.shards if node_id in s.leaves}
             sources = _sources(collection) if here else {}
+            numbers = (n for n, one in here.items() if one.state is ReplicaState.SERVING)
+            serving[collection.collection_id] = sorted(numbers)
             for one in here.values():
                 key = collection.collection_id, one.shard
                 replicas[key] = one
@@ -38,7 +42,7 @@ class Placement:
                 else:
                     fed[key] = collection
                     peers[key] = [leaf for leaf in sources[one.shard] if leaf != node_id]
-        return cls(snapshot, replicas, fed, dropped, peers)
+        return cls(snapshot, replicas, fed, dropped, peers, serving)
 
     def serves(self, key: ShardKey) -> bool:
         """True for a replica that is part of the current shard map."""

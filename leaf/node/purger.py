@@ -51,9 +51,11 @@ class Purger:
             await asyncio.sleep(_POLL_S if self._running else self.settings.sync_interval_s)
 
     async def _advance_all(self) -> None:
-        due = {key: one for key, one in self.shards.all().items() if one.view.erasures.needs_purge}
+        active = self.shards.active().items()
+        due = {key: one for key, one in active if one.view.erasures.needs_purge}
         self._running = {one: self._running.get(one) or _Purge() for one in due.values()}
         for key, shard in due.items():
+            self.shards.note_use(key)
             purge = self._running[shard]
             try:
                 if time.monotonic() >= purge.retry_at_s:

@@ -53,7 +53,9 @@ class Refills:
         pause_s = min(FIRST_PAUSE_S, self.interval_s)
         while True:
             self._woken.clear()
-            lost = {key: shard for key, shard in self.shards.all().items() if shard.missing}
+            lost = {key: shard for key, shard in self.shards.active().items() if shard.missing}
+            for key in lost:
+                self.shards.note_use(key)
             await asyncio.gather(*(self._update(key, shard) for key, shard in lost.items()))
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s if lost else self.interval_s):

@@ -141,6 +141,7 @@ class Repair:
             return False
         logger.error("shard %s is damaged, looking for a copy: %s", key, damage)
         shard.completeness.being_replaced = True
+        self.shards.note_use(key)
         self.changed()
         try:
             return await self.copier.replace(key)

@@ -79,8 +79,9 @@ class ViewPartialsBuilder:
         """Builds missing partials at regular intervals, until cancelled."""
         while True:
             self._woken.clear()
-            for key in self.shards.all():
-                await self._maintain(key)
+            for key, shard in self.shards.all().items():
+                if shard.partial_store.kept:
+                    await self._maintain(key)
             with suppress(TimeoutError):
                 async with asyncio.timeout(self.settings.accelerate_every_s):
                     await self._woken.wait()
@@ -92,8 +93,6 @@ class ViewPartialsBuilder:
     async def _maintain(self, key: ShardKey) -> None:
         with self.shards.using([key]) as shards:
             for shard in shards.values():
-                if not shard.partial_store.kept:
-                    continue
                 self._cancellation.resume()
                 call = partial(self._build_missing, shard, self.follower.snapshot)
                 # A view that forces restarts holds back only the builds of its own collection.

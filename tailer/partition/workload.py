@@ -8,16 +8,23 @@ from weakref import WeakValueDictionary
 from alder.catalog.model import Collection
 from tailer.settings import TailerSettings
 
-EMPTY_READS_MAX: Final = 32
-"""The target number of empty log reads per ``read_wait_ms``, summed over all partitions."""
-WAIT_MS_MAX: Final = 60_000
+EMPTY_READS_MAX: Final = 8
+"""The most empty log reads per ``read_wait_ms``, summed over all partitions.
+
+With more partitions than this, the sum even falls.
+"""
+THREAD_READS_MAX: Final = 32
+"""Likewise for a log in Kafka. Its reads can't be cancelled, so they wait less long."""
+THREAD_WAIT_MS_MAX: Final = 60_000
+WAIT_MS_MAX: Final = 600_000
 """The longest wait that the embedded log supports."""
 
 
 class Workload:
     """The shared limits on file reads, memory and log polling. Use from one event loop."""
 
-    def __init__(self, settings: TailerSettings) -> None:
+    def __init__(self, settings: TailerSettings, log_in_kafka: bool = False) -> None:
+        self._log_in_kafka = log_in_kafka
         self._file_gates: WeakValueDictionary[object, asyncio.Semaphore] = WeakValueDictionary()
         self._executors: WeakValueDictionary[int, Executor] = WeakValueDictionary()
         self._threads = settings.worker_threads
@@ -57,5 +64,7 @@ class Workload:
         The limit is higher if there are many partitions. The read returns as soon as a record
         arrives.
         """
-        shared_ms = self._wait_ms * self.log_lanes // EMPTY_READS_MAX
+        shared_ms = self._wait_ms * self.log_lanes**2 // EMPTY_READS_MAX**2
+        if self._log_in_kafka:
+            shared_ms = min(self._wait_ms * self.log_lanes // THREAD_READS_MAX, THREAD_WAIT_MS_MAX)
         return max(self._wait_ms, min(shared_ms, WAIT_MS_MAX))

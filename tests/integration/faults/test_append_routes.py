@@ -31,7 +31,7 @@ from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
 from alder_server.commands.certs import write_certificates
 from alder_server.guard.authenticator import header_of
-from alder_server.serve.socket_directory import SocketDirectory
+from alder_server.nodes.processes.socket_directory import SocketDirectory
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs query processes")
 

@@ -22,14 +22,15 @@ from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.v1 import query_pb2
 from alder_server.gateways.backend import CROWDED_CONNECTIONS
 from alder_server.nodes.parts import QUERY
-from alder_server.serve.demand import SWITCHES_MIN
+from alder_server.nodes.processes.demand import SWITCHES_MIN
 
 # Without the time limits, the results don't depend on the speed of the machine.
 ON_TWO_CORES = """
 from alder.cli.main import main
 from alder_server.guard import service
 from alder_server.nodes import budget
-from alder_server.serve import demand, shares
+from alder_server.nodes.processes import demand
+from alder_server.serve import shares
 from leaf.node import warmup
 warmup.LARGE_ROWS_MIN = 100
 budget.usable_cores = shares.usable_cores = lambda: 2

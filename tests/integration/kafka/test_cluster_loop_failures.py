@@ -21,6 +21,8 @@ def test_every_kind_of_node_restarts_its_loops_and_reports_them(tmp_path, kafka,
     deployment = shared_cluster(tmp_path, addresses, f"{etcd.url}/catalog", log)
     for process in deployment.processes.values():
         process.program = failing_loops.PROGRAM
+    for name in ("leaf", "aggregator"):
+        deployment.processes[name].arguments += ["--query-processes", "1"]
     try:
         etcd.start()
         deployment.start()

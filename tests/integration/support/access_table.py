@@ -45,7 +45,7 @@ _RPCS = {
     },
     "Leaf": {
         "Apply Advance Positions Execute Describe CheckIndex KeepPartials Replicas": NODES,
-        "ListQuarantine Redrive DropQuarantined FindRecords": NODES,
+        "ListQuarantine Redrive DropQuarantined FindRecords Openings": NODES,
     },
     "Log": {
         "Append Producer": APPEND,

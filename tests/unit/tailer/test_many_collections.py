@@ -10,8 +10,9 @@ from tailer_world import FAST, FakeDirectory, World
 from waiting import until
 
 from alder.catalog.model import Collection, Node, Snapshot
+from alder.common_errors import unsupported
 from alder.states.lag import lag_us
-from alder.v1 import catalog_pb2, tailer_pb2
+from alder.v1 import catalog_pb2, leaf_pb2, tailer_pb2
 from alder_common.catalog.snapshot_messages import SnapshotDecoder, SnapshotEncoder
 from alder_log import EmbeddedLog
 from tailer.partition.audit import TURNS_PER_ROUND, Audit
@@ -35,9 +36,36 @@ class Idle:
         self.compared += 1
 
 
+async def unsupported_call(request: object, timeout_s: float) -> None:
+    raise unsupported("a leaf of an earlier release")
+
+
+def test_only_collections_with_newly_opened_replicas_are_audited_out_of_turn() -> None:
+    async def main() -> None:
+        world, opened = World(leaves=1), []
+
+        async def openings(request: leaf_pb2.OpeningsRequest, _: float) -> object:
+            later = opened[request.after :]
+            return leaf_pb2.OpeningsResponse(last=len(opened), collection_ids=later)
+
+        world.leaves["leaf0"].openings = openings
+        audit = Audit(FakeDirectory(world.leaves), 1.0)
+        idle = [Idle(replace(world.collection, collection_id=n)) for n in range(100)]
+        audit.follow((), idle)
+        await audit.run_round()
+        opened.append(77)
+        for _ in range(3):
+            await audit.run_round()
+        assert [n for n, one in enumerate(idle) if one.compared != 1] == [1, 2, 3, 77]
+        assert idle[77].compared == 2
+
+    asyncio.run(main())
+
+
 def test_collections_are_audited_in_turns_and_all_after_a_leaf_restart() -> None:
     async def main() -> None:
         world = World(leaves=1)
+        world.leaves["leaf0"].openings = unsupported_call
         audit = Audit(FakeDirectory(world.leaves), 1.0)
         idle = [
             Idle(replace(world.collection, collection_id=n)) for n in range(3 * TURNS_PER_ROUND)
@@ -74,7 +102,7 @@ def test_only_collections_that_changed_reach_a_tailer_as_changed() -> None:
 
 def test_reads_wait_longer_when_there_are_more_partitions() -> None:
     workload = Workload(TailerSettings(read_wait_ms=1_000))
-    for lanes, wait_ms in ((4, 1_000), (10 * EMPTY_READS_MAX, 10_000), (10**6, WAIT_MS_MAX)):
+    for lanes, wait_ms in ((4, 1_000), (10 * EMPTY_READS_MAX, 100_000), (10**6, WAIT_MS_MAX)):
         workload.log_lanes = lanes
         assert workload.log_wait_ms() == wait_ms
 
@@ -97,7 +125,7 @@ def test_a_long_wait_for_records_is_not_lag(tmp_path: Path, monkeypatch) -> None
                 return await complete_at_s(tailer) >= before_s
 
             await until(is_recent, "a look beside the read")
-            assert time.monotonic() - before_s < WAIT_MS_MAX / 2_000
+            assert time.monotonic() - before_s < 30
             await asyncio.sleep(0.5)
             await append(log, message("{}"))
             await until(lambda: world.reached("log", 0, 1))

@@ -11,12 +11,11 @@ from alder.cli.main import cli
 from alder.config import settings_from
 from alder.errors import AlderError
 from alder_server.nodes import budget
+from alder_server.nodes.processes.shares import query_processes_for, starts_on_demand
 from alder_server.serve.shares import (
     default_query_processes,
-    query_processes_for,
     server_budget,
     share_of,
-    starts_on_demand,
     tailer_processes_for,
     within_budget,
     writer_share,

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -16,10 +16,12 @@ from alder.errors import Unreachable
 from alder.rpc.methods import NODE_CHANNEL_OPTIONS
 from alder.rpc.security import PLAIN, ChannelSecurity
 from alder_common.cluster.membership import Directory
+from alder_common.interfaces.tiers import QueryService
 from alder_common.rpc import clients
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.wrapping import Around
-from alder_server.serve.demand import Demand
+from alder_common.telemetry.latency import PROCESSES_MAX
+from alder_server.nodes.processes.demand import Demand
 from leaf.following.watermark import Watermark
 
 LOG_PROCESS: Final = "log"
@@ -47,11 +49,16 @@ class Siblings:
     names: Sequence[str]
     watermark: Watermark
     revisions: Watermark
-    """The catalog revision that each query process has reached, if authentication is on."""
+    """The catalog revision that each query process has reached, if authentication is on.
+
+    In an aggregator node, it is the oldest revision that the process's queries use.
+    """
     catalog: Watermark
-    """The newest catalog revision that the log process may have shown to a client."""
+    """The newest catalog revision that may have been shown to a client."""
     demand: Demand | None = None
     """Set if the second query process starts on demand."""
+    heartbeats: Watermark = field(default_factory=lambda: Watermark(PROCESSES_MAX))
+    """When each query process of a leaf node was last running, in monotonic nanoseconds."""
 
     def address(self, name: str) -> str:
         """Returns the Unix socket address on which a process or node accepts internal calls."""
@@ -64,6 +71,11 @@ class Siblings:
         channel = open_channel(self.address(name), _OPTIONS, security)
         stack.push_async_callback(channel.close)
         return channel
+
+    def other_aggregators(self, stack: AsyncExitStack, own: str) -> list[QueryService]:
+        """Returns clients for the aggregators of all query processes except ``own``."""
+        others = (name for name in self.names if name != own)
+        return [clients.query_client(self.channel(stack, name)) for name in others]
 
     def add_leaves(
         self, stack: AsyncExitStack, directory: Directory, names: Sequence[str]

@@ -94,7 +94,7 @@ class Supervisor:
 
     def __init__(self) -> None:
         self._groups: list[Sequence[Child]] = []
-        self._later: dict[socket.socket, Child] = {}
+        self._later: dict[socket.socket, Sequence[Child]] = {}
         self._signalled, self._signalling = socket.socketpair()
         self._signalling.setblocking(False)
         signal.set_wakeup_fd(self._signalling.fileno())
@@ -112,29 +112,41 @@ class Supervisor:
             child.wait_until_ready()
             child.log_process_id()
 
-    def start_later(self, child: Child, requested: socket.socket) -> None:
-        """Makes the child start and join the last group when ``requested`` becomes readable."""
-        self._later[requested] = child
+    def start_later(self, children: Sequence[Child], requested: socket.socket) -> None:
+        """Makes the children start and join the last group when ``requested`` becomes readable."""
+        self._later[requested] = children
 
-    def run_until_signal(self, may_continue: Callable[[], bool] = lambda: True) -> bool:
+    def run_until_signal(
+        self,
+        may_continue: Callable[[], bool] = lambda: True,
+        on_orphaned: Callable[[], None] | None = None,
+    ) -> bool:
         """Restarts any child process that exits, until SIGTERM or SIGINT arrives.
 
-        Returns False as soon as ``may_continue`` does, which is asked regularly.
+        Returns False as soon as ``may_continue`` does, which is asked regularly. With
+        ``on_orphaned``, the end of this process's parent calls it and kills all children.
         """
+        parent = multiprocessing.parent_process() if on_orphaned else None
+        watched = [parent.sentinel] if parent else []
         while True:
             children = [child for group in self._groups for child in group]
             sentinels = [one.process.sentinel for one in children]
-            ended = wait([self._signalled, *self._later, *sentinels], CHECK_S)
+            ended = wait([self._signalled, *self._later, *sentinels, *watched], CHECK_S)
+            if on_orphaned and any(one in ended for one in watched):
+                for child in children:
+                    child.process.kill()
+                on_orphaned()
+                return True
             if self._signalled in ended:
                 return True
             if not may_continue():
                 return False
             for requested in [one for one in self._later if one in ended]:
                 ended.remove(requested)
-                child = self._later.pop(requested)
-                child.start()
-                child.log_process_id()
-                self._groups[-1] = [*self._groups[-1], child]
+                for child in self._later.pop(requested):
+                    child.start()
+                    child.log_process_id()
+                    self._groups[-1] = [*self._groups[-1], child]
             if not ended:
                 continue
             child = min(

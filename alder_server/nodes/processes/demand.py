@@ -46,6 +46,10 @@ class Demand:
         self.requested.close()
         self._started.close()
 
+    def request(self) -> None:
+        """Requests the second process, without waiting for it."""
+        _signal(self._started, self.requested)
+
     def note_query(self, has_large_shard: Callable[[], bool]) -> None:
         """Counts a query of the current caller, and requests the second process if it is needed."""
         if not self._awaits_pause:
@@ -57,7 +61,7 @@ class Demand:
         self._caller = caller
         self._switches += 1
         if self._switches == SWITCHES_MIN:
-            _signal(self._started, self.requested)
+            self.request()
 
     def _request_in_pause(self, has_large_shard: Callable[[], bool], used_s: float) -> None:
         """Few connections can move later, so a server with much data does not wait for the load."""
@@ -67,7 +71,7 @@ class Demand:
             loop = asyncio.get_running_loop()
             loop.call_later(PAUSE_S, self._request_in_pause, has_large_shard, now_s)
         elif has_large_shard():
-            _signal(self._started, self.requested)
+            self.request()
 
     async def start_sibling(self) -> None:
         """Requests the second process, and waits for it. Only the first request has to wait."""
@@ -79,7 +83,7 @@ class Demand:
         _signal(self.requested, self._started)
 
     async def _request_and_wait(self) -> None:
-        _signal(self._started, self.requested)
+        self.request()
         loop, started, number = asyncio.get_running_loop(), asyncio.Event(), self._started.fileno()
         loop.add_reader(number, started.set)
         try:
