@@ -21,7 +21,7 @@ import pyarrow as pa
 
 from alder.catalog.model import LOG_SOURCE, Collection, Node, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
-from alder.common_errors import over_limit, unavailable
+from alder.common_errors import over_limit, unavailable, unsupported
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2, quarantine_pb2, tailer_pb2
@@ -253,6 +253,18 @@ class _DiscardingLeaf:
         vector = PositionVector(self._positions).to_proto()
         shards = [leaf_pb2.ShardPositions(shard=n, positions=vector) for n in self._shards]
         return leaf_pb2.PositionsResponse(shards=shards)
+
+    def advance(
+        self, requests: AsyncIterator[leaf_pb2.AdvanceRequest], timeout_s: float | None = None
+    ) -> AsyncIterator[leaf_pb2.AdvanceResponse]:
+        """Never called, because the responses to pushes don't offer it."""
+        raise unsupported("this leaf takes only pushes")
+
+    async def openings(
+        self, request: leaf_pb2.OpeningsRequest, timeout_s: float | None = None
+    ) -> leaf_pb2.OpeningsResponse:
+        """Reports none, because the positions of this leaf never go back."""
+        return leaf_pb2.OpeningsResponse()
 
     async def redrive(
         self, request: quarantine_pb2.LeafRedriveRequest, timeout_s: float | None = None

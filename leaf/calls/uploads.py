@@ -8,7 +8,6 @@ One leaf of the cluster prunes the store. If two leaves upload or prune at the s
 wasted, but nothing breaks.
 """
 
-import asyncio
 import logging
 import math
 import time
@@ -84,7 +83,7 @@ class Uploads:
         self._pruner.stopping.clear()  # A failure of this loop has set it.
         try:
             while True:
-                await asyncio.sleep(min(TICK_S, self._settings.checkpoint_interval_s))
+                await self._shards.pause(min(TICK_S, self._settings.checkpoint_interval_s))
                 serving = filter(self._shards.placement.serves, self._shards.owned())
                 self._turns = {key: self._turns.get(key) or _Turn() for key in serving}
                 for key, turn in self._turns.items():

@@ -20,7 +20,7 @@ from alder.errors import AlderError, Reason
 from alder_common.processes.memory_allocator import give_back_memory
 from alder_common.tasks.supervisor import report_failure
 from alder_common.telemetry.latency import LATENCIES, Timed
-from leaf.node.open_shards import ShardKey, Shards
+from leaf.node.open_shards import IDLE_SHARDS_PER_ROUND, ShardKey, Shards
 from leaf.node.worker_processes import WorkerProcesses, on_build_failure
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
@@ -33,7 +33,7 @@ MERGE_RETRY_S: Final = 60.0
 """Time after which a merge that failed is tried again."""
 SHARED_MERGE_ROWS_MIN: Final = 1 << 18
 """A smaller merge gains less from more worker processes than it takes to start them."""
-TURNS_PER_ROUND: Final = 16
+TURNS_PER_ROUND: Final = IDLE_SHARDS_PER_ROUND
 """How many idle shards one maintenance round visits."""
 SUSPENDS_PER_ROUND: Final = 20
 """How many idle stores one round closes. More would delay the next syncs."""

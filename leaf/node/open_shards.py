@@ -45,6 +45,8 @@ logger = logging.getLogger(__name__)
 T = TypeVar("T")
 ACTIVE_S: Final = 15.0
 """How long after its last use a shard counts as active."""
+IDLE_SHARDS_PER_ROUND: Final = 16
+"""How many idle shards a background loop visits per interval, on average."""
 _OpenFunction = Callable[[Path, Collection, int], Shard]
 """Opens a shard. The integer is the newest leaf generation in which it may have served queries."""
 
@@ -145,6 +147,13 @@ class Shards:
     def active(self) -> dict[ShardKey, Shard]:
         """The open shards among :meth:`active_keys`."""
         return {key: self._open[key].shard for key in self.active_keys() if key in self._open}
+
+    async def pause(self, interval_s: float) -> None:
+        """The pause of a loop that visits all shards. It is longer if there are many, all idle."""
+        for _ in range(1 + len(self._open) // IDLE_SHARDS_PER_ROUND):
+            await asyncio.sleep(interval_s)
+            if self.active_keys():
+                return
 
     def note_use(self, key: ShardKey) -> None:
         """Makes a shard active. Call it for any change that is made outside of :meth:`using`."""

@@ -3,7 +3,7 @@
 A leaf does not report such a loss, so the tailer polls the leaf's positions. The usual cause is a
 leaf restart, which is visible in the catalog. After a restart, all collections are checked at once.
 Otherwise a replica loses rows only when it is opened again, for example for a repair. So a tailer
-with many collections asks each leaf which ones it has opened, and checks those and one more in turn.
+with many collections asks each leaf which ones it has opened, and checks those and one more.
 If a leaf does not tell, as in earlier releases, each round checks more collections in turn.
 """
 

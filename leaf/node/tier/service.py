@@ -116,12 +116,12 @@ class Tier:
     async def _offload_forever(self) -> None:
         while True:
             if not await self._try("uploads", self._offload_next):
-                await asyncio.sleep(self._settings.sync_interval_s)
+                await self._shards.pause(self._settings.sync_interval_s)
 
     async def _tend_forever(self) -> None:
         while True:
             await self._try("the cache", self._tend_cache)
-            await asyncio.sleep(self._settings.sync_interval_s)
+            await self._shards.pause(self._settings.sync_interval_s)
 
     async def _pin_forever(self) -> None:
         while True:
@@ -130,7 +130,7 @@ class Tier:
             is_failing = "objects" in self._failures or self._storage.cache[Counter.SUSPECT_NAME]
             if is_failing or time.monotonic() - self._checked_s >= self._check_every_s:
                 await self._try("objects", self._check_objects)
-            await asyncio.sleep(self._settings.sync_interval_s)
+            await self._shards.pause(self._settings.sync_interval_s)
 
     @asynccontextmanager
     async def adopting(self, key: ShardKey, objects: Sequence[Location]) -> AsyncIterator[None]:
@@ -342,7 +342,7 @@ class Tier:
 
     async def _tend_pin(self, key: ShardKey, shard: Shard) -> bool:
         """Makes a replica's pin list what it needs. Returns False if that has to be repeated."""
-        with self._shards.using([key]) as held:
+        with self._shards.using([key], activates=False) as held:
             if held.get(key) is not shard or key not in self._shards.owned():
                 return False
             holder, revision = self._holder(key), self._revision

@@ -1,9 +1,9 @@
 """Frequent checks leave idle shards out, and tailers learn which shards were opened again."""
 
-import asyncio
 from pathlib import Path
 
 from leaf_model import StillCatalog, push, rows_bytes, with_leaf
+from waiting import until
 
 from alder.v1 import leaf_pb2
 from leaf.following import publisher
@@ -15,12 +15,10 @@ def test_a_push_publishes_only_its_own_shard(tmp_path: Path, monkeypatch) -> Non
     async def body(leaf: Leaf, catalog: StillCatalog) -> None:
         published = publisher.Publisher.of(tmp_path, [leaf.shards], lambda: catalog.snapshot)
         first, checked, choose = published.publish(checks_all=True), [], publisher.chosen
-        while any(shard.needs_maintenance for shard in leaf.open_shards().values()):
-            await asyncio.sleep(0.01)
+        await until(lambda: not any(one.needs_maintenance for one in leaf.open_shards().values()))
         with monkeypatch.context() as patch:
             patch.setattr(open_shards, "ACTIVE_S", -1.0)
-            while leaf.shards.active_keys():
-                await asyncio.sleep(0.01)
+            await until(lambda: not leaf.shards.active_keys())
         await leaf.apply(push({2: rows_bytes({0: {"a": 1}})}, 0, 1))
 
         def chosen(replicas, before):
