@@ -174,6 +174,7 @@ class Collection:
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
     - ``table``: the copy of a database table that it holds, if any.
     - ``lost_objects``: segments that object storage has lost, and that an operator has given up.
+    - ``group``: its colocation group, whose members have equal keys on the same leaves; 0 for none.
     """
 
     name: str
@@ -201,6 +202,7 @@ class Collection:
     table: TableCopy | None = None
     initial_ends: tuple[int, ...] = ()
     lost_objects: tuple[str, ...] = ()
+    group: int = 0
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":

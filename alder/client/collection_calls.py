@@ -33,6 +33,7 @@ class CollectionCalls(Calls):
         source_urls: Sequence[str] = (),
         log_partitions: int | None = None,
         settings: CollectionSettings | None = None,
+        colocate_with: str = "",
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
         """Creates a collection.
@@ -48,7 +49,8 @@ class CollectionCalls(Calls):
 
         ``shards``, ``replicas`` and ``log_partitions`` are the numbers of shards, of replicas per
         shard and of partitions of the log; None selects the server's default. ``settings`` controls
-        how documents are stored.
+        how documents are stored. ``colocate_with`` names a collection whose shards and leaves the
+        new one shares from now on, so that a join on their shard keys moves no rows.
         """
         request = catalog_pb2.CreateCollectionRequest(
             name=name,
@@ -60,6 +62,7 @@ class CollectionCalls(Calls):
             source_urls=source_urls,
             log_partitions=checked_count("log_partitions", log_partitions),
             settings=None if settings is None else settings.to_proto(),
+            colocate_with=colocate_with,
         )
         response = self._open_channel().unary("Catalog.create_collection", request, timeout_s)
         if request.replicas > 1 and not response.collection.replicas:
@@ -68,12 +71,17 @@ class CollectionCalls(Calls):
                 f"{name} was created with only one replica, because the server is too old for "
                 "replication; upgrade the server",
             )
-        if request.settings.time_zone and not capabilities_of(response.collection.rules).finds_time:
-            raise errors.NotSupportedError(
-                Reason.UNSUPPORTED,
-                f"{name} was created without its time zone, because the server is too old for "
-                "that; drop the collection, and upgrade the server",
-            )
+        can = capabilities_of(response.collection.rules)
+        for what, is_missing in (
+            ("its time zone", request.settings.time_zone and not can.finds_time),
+            ("colocation", colocate_with and not response.collection.group),
+        ):
+            if is_missing:
+                raise errors.NotSupportedError(
+                    Reason.UNSUPPORTED,
+                    f"{name} was created without {what}, because the server is too old for "
+                    "that; drop the collection, and upgrade the server",
+                )
         return Collection.from_proto(response.collection)
 
     def rebuild(
@@ -89,6 +97,9 @@ class CollectionCalls(Calls):
         indexes: Sequence[IndexSetting] = (),
         remove_sources: Sequence[str] = (),
         from_earliest: bool = False,
+        shard_by_path: str | None = None,
+        shards: int | None = None,
+        colocate_with: str | None = None,
         collection_id: int = 0,
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
@@ -97,12 +108,12 @@ class CollectionCalls(Calls):
         Queries use the old copy until the rebuild is finished. ``step`` selects the action: begin,
         finish (the new copy replaces the old copy) or abort (the new copy is deleted).
 
-        When beginning, ``transform_sql``, ``retain_us``, ``history_us``, ``time_path`` and
-        ``time_zone`` set these settings of the new copy: None keeps a setting, and "" or 0 removes
-        it. ``indexes`` replace the index settings of their paths. The new copy lacks the sources in
-        ``remove_sources`` and their rows. With ``from_earliest``, it also lacks the oldest records
-        of the log and of topics if those have removed them. When finishing, ``collection_id`` must
-        be the id of the new copy.
+        When beginning, ``transform_sql``, ``retain_us``, ``history_us``, ``time_path``,
+        ``time_zone``, ``shard_by_path``, ``shards`` and ``colocate_with`` set these settings of the
+        new copy: None keeps a setting, and "" or 0 removes it. ``indexes`` replace the index
+        settings of their paths. The new copy lacks the sources in ``remove_sources`` and their
+        rows. With ``from_earliest``, it also lacks the oldest records of the log and of topics if
+        those have removed them. When finishing, ``collection_id`` must be the id of the new copy.
 
         The first step returns the new copy. The other two steps return the copy that queries now
         use.
@@ -118,6 +129,9 @@ class CollectionCalls(Calls):
             indexes=[catalog_pb2.IndexSetting(path=one.path, kind=one.kind) for one in indexes],
             remove_sources=remove_sources,
             from_earliest=from_earliest,
+            shard_by_path=shard_by_path,
+            shards=checked_count("shards", shards),
+            colocate_with=colocate_with,
             collection_id=collection_id,
         )
         response = self._open_channel().unary("Catalog.rebuild", request, timeout_s)
@@ -128,6 +142,9 @@ class CollectionCalls(Calls):
             and (
                 capabilities_of(made.rules).finds_time or (time_path is None and time_zone is None)
             )
+            and (shard_by_path is None or made.sharded_by == (shard_by_path or made.key_path))
+            and request.shards in (0, len(made.shards))
+            and (not colocate_with or made.group)
             and set(indexes) <= set(made.settings.indexes)
             and not made.with_found(remove_sources)
         ):

@@ -210,7 +210,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "group")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -236,6 +236,7 @@ class Collection(_message.Message):
     TABLE_FIELD_NUMBER: _ClassVar[int]
     INITIAL_ENDS_FIELD_NUMBER: _ClassVar[int]
     LOST_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    GROUP_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -261,7 +262,8 @@ class Collection(_message.Message):
     table: TableCopy
     initial_ends: _containers.RepeatedScalarFieldContainer[int]
     lost_objects: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ...) -> None: ...
+    group: int
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., group: _Optional[int] = ...) -> None: ...
 
 class TableCopy(_message.Message):
     __slots__ = ("begin", "end", "columns", "exact_from", "version", "is_outdated")
@@ -505,7 +507,7 @@ class ServerIdentity(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -518,6 +520,7 @@ class CreateCollectionRequest(_message.Message):
     OR_REPLACE_FIELD_NUMBER: _ClassVar[int]
     STAGE_FIELD_NUMBER: _ClassVar[int]
     STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    COLOCATE_WITH_FIELD_NUMBER: _ClassVar[int]
     name: str
     key_path: str
     time_path: str
@@ -530,7 +533,8 @@ class CreateCollectionRequest(_message.Message):
     or_replace: bool
     stage: bool
     staged_topic_id: str
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ...) -> None: ...
+    colocate_with: str
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ...) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
     __slots__ = ("collection", "revision", "staged_topic_id")
@@ -577,7 +581,7 @@ class DropCollectionResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RebuildRequest(_message.Message):
-    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss", "retain_us", "history_us", "indexes", "remove_sources", "from_earliest", "time_path", "time_zone")
+    __slots__ = ("name", "step", "transform_sql", "collection_id", "accept_loss", "retain_us", "history_us", "indexes", "remove_sources", "from_earliest", "time_path", "time_zone", "shard_by_path", "shards", "colocate_with")
     NAME_FIELD_NUMBER: _ClassVar[int]
     STEP_FIELD_NUMBER: _ClassVar[int]
     TRANSFORM_SQL_FIELD_NUMBER: _ClassVar[int]
@@ -590,6 +594,9 @@ class RebuildRequest(_message.Message):
     FROM_EARLIEST_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
+    SHARD_BY_PATH_FIELD_NUMBER: _ClassVar[int]
+    SHARDS_FIELD_NUMBER: _ClassVar[int]
+    COLOCATE_WITH_FIELD_NUMBER: _ClassVar[int]
     name: str
     step: RebuildStep
     transform_sql: str
@@ -602,7 +609,10 @@ class RebuildRequest(_message.Message):
     from_earliest: bool
     time_path: str
     time_zone: str
-    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., from_earliest: _Optional[bool] = ..., time_path: _Optional[str] = ..., time_zone: _Optional[str] = ...) -> None: ...
+    shard_by_path: str
+    shards: int
+    colocate_with: str
+    def __init__(self, name: _Optional[str] = ..., step: _Optional[_Union[RebuildStep, str]] = ..., transform_sql: _Optional[str] = ..., collection_id: _Optional[int] = ..., accept_loss: _Optional[bool] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., from_earliest: _Optional[bool] = ..., time_path: _Optional[str] = ..., time_zone: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., colocate_with: _Optional[str] = ...) -> None: ...
 
 class RebuildResponse(_message.Message):
     __slots__ = ("collection", "revision")

@@ -8,13 +8,14 @@ from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, Lo
 from alder.catalog.source_kinds import kind_of
 from alder.catalog.table_copy import TableCopy
 from alder.catalog.time_paths import stored_time_path
-from alder.common_errors import over_limit
+from alder.common_errors import invalid, over_limit
 from alder.v1 import catalog_pb2, log_pb2
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import connectors, requests
 from controller.nodes import check_upgraded
+from controller.placement.colocation import join_group
 from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
 
@@ -31,7 +32,7 @@ def created(
     topic: log_pb2.CreateTopicResponse,
     settings: ControllerSettings,
 ) -> Sequence[PutCollection]:
-    """Returns the catalog change that adds a collection.
+    """Returns the catalog changes that add a collection, which comes last.
 
     Raises AlderError(ALREADY_EXISTS, LIMIT, UNAVAILABLE).
     """
@@ -62,7 +63,13 @@ def created(
         table=TableCopy() if any(kind_of(url).is_database for url in request.source_urls) else None,
     )
     connectors.check_added(state.snapshot, collection, request.source_urls)
-    return (PutCollection(collection),)
+    if not request.colocate_with:
+        return (PutCollection(collection),)
+    other = requests.colocated_with(state.snapshot, request.colocate_with, request.shards)
+    if request.replicas not in (0, other.replicas):
+        raise invalid(f"{request.name} gets the replicas of {other.name}; leave --replicas out")
+    collection, founders = join_group(state.snapshot, collection, other)
+    return (*map(PutCollection, founders), PutCollection(collection))
 
 
 def all_created(
@@ -94,9 +101,10 @@ def replacement(
     IDENTITY.get().check_count("collections", {one.log_topic for one in others.values()})
     topic = log_pb2.CreateTopicResponse(topic_id=topic_id, partitions=len(ends))
     dropped = replace(state, snapshot=replace(state.snapshot, collections=others))
-    (put,) = created(dropped, request, topic, settings)
+    *founders, put = created(dropped, request, topic, settings)
     return (
         *map(RemoveCollection, sorted(collections.keys() - others.keys() - {request.name})),
+        *founders,
         PutCollection(replace(put.collection, initial_ends=ends if any(ends) else ())),
     )
 

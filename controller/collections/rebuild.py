@@ -17,7 +17,9 @@ from alder.common_errors import conflict, invalid
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
+from controller.collections.requests import check_shard_count, colocated_with
 from controller.collections.sources import joined
+from controller.placement.colocation import join_group
 from controller.placement.new_shards import place_shards
 
 
@@ -87,17 +89,22 @@ def check_serves(collection: Collection) -> None:
         )
 
 
-def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
+def begun(
+    state: CatalogState, wanted: Collection, shards: int = 0, colocate_with: str | None = None
+) -> Sequence[Change]:
     """Returns the catalog change that starts a rebuild by adding a new copy of the collection.
 
-    ``wanted`` is the serving collection with the settings and sources of the new copy. Returns no
-    change if the same rebuild is already running. Raises AlderError(CONFLICT) if another one is.
+    ``wanted`` is the serving collection with the settings and sources of the new copy. For the
+    other arguments, see RebuildRequest. Returns no change if the same rebuild is already running.
+    Raises AlderError(CONFLICT) if another one is.
     """
+    wanted, founders = _with_layout(state, wanted, shards, colocate_with)
     known = state.snapshot.collections.get(next_name(wanted.name))
     if known is not None:
         check_no_table_copy(wanted, known)
-        definition = attrgetter("settings", "time_path", "removed_sources")
-        if definition(known) != definition(wanted):
+        definition = attrgetter("settings", "time_path", "removed_sources", "sharded_by")
+        has_layout = (shards in (0, len(known.shards))) and known.group == wanted.group
+        if definition(known) != definition(wanted) or not has_layout:
             raise conflict(
                 f"{wanted.name} is being rebuilt with another transformation, other settings or "
                 "other sources; repeat the command that began that rebuild, or abort it with "
@@ -109,12 +116,36 @@ def begun(state: CatalogState, wanted: Collection) -> Sequence[Change]:
                 f"that rebuild first with `alder rebuild {wanted.name} --abort`"
             )
         return ()
-    return (PutCollection(copy_of(state, wanted)),)
+    return (*map(PutCollection, founders), PutCollection(copy_of(state, wanted)))
+
+
+def _with_layout(
+    state: CatalogState, wanted: Collection, shards: int, colocate_with: str | None
+) -> tuple[Collection, Sequence[Collection]]:
+    """The new copy with its group and slot ranges, and the founders of a new group."""
+    check_shard_count(shards)
+    if colocate_with:
+        other = colocated_with(state.snapshot, colocate_with, shards)
+        if other.name == wanted.name:
+            raise invalid(f"{wanted.name} can't be colocated with itself")
+        return join_group(state.snapshot, replace(wanted, rules=RULES_NEWEST), other)
+    if colocate_with is not None:
+        wanted = replace(wanted, group=0)
+    if wanted.group and (shards not in (0, len(wanted.shards)) or not wanted.sharded_by):
+        raise invalid(
+            f"{wanted.name} is colocated with other collections, so it needs a shard key, and has "
+            "their shards; use `alder split`, or leave the group with --colocate-with ''"
+        )
+    if shards:
+        wanted = replace(wanted, shards=place_shards(state.snapshot, shards, 1), next_shard=0)
+    return wanted, ()
 
 
 def copy_of(state: CatalogState, wanted: Collection) -> Collection:
     """The empty collection that is filled beside the serving one."""
-    placed = place_shards(state.snapshot, len(wanted.shards), wanted.replicas)
+    placed = wanted.shards
+    if not wanted.group:
+        placed = place_shards(state.snapshot, len(wanted.shards), wanted.replicas)
     return replace(
         wanted,
         name=next_name(wanted.name),

@@ -11,13 +11,15 @@ from alder.auth.model import Identity, Right
 from alder.catalog.index_settings import IndexSetting, with_index_settings
 from alder.catalog.model import Collection
 from alder.catalog.time_paths import stored_time_path
-from alder.common_errors import forbidden
+from alder.common_errors import forbidden, unsupported
 from alder.v1 import catalog_pb2
+from alder_common.catalog.sharding import Sharding
 from alder_common.sql.zone_names import checked_zone
 from controller.collections import connectors
 from controller.collections.requests import (
     check_has_no_reader,
     check_path,
+    check_sharding,
     check_storage,
     check_transformed,
 )
@@ -45,6 +47,8 @@ def redefined(
     if request.HasField("time_path"):
         check_path("time", request.time_path)
         serving = replace(serving, time_path=stored_time_path(request.time_path))
+    if request.HasField("shard_by_path"):
+        serving = _with_shard_key(serving, request.shard_by_path)
     indexes = [IndexSetting(one.path, one.kind) for one in request.indexes]
     settings = replace(settings, indexes=with_index_settings(settings.indexes, indexes))
     if settings != serving.settings:
@@ -52,6 +56,20 @@ def redefined(
         check_transformed(settings)
     connectors.check_none_removed(serving, request.remove_sources)
     return replace(without_sources(serving, request.remove_sources), settings=settings)
+
+
+def _with_shard_key(serving: Collection, path: str) -> Collection:
+    check_path("shard-by", path)
+    check_sharding(serving.key_path, path)
+    wanted = replace(serving, shard_by_path=path)
+    is_paired = any(Sharding.of(one).is_paired for one in (serving, wanted))
+    if is_paired and wanted.sharded_by != serving.sharded_by:
+        # Deletions in the log name the old keys, and would then delete nothing.
+        raise unsupported(
+            f"another shard key would change which documents of {serving.name} replace each "
+            "other; copy its rows with CREATE TABLE ... WITH (key = ..., shard_by = ...) AS"
+        )
+    return wanted
 
 
 def check_reveals_nothing(caller: Identity, serving: Collection, wanted: Collection) -> None:

@@ -14,6 +14,7 @@ from alder.catalog.model import (
     RULES_NEWEST,
     Collection,
     CollectionSettings,
+    Snapshot,
     check_collection_name,
 )
 from alder.catalog.paths import RECORD_FIELDS, split
@@ -43,8 +44,7 @@ def check_create(
 ) -> None:
     """Raises AlderError(INVALID_ARGUMENT, LIMIT) if the request is invalid."""
     check_collection_name(request.name)
-    if not 0 <= request.shards <= SLOTS:
-        raise invalid(f"a collection must have 1 to {SLOTS} shards, not {request.shards}")
+    check_shard_count(request.shards)
     check_replicas(request.replicas or settings.replicas_default)
     if request.log_partitions < 0:
         raise invalid("the number of log partitions is negative; a topic has at least 1 partition")
@@ -60,6 +60,25 @@ def check_create(
     check_storage(CollectionSettings.from_proto(request.settings))
     check_source_count(len(request.source_urls), settings)
     check_urls(request.source_urls)
+
+
+def colocated_with(snapshot: Snapshot, name: str, shards: int) -> Collection:
+    """The collection whose group another joins. ``shards`` must be 0 or equal to its count."""
+    other = snapshot.collections.get(name)
+    if other is None or other.topic:
+        raise unknown_collection(name, snapshot.collections)
+    if shards not in (0, len(other.shards)):
+        raise invalid(
+            f"a collection that is colocated with {name} gets its {len(other.shards)} shards; "
+            "leave --shards out"
+        )
+    return other
+
+
+def check_shard_count(shards: int) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if the number is out of range. 0 selects a default."""
+    if not 0 <= shards <= SLOTS:
+        raise invalid(f"a collection must have 1 to {SLOTS} shards, not {shards}")
 
 
 def check_sharding(key_path: str, shard_by_path: str) -> None:

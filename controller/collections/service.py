@@ -117,6 +117,8 @@ class CollectionRequests:
         request.settings.ordinal_bits = bits
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)
+        if request.colocate_with:  # Otherwise a refusal would leave a topic behind.
+            replacement(self._catalog.state, request, self._settings, "", (0,))
         if request.stage:
             topic_id = await self._catalog.uninterrupted(self._stage(request, 0.0))
             return catalog_pb2.CreateCollectionResponse(staged_topic_id=topic_id)
@@ -255,7 +257,9 @@ class CollectionRequests:
                 await self._wait_for_leaf(timeout_s)
 
                 def decide(state: CatalogState) -> Sequence[Change]:
-                    return rebuild.begun(state, wanted(self._collection(state, request.name)))
+                    copy = wanted(self._collection(state, request.name))
+                    other = request.colocate_with if request.HasField("colocate_with") else None
+                    return rebuild.begun(state, copy, request.shards, other)
 
             case catalog_pb2.REBUILD_STEP_FINISH:
 

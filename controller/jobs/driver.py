@@ -39,8 +39,16 @@ class StepDriver:
     """Advances one operation (a move, split or merge) from its current step to the next."""
 
     def __init__(
-        self, catalog: Catalog, survey: Survey, grace_s: float, job_id: int, index: int
+        self,
+        catalog: Catalog,
+        survey: Survey,
+        grace_s: float,
+        job_id: int,
+        index: int,
+        verified: set[int],
     ) -> None:
+        """The drivers of a job share ``verified``; see :class:`Observed`."""
+        self._verified = verified
         self._catalog = catalog
         self._survey = survey
         self._grace_s = grace_s
@@ -63,6 +71,7 @@ class StepDriver:
                 await self._decide(await self._observe(running))
             except AlderError as error:
                 self.waits_for = error.message
+                self._verified.discard(self._index)
             await asyncio.sleep(began_s + pause_s - time.monotonic())
             pause_s = min(pause_s * 1.5, PAUSE_S_MAX)
 
@@ -74,9 +83,14 @@ class StepDriver:
         return Running(state.snapshot, collection, job, self._index) if collection else None
 
     async def _decide(self, seen: Observed) -> None:
+        seen = replace(seen, verified=self._verified)
+
         def decide(state: CatalogState) -> Sequence[Change]:
             if (running := self._running(state)) is None:
                 return ()
+            (self._verified.add if running.is_verified(seen) else self._verified.discard)(
+                self._index
+            )
             _, self.waits_for = running.next_step(seen)
             return running.changes(seen)
 

@@ -17,7 +17,8 @@ from controller.jobs.runner import after_each_change
 from controller.jobs.shard_map import without
 from controller.jobs.submission import submitted
 from controller.jobs.survey import Survey
-from controller.placement.automatic import balance, lost_leaves, replicate
+from controller.placement.automatic import align, balance, lost_leaves, replicate
+from controller.placement.colocation import strays
 from controller.placement.forecast import forecast
 from controller.placement.layout import Layout
 from controller.placement.new_shards import open_leaves
@@ -40,6 +41,7 @@ class Reconciler:
         self._survey = survey
         self._settings = settings
         self._planned_for: object = None
+        self._aligned_for: object = None
         self._quiet_since_s = survey.monotonic_s()
 
     async def run_forever(self) -> None:
@@ -50,6 +52,7 @@ class Reconciler:
         await self._catalog.change(self._without_departed)
         await self._forget_deleted(self._catalog.state)
         await self._replicate(self._catalog.state)
+        await self._align(self._catalog.state)
         await self._balance(self._catalog.state)
 
     def _without_departed(self, state: CatalogState) -> Sequence[Change]:
@@ -78,6 +81,18 @@ class Reconciler:
         await asyncio.to_thread(replicate, layout, lost, self._resting(state))
         del layout.operations[_OPERATIONS_MAX:]
         await self._submit(forecast(layout, JobKind.REPLICATE))
+
+    async def _align(self, state: CatalogState) -> None:
+        """Brings back the collections that have left the shard map of their colocation group."""
+        situation = state.snapshot.revision, self._survey.monotonic_s() // REPLAN_S
+        before, self._aligned_for = self._aligned_for, situation
+        if situation == before or not strays(state.snapshot):
+            return
+        reports = await self._survey.reports(state.snapshot)
+        layout = await asyncio.to_thread(Layout, state, reports, self._settings)
+        kind = await asyncio.to_thread(align, layout, self._resting(state))
+        del layout.operations[_OPERATIONS_MAX:]
+        await self._submit(forecast(layout, kind))
 
     async def _balance(self, state: CatalogState) -> None:
         """Starts an automatic rebalance, but only after no job has run for a while.

@@ -43,6 +43,7 @@ class JobRunner:
         self._survey = survey
         self._grace_s = grace_s
         self._drivers: dict[tuple[int, int, Step], tuple[StepDriver, asyncio.Task[None]]] = {}
+        self._verified: dict[int, set[int]] = {}
         self._logged = {job.job_id: job.state for job in catalog.state.jobs.values()}
 
     async def run_forever(self) -> None:
@@ -73,10 +74,12 @@ class JobRunner:
             for index, one in enumerate(() if job.has_ended else job.operations)
             if one.is_running
         }
+        self._verified = {key[0]: self._verified.get(key[0], set()) for key in running}
         for key in self._drivers.keys() - running:
             self._drivers.pop(key)[1].cancel()
         for key in running - self._drivers.keys():
-            driver = StepDriver(self._catalog, self._survey, self._grace_s, *key[:2])
+            verified = self._verified[key[0]]
+            driver = StepDriver(self._catalog, self._survey, self._grace_s, *key[:2], verified)
             step = keep_running("job step", driver.run, of=f"job {key[0]}")
             self._drivers[key] = driver, tasks.create_task(step)
         for job in jobs.values():

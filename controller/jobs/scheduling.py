@@ -1,6 +1,6 @@
 """Decides when to start or undo operations, and when a job has ended. Does no I/O."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -8,7 +8,7 @@ from alder.catalog.model import Collection, Snapshot, next_name
 from alder.common_errors import conflict, invalid
 from alder.states.jobs import Job, JobKind, JobState, Operation, Step
 from controller.changes import CatalogState, Change, PutCollection, PutJob, RemoveJob
-from controller.jobs.shard_map import at_step, collection_of, without
+from controller.jobs.shard_map import at_step, collection_of, linked_operations, without
 
 ENDED_JOBS_MAX: Final = 100
 _ORPHANS_MAX: Final = 32
@@ -48,7 +48,8 @@ def steered(job: Job, wanted: int) -> Sequence[Change]:
 
 
 def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Change]:
-    free = _free_capacity(job)
+    links = linked_operations(snapshot, job)
+    free = _free_capacity(job, links)
     operations = list(job.operations)
     changed: dict[int, Collection] = {}
     for index, one in enumerate(job.operations):
@@ -58,8 +59,11 @@ def _advanced(snapshot: Snapshot, job: Job, lost: Container[str]) -> Sequence[Ch
         if collection is None:
             operations[index] = _without_collection(job, one)
             continue
-        if why := _undo_reason(snapshot, collection, job, one, lost):
+        linked = [operations[at] for at in links.get(index, ())]
+        if why := _undo_reason(snapshot, collection, job, one, lost) or _undone_with(one, linked):
             step = Step.UNDOING if one.is_running else Step.UNDONE
+        elif any(own.is_running for own in linked) and _can_begin(collection, one):
+            step = Step.COPYING
         elif (
             free[one.orphaned] > 0 and job.state is JobState.RUNNING and _can_begin(collection, one)
         ):
@@ -82,7 +86,15 @@ def _without_collection(job: Job, operation: Operation) -> Operation:
     return replace(operation, step=step, detail=f"{operation.collection} was dropped or rebuilt")
 
 
-def _free_capacity(job: Job) -> dict[bool, int]:
+def _undone_with(operation: Operation, linked: Sequence[Operation]) -> str:
+    """Why an operation is undone because the same one failed for a colocated collection."""
+    failed = (one for one in linked if one.step in (Step.UNDOING, Step.UNDONE))
+    if operation.is_undecided and (first := next(failed, None)):
+        return f"it is colocated with {first.collection}: {first.detail}"
+    return ""
+
+
+def _free_capacity(job: Job, links: Mapping[int, Sequence[int]]) -> dict[bool, int]:
     """Returns how many more operations of a job may start.
 
     The result has two counts: the key True is for orphaned operations, and the key False is for all
@@ -90,11 +102,16 @@ def _free_capacity(job: Job) -> dict[bool, int]:
     forever, so it must not use up the capacity for other operations.
 
     An operation that only waits for a leaf to delete a replica is not counted at all, because a
-    failing disk can block the deletion forever.
+    failing disk can block the deletion forever. Linked operations count as one.
     """
     free = {False: job.max_concurrent, True: _ORPHANS_MAX if job.automatic else job.max_concurrent}
-    for one in job.operations:
-        free[one.orphaned] -= Step.WAITING < one.step < Step.DROPPING
+    running = {
+        links.get(index, [index])[0]: one.orphaned
+        for index, one in enumerate(job.operations)
+        if Step.WAITING < one.step < Step.DROPPING
+    }
+    for is_orphaned in running.values():
+        free[is_orphaned] -= 1
     return free
 
 

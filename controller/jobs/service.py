@@ -174,7 +174,7 @@ class Cluster:
     ) -> cluster_pb2.ClusterChanged:
         """Sets the number of replicas of a collection. Raises AlderError.
 
-        During a rebuild, the number also applies to the copy that is being built.
+        The number also applies to its colocation group, and to a copy that a rebuild is filling.
         """
         requests.check_replicas(request.replicas)
 
@@ -184,7 +184,12 @@ class Cluster:
             copies = [one for one in known.values() if one.log_topic == request.collection]
             if not copies:
                 raise requests.unknown_collection(request.collection, known)
-            return [PutCollection(replace(one, replicas=request.replicas)) for one in copies]
+            groups = {one.group for one in copies} - {0}
+            return [
+                PutCollection(replace(one, replicas=request.replicas))
+                for one in known.values()
+                if one.log_topic == request.collection or one.group in groups
+            ]
 
         return await self._changed(decide)
 

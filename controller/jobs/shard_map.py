@@ -4,12 +4,13 @@ An operation's step and the matching shard map are written in one commit. So aft
 queries use either all the old replicas or all the new replicas, never a mixture.
 """
 
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from alder.catalog.model import Collection, Shard, Snapshot
 from alder.catalog.shards import Replica, ReplicaState
-from alder.states.jobs import Operation, Step
+from alder.states.jobs import Job, JobKind, Operation, Step
 
 
 def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None:
@@ -22,6 +23,26 @@ def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None
         return named
     known = snapshot.collections.values()
     return next((one for one in known if one.collection_id == operation.collection_id), None)
+
+
+def linked_operations(snapshot: Snapshot, job: Job) -> dict[int, Sequence[int]]:
+    """For each operation of a colocation group, all that do the same to a member, by their index.
+
+    They start, switch and are undone together, so queries never see the members on different
+    leaves. Repairs are not linked, because a member that can't be repaired must hold up no other.
+    """
+    groups = {one.collection_id: one.group for one in snapshot.collections.values() if one.group}
+    alike: dict[object, list[int]] = defaultdict(list)
+    for index, one in enumerate(
+        job.operations if groups and job.kind is not JobKind.REPLICATE else ()
+    ):
+        if group := groups.get(one.collection_id):
+            added, removed = (
+                frozenset((at.slot_begin, at.slot_end, at.leaf) for at in replicas)
+                for replicas in (one.added, one.removed)
+            )
+            alike[group, added, removed].append(index)
+    return {index: indexes for indexes in alike.values() for index in indexes}
 
 
 def at_step(collection: Collection, operation: Operation, step: Step) -> Collection:

@@ -8,7 +8,7 @@ leaves again, so any controller can resume the operation.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 
@@ -18,7 +18,14 @@ from alder.catalog.shards import Replica
 from alder.states.jobs import Job, JobState, Operation, Step
 from alder_common.cluster.replica_digests import agree, totals_compare
 from controller.changes import Change, PutCollection, PutJob
-from controller.jobs.shard_map import at_step, serving, switched, without
+from controller.jobs.shard_map import (
+    at_step,
+    collection_of,
+    linked_operations,
+    serving,
+    switched,
+    without,
+)
 from controller.placement.reports import Reports
 
 Outcome = tuple[Step, str]
@@ -34,6 +41,7 @@ class Observed:
     - ``difference``: the result of comparing the stored rows of old and new replicas; empty if they
       are equal, None before the comparison.
     - ``readers``: the aggregators that may still use the old shard map.
+    - ``verified``: the indexes of the job's operations that could have switched at their last poll.
     """
 
     reports: Reports
@@ -41,6 +49,7 @@ class Observed:
     orphaned: bool = False
     difference: str | None = None
     readers: Sequence[str] = ()
+    verified: Container[int] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,9 +107,17 @@ class Running:
             return None
         return cut(reduce(PositionVector.merged, vectors) for vectors in told.values())
 
+    def is_verified(self, seen: Observed) -> bool:
+        """True if only colocated collections can keep the operation from switching."""
+        return self.operation.step is Step.VERIFYING and self._building(seen)[0] is Step.DRAINING
+
     def next_step(self, seen: Observed) -> Outcome:
         """Decides the next step from an observation that was made in the current step."""
         step = self.operation.step
+        if self.is_verified(seen):
+            for at, one in self._linked().items():
+                if one.step is not Step.VERIFYING or at not in seen.verified:
+                    return step, f"{one.collection}, which is colocated, is not ready yet"
         if self.operation.is_undecided:
             return self._building(seen)
         if step is Step.DRAINING:
@@ -117,6 +134,8 @@ class Running:
         step, detail = self.next_step(seen)
         if step is self.operation.step:
             return ()
+        if step is Step.DRAINING:
+            return self._switch_all()
         operations = list(self.job.operations)
         operations[self.index] = replace(self.operation, step=step, detail=detail)
         after = at_step(self.collection, self.operation, step)
@@ -124,6 +143,20 @@ class Running:
             owner = after.collection_id
             after = without(after, (r for r in self._dropped if seen.reports.is_deleted(owner, r)))
         return PutJob(replace(self.job, operations=tuple(operations))), PutCollection(after)
+
+    def _linked(self) -> dict[int, Operation]:
+        """The other operations that must switch to their new replicas in the same commit."""
+        linked = linked_operations(self.snapshot, self.job).get(self.index, ())
+        others = {at: self.job.operations[at] for at in linked if at != self.index}
+        return {at: one for at, one in others.items() if not Step.DRAINING <= one.step <= Step.DONE}
+
+    def _switch_all(self) -> Sequence[Change]:
+        operations, changes = list(self.job.operations), list[Change]()
+        for at in (self.index, *self._linked()):
+            one, operations[at] = operations[at], replace(operations[at], step=Step.DRAINING)
+            if collection := collection_of(self.snapshot, one):
+                changes.append(PutCollection(at_step(collection, one, Step.DRAINING)))
+        return PutJob(replace(self.job, operations=tuple(operations))), *changes
 
     def _building(self, seen: Observed) -> Outcome:
         step = self.operation.step

@@ -4,13 +4,14 @@ A planner adds its operations to the model, which updates the expected placement
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
 
 from alder.catalog.model import Collection, Shard
 from alder.states.jobs import Operation
 from alder.v1 import cluster_pb2
 from controller.changes import CatalogState
+from controller.placement.colocation import place_of
 from controller.placement.new_shards import open_leaves
 from controller.placement.reports import Reports
 from controller.settings import PlacementSettings
@@ -24,6 +25,10 @@ class Placed:
     ``leaves`` are the leaves that will serve the shard once all operations have ended. The field
     ``busy`` contains the leaves on which a replica of the shard is being added or removed, by a
     running job or by the current plan.
+
+    ``together`` has the shard and the corresponding shards of its colocation group, which move as
+    one. ``size_bytes`` and ``load`` are their totals. The first of them has their whole weight, so
+    that a planner sees one item to move.
     """
 
     collection: Collection
@@ -34,6 +39,8 @@ class Placed:
     leaves: list[str]
     busy: set[str]
     resharded: bool = False
+    own_bytes: int = 0
+    together: list["Placed"] = field(default_factory=list)
 
     @property
     def name(self) -> str:
@@ -70,6 +77,7 @@ class Layout:
         Space that planned operations will free is not counted.
         """
         self.shards = {(one.collection.collection_id, one.shard.shard): one for one in self._all()}
+        _combine_groups(self.shards.values())
         self.weights: dict[str, float] = defaultdict(float)
         self.on_leaf: dict[str, list[Placed]] = defaultdict(list)
         self._of_collection: Counter[tuple[int, str]] = Counter()
@@ -89,16 +97,18 @@ class Layout:
         """Plans to move a replica from the leaf ``source`` to the leaf ``target``.
 
         If ``source`` is empty, only adds a replica. If ``target`` is empty, only removes a replica.
+        The corresponding shards of its colocation group do the same.
         """
-        self.add(
-            Operation(
-                placed.collection.name,
-                placed.collection.collection_id,
-                added=(placed.shard.on(target),) if target else (),
-                removed=(placed.shard.on(source),) if source else (),
-                size_bytes=placed.size_bytes if target else 0,
+        for one in [own for own in placed.together if {*own.leaves} == {*placed.leaves}]:
+            self.add(
+                Operation(
+                    one.collection.name,
+                    one.collection.collection_id,
+                    added=(one.shard.on(target),) if target else (),
+                    removed=(one.shard.on(source),) if source else (),
+                    size_bytes=one.own_bytes if target else 0,
+                )
             )
-        )
 
     def zone(self, leaf: str) -> str:
         """The zone of a leaf. All leaves without a zone count as one zone."""
@@ -150,7 +160,8 @@ class Layout:
         for replica in (*operation.added, *operation.removed):
             if placed := self.shards.get((operation.collection_id, replica.shard)):
                 placed.busy.add(replica.leaf)
-                placed.resharded |= operation.reshards
+                for one in placed.together:
+                    one.resharded |= operation.reshards
                 if is_to_come and not operation.reshards:
                     (self._put if replica in operation.added else self._take)(placed, replica.leaf)
         for replica in operation.added if is_to_come else ():
@@ -168,3 +179,18 @@ class Layout:
         self.on_leaf[leaf].remove(placed)
         self.weights[leaf] -= placed.weight
         self._of_collection[placed.collection.collection_id, leaf] -= 1
+
+
+def _combine_groups(shards: Iterable[Placed]) -> None:
+    alike: dict[object, list[Placed]] = defaultdict(list)
+    for one in shards:
+        group = one.collection.group
+        one.own_bytes, one.together = one.size_bytes, [one]
+        if group:
+            alike[group, place_of(one.shard)].append(one)
+    for together in alike.values():
+        size_bytes, load = sum(one.own_bytes for one in together), sum(one.load for one in together)
+        weight, busy = sum(one.weight for one in together), set[str]()
+        for one in together:
+            one.together, one.busy, one.size_bytes, one.load = together, busy, size_bytes, load
+            one.weight, weight = weight, 0

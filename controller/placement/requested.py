@@ -1,5 +1,6 @@
 """Plans the jobs that users request. A request that can't be carried out raises AlderError."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
 
@@ -45,7 +46,7 @@ def split(layout: Layout, placed: Placed) -> None:
     begin, end = placed.shard.slot_begin, placed.shard.slot_end
     if end - begin < 2:
         raise over_limit(f"{placed.name} has only one slot, and can't be split")
-    _reshard(layout, [placed], (begin, (begin + end) // 2, end))
+    _reshard_group(layout, [placed], (begin, (begin + end) // 2, end))
 
 
 def _merge(layout: Layout, first: Placed, second: Placed) -> None:
@@ -53,17 +54,35 @@ def _merge(layout: Layout, first: Placed, second: Placed) -> None:
         raise invalid(
             f"{first.name} and {second.name} are not adjacent; `alder shards` shows their slots"
         )
-    _reshard(layout, [first, second], (first.shard.slot_begin, second.shard.slot_end))
+    _reshard_group(layout, [first, second], (first.shard.slot_begin, second.shard.slot_end))
 
 
-def _reshard(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> None:
-    collection, size_bytes = old[0].collection, sum(one.size_bytes for one in old)
+def _reshard_group(layout: Layout, old: Sequence[Placed], bounds: Sequence[int]) -> None:
+    """Plans a split or merge for each collection that has the same shards."""
+    leaves, by_collection = check_reshard(layout, old), defaultdict(list)
+    for one in (one for placed in old for one in placed.together):
+        by_collection[one.collection.collection_id].append(one)
+    for own in by_collection.values():
+        if len(own) == len(old):
+            reshard(layout, own, bounds, leaves)
+
+
+def check_reshard(layout: Layout, old: Sequence[Placed]) -> Sequence[str]:
+    """Returns the leaves for the shards that replace these. Raises AlderError if they can't."""
     leaves = max(old, key=lambda one: (len(one.shard.leaves), one.size_bytes)).shard.leaves
     for placed in old:
         if placed.busy:
             raise _busy(placed)
     for leaf in leaves:
-        _check_free_space(layout, leaf, size_bytes)
+        _check_free_space(layout, leaf, sum(one.size_bytes for one in old))
+    return leaves
+
+
+def reshard(
+    layout: Layout, old: Sequence[Placed], bounds: Sequence[int], leaves: Sequence[str]
+) -> None:
+    """Plans to replace shards of one collection by shards with these bounds."""
+    collection, size_bytes = old[0].collection, sum(one.own_bytes for one in old)
     added = tuple(
         Replica(number, begin, end, leaf)
         for number, (begin, end) in enumerate(pairwise(bounds), collection.unused_shard)
@@ -109,6 +128,8 @@ def _drain(layout: Layout, leaves: Sequence[str], wanted: str) -> None:
             raise _busy(placed)
     for leaf in leaves:
         for placed in sorted(layout.on_leaf[leaf], key=lambda one: -one.weight):
+            if leaf not in placed.leaves:
+                continue  # It has moved with its colocation group.
             target = wanted if layout.fits(placed, wanted) else layout.best_target(placed, leaf)
             if not target:
                 raise over_limit(

@@ -14,7 +14,7 @@ from controller.jobs.scheduling import scheduled
 from controller.jobs.shard_map import collection_of
 from controller.jobs.steps import Observed, Running
 from controller.jobs.submission import submitted
-from controller.placement.automatic import replicate
+from controller.placement.automatic import align, replicate
 from controller.placement.forecast import forecast
 from controller.placement.layout import Layout
 from controller.placement.new_shards import place_shards
@@ -45,6 +45,7 @@ class ModelCluster:
         """The size of each shard, used as both bytes and rows. The load is a hundredth of it."""
         self.lost: set[str] = set()
         self.readers: list[str] = []
+        self.verified: dict[int, set[int]] = {}
         self.add(*leaves)
 
     def commit(self, *changes: Change) -> None:
@@ -59,9 +60,12 @@ class ModelCluster:
         self.commit(PutNode(replace(self.state.snapshot.nodes[leaf], live=live)))
         (self.lost.add if lost else self.lost.discard)(leaf)
 
-    def create(self, shards: int, replicas: int = 1, name: str = "t") -> Collection:
-        placed = place_shards(self.state.snapshot, shards, replicas)
-        made = Collection(name, self.state.next_collection_id, shards=placed, replicas=replicas)
+    def create(self, shards: int, replicas: int = 1, name: str = "t", group: int = 0) -> Collection:
+        """Without ``shards``, it gets those of `t`."""
+        placed = place_shards(self.state.snapshot, shards, replicas) if shards else self.t.shards
+        made = Collection(
+            name, self.state.next_collection_id, shards=placed, replicas=replicas, group=group
+        )
         self.commit(PutCollection(made))
         for one in made.fed_replicas():
             self.disks[one.leaf][made.collection_id, one.shard] = Copy()
@@ -119,6 +123,10 @@ class ModelCluster:
         replicate(layout, self.lost, ())
         return replace(forecast(layout, JobKind.REPLICATE), automatic=True)
 
+    def plan_alignment(self) -> Job:
+        layout = self.layout()
+        return replace(forecast(layout, align(layout, ())), automatic=True)
+
     def submit(self, job: Job) -> int:
         revision = self.state.snapshot.revision
         self.commit(*submitted(self.state, replace(job, plan_id=job.plan_id or str(revision)), 1))
@@ -147,7 +155,10 @@ class ModelCluster:
                 snapshot = self.state.snapshot
                 if operation.is_running and (collection := collection_of(snapshot, operation)):
                     running = Running(snapshot, collection, self.state.jobs[job.job_id], index)
-                    self.commit(*running.changes(self._observed(running, reports)))
+                    verified = self.verified.setdefault(job.job_id, set())
+                    seen = replace(self._observed(running, reports), verified=verified)
+                    (verified.add if running.is_verified(seen) else verified.discard)(index)
+                    self.commit(*running.changes(seen))
         while changes := scheduled(self.state, self.lost, self.state.snapshot.revision):
             self.commit(*changes)
 

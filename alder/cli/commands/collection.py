@@ -56,7 +56,14 @@ def collection() -> None:
 @click.option(
     "--shard-by",
     metavar="PATH",
-    help="Store documents with equal values at PATH in the same shard.",
+    help="Store documents with equal values at PATH in the same shard. With --key, PATH is a "
+    "part of the key.",
+)
+@click.option(
+    "--colocate-with",
+    metavar="NAME",
+    help="Keep the same shards on the same leaves as the collection NAME, so that joins on the "
+    "shard keys move no rows.",
 )
 @click.option("--shards", type=click.IntRange(1, 4096), help="Number of shards.")
 @click.option(
@@ -119,6 +126,7 @@ def create(
     time_path: str | None,
     time_zone: str | None,
     shard_by: str | None,
+    colocate_with: str | None,
     shards: int | None,
     replicas: int | None,
     sources: tuple[str, ...],
@@ -140,6 +148,7 @@ def create(
             key_path=key or "",
             time_path=time_path or "",
             shard_by_path=shard_by or "",
+            colocate_with=colocate_with or "",
             shards=shards,
             replicas=replicas,
             source_urls=list(map(checked_url, sources)),
@@ -222,6 +231,7 @@ def show(name: str, form: str, server: str | None) -> None:
             ("time", entry.time_path),
             ("time zone", entry.settings.time_zone),
             ("shard by", entry.shard_by_path),
+            ("colocation group", str(entry.group or "")),
             ("cluster by", ", ".join(entry.settings.cluster_by_paths)),
             ("indexes", ", ".join(map(str, entry.settings.indexes))),
             ("retain", _period_text(entry.settings.retain_us)),
@@ -274,6 +284,7 @@ def _as_json(entry: Collection) -> dict[str, object]:
         "key": entry.key_path or None,
         "time": entry.time_path or None,
         "shard_by": entry.shard_by_path or None,
+        "colocation_group": entry.group or None,
         "settings": plain(entry.settings),
         "shards": [plain(shard) for shard in entry.shards],
         "replicas": entry.replicas,

@@ -74,6 +74,13 @@ def _new_period(context: click.Context, option: click.Parameter, value: str | No
     help="A new index for PATH; 'auto' selects the default. Other paths keep theirs; repeatable.",
 )
 @time_options("keep the current one")
+@click.option("--shard-by", metavar="PATH", help="A new shard key; '' for none.")
+@click.option("--shards", type=click.IntRange(1, 4096), help="A new number of shards.")
+@click.option(
+    "--colocate-with",
+    metavar="NAME",
+    help="Join the colocation group of the collection NAME; '' leaves the current group.",
+)
 @from_earliest_option
 @click.option("--abort", is_flag=True, help="Abort the running rebuild and keep the old copy.")
 @server_option
@@ -86,6 +93,9 @@ def rebuild(
     indexes: tuple[IndexSetting, ...],
     time_path: str | None,
     time_zone: str | None,
+    shard_by: str | None,
+    shards: int | None,
+    colocate_with: str | None,
     from_earliest: bool,
     abort: bool,
     server: str | None,
@@ -97,7 +107,8 @@ def rebuild(
     """
     if (transform is not None) + no_transform + abort > 1:
         raise click.UsageError("use at most one of --transform, --no-transform and --abort")
-    has_values = any(one is not None for one in (retain, history, time_path, time_zone))
+    values = retain, history, time_path, time_zone, shard_by, shards, colocate_with
+    has_values = any(one is not None for one in values)
     if abort and (has_values or indexes or from_earliest):
         raise click.UsageError("--abort changes no settings; leave the other options out")
     with connect(server) as connection:
@@ -116,6 +127,9 @@ def rebuild(
             time_zone=time_zone,
             indexes=indexes,
             from_earliest=from_earliest,
+            shard_by_path=shard_by,
+            shards=shards,
+            colocate_with=colocate_with,
         )
         finish_rebuild(connection, name, built.collection_id)
         if time_path and stored_time_path(time_path):
