@@ -46,6 +46,7 @@ from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
 from alder_common.cluster.membership import CatalogFollower
+from alder_common.engine.spill_files import size_bytes_of
 from alder_common.interfaces.cluster import ClusterClient
 from alder_common.interfaces.tiers import CatalogClient, LogClient, NodeDirectory, QueryService
 from alder_common.rpc.caller import CALLER, IDENTITY
@@ -213,7 +214,7 @@ class Aggregator:
             reads = () if request.as_of else answer.reads
             if stale := await self._stalls.warnings(self._follower.snapshot, reads):
                 trailer.warnings.extend([HIDDEN_WARNING] if run.lent_by else stale)
-            if not exceeds(answer.rows, SMALL_BYTES) or answer.rows.nbytes <= SMALL_BYTES:
+            if not exceeds(answer.rows, SMALL_BYTES) or size_bytes_of(answer.rows) <= SMALL_BYTES:
                 whole = to_bytes(answer.rows)
                 del answer  # The rows may be a slice of a large table.
                 yield query_pb2.ExecuteResponse(arrow=whole, trailer=trailer)

@@ -76,7 +76,9 @@ class LeafSettings:
     query_memory_bytes: int = 2 << 30
     """The DuckDB memory limit for one fragment."""
     scan_bytes_max: int = 4 << 30
-    """The limit on the size of one fragment's result. Rows that it only scans don't count."""
+    """The memory limit for one fragment's result. Rows that it only scans don't count."""
+    result_bytes_max: int = 256 << 30
+    """The limit for a fragment's result that waits in a file to be sent; 0 allows no file."""
     spill_bytes_max: int = 8 << 30
     """The disk space that one fragment may use for data that does not fit into its memory."""
     input_bytes_max: int = 32 << 20

@@ -9,7 +9,7 @@ from operator import attrgetter
 
 import pyarrow as pa
 
-from aggregator.engine.engine import Engine, StreamError, in_user_names
+from aggregator.engine.engine import Engine, Input, StreamError, in_user_names
 from aggregator.execution.as_of import positions_of
 from aggregator.execution.finish import combine, finish, finished_directly
 from aggregator.execution.model import (
@@ -26,24 +26,26 @@ from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
 from aggregator.gather.estimates import Estimates
-from aggregator.gather.scatter import Budget, Scatter
+from aggregator.gather.scatter import Scatter
 from aggregator.gather.some_groups import narrowed
 from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
-from aggregator.protection.gather_pool import GatherPool
+from aggregator.protection.gather_pool import Budget, GatherPool
 from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.shard_keys import may_skip_shards, slots_for, with_slots
 from aggregator.statement.table_name import STORED, TableName
+from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
 from alder.catalog.positions import vectors_of_text
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2, query_pb2
+from alder_common.engine.spill_files import size_bytes_of
 from alder_common.fragments.physical_plan import FragmentMode, Statistics, Step, physical_plan
 from alder_common.fragments.switches import copy_switches
 from alder_common.logs.queries import TRACEPARENT
@@ -89,9 +91,18 @@ class PlanRunner:
 
     async def _attempt(self, run: Run, prepared: Prepared, unfinished: bool) -> Answered:
         """Runs a plan. ``unfinished``: leaves may hand over rows instead of running fragments."""
-        bytes_max = self._settings.gathered_bytes_max
-        budget = Budget(min(bytes_max, memory_quota_bytes() or bytes_max), run.progress, self._pool)
-        with self._pool.holding(run.progress), budget.streams:
+        bytes_max, quota_bytes = self._settings.gathered_bytes_max, memory_quota_bytes()
+        # Subscriptions, UPDATE and DELETE need all their rows in memory.
+        needs_memory = run.incremental or (run.node is not None and run.node.is_write)
+        directory = None if quota_bytes or needs_memory else self._engine.directory
+        budget = Budget(
+            min(bytes_max, quota_bytes or bytes_max),
+            run.progress,
+            self._pool,
+            directory,
+            self._engine.settings.result_bytes_max,
+        )
+        with self._pool.holding(budget), budget.streams:
             return await self._run(run, prepared, budget, unfinished)
 
     async def _run(
@@ -183,11 +194,18 @@ class PlanRunner:
             and result.get_total_buffer_size() > self._engine.settings.result_memory_bytes_max
         ):
             result = await asyncio.to_thread(moved_to_file, result, self._engine.directory)
-        if plan.constant and result.nbytes <= SMALL_BYTES:
+        if plan.constant and size_bytes_of(result) <= SMALL_BYTES:
             self._constants.put((plan.sql, run.zone), result)
             if not run.request.parameters:
                 self._instant.put(run.sql, None)
         return result
+
+    async def _count_in_file(self, read: Read, values: pa.Table) -> int:
+        sql = f"SELECT count(DISTINCT {quote(read.distinct_column)}) FROM {quote(read.table)}"
+        inputs = [Input(read.table, ((read.distinct_column, ""),), values)]
+        return int(
+            (await combine(self._engine, self._finishing, sql, inputs, {}, ""))[0][0].as_py()
+        )
 
     async def _read(
         self,
@@ -235,6 +253,7 @@ class PlanRunner:
                 (collection.collection_id, fragment),
                 self._sealed_values,
                 keeps,
+                partial(self._count_in_file, read),
             )
         if read.search is not None and len(collection.shards_by_leaf()) > 1:
             return await first_groups(call, read.search, not request.latest)

@@ -16,7 +16,7 @@ import pyarrow as pa
 from aggregator.engine.engine import EngineSettings
 from alder.conversion.arrow_ipc import CHUNK_BYTES
 from alder.errors import AlderError, Reason
-from alder_common.engine.spill_files import is_in_file, pieces_of, size_bytes_of, to_file
+from alder_common.engine.spill_files import is_in_file, move_to_file, pieces_of, size_bytes_of
 
 MEMORY_BYTES_MIN: Final = 256 << 20
 COPIES: Final = 4
@@ -74,10 +74,8 @@ class UnreadResults:
 
 def moved_to_file(rows: pa.Table, directory: Path) -> pa.Table:
     """Returns the rows in a file. Raises AlderError(OVERLOADED) if that can't be written."""
-    if is_in_file(rows):
-        return rows
     try:
-        return to_file(rows.schema, rows.to_batches(), directory)
+        return move_to_file(rows, directory)
     except AlderError as error:
         raise _full("memory, and this result could not be written to disk") from error
 

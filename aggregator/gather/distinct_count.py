@@ -25,6 +25,7 @@ from aggregator.gather.distinct_numbers import (
     union_of,
 )
 from alder.v1 import leaf_pb2
+from alder_common.engine.spill_files import is_in_file
 from alder_common.lru import LruCache
 
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
@@ -55,17 +56,24 @@ SealedValuesCache = LruCache[Key, SealedValues]
 
 
 async def count_distinct(
-    call: Call, column: str, key: Key, values: SealedValuesCache, keeps: bool
+    call: Call,
+    column: str,
+    key: Key,
+    values: SealedValuesCache,
+    keeps: bool,
+    count_in_file: Callable[[pa.Table], Awaitable[int]],
 ) -> Gathered:
     """Returns one row with the number of distinct non-NULL values of a column across all leaves.
 
     If ``keeps`` is true, the values of sealed segments are cached, so that leaves need not send
-    them again. Raises AlderError.
+    them again. ``count_in_file`` counts values that did not fit into memory. Raises AlderError.
     """
     before = (values.get(key) if keeps else None) or SealedValues()
     answers = await call(leaf_pb2.WantedGroups(apart=keeps, known=sorted(before.sets)))
     known = [leaf.sealed_name for leaf in answers.leaves if leaf.sealed_known]
     try:
+        if is_in_file(answers.rows):
+            raise NotHashableError  # Their hashes would not fit either.
         parts = _parts(answers, column)
         found = await asyncio.gather(*(asyncio.to_thread(_hashed, part.values) for part in parts))
         number, after = await asyncio.to_thread(
@@ -79,7 +87,11 @@ async def count_distinct(
         whole = answers
         if known:
             whole = await call(leaf_pb2.WantedGroups())
-        number, after = await asyncio.to_thread(_compared, whole, column), SealedValues()
+        if is_in_file(whole.rows):
+            number = await count_in_file(whole.rows)
+        else:
+            number = await asyncio.to_thread(_compared, whole, column)
+        after = SealedValues()
     if keeps and after.sets:
         values.put(key, after, after.size_bytes)
     elif keeps:

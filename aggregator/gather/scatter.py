@@ -7,11 +7,12 @@ partial (invariant I5). The total bytes that a query gathers from all leaves are
 import time
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
-from contextlib import ExitStack, suppress
-from dataclasses import dataclass, field, replace
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain
 from operator import attrgetter
+from pathlib import Path
 from typing import Final
 
 from aggregator.gather import decisions
@@ -27,14 +28,13 @@ from aggregator.gather.served import Served
 from aggregator.gather.spellings import SpellingsMemory
 from aggregator.gather.survey import Surveyor
 from aggregator.protection.circuits import Circuits
-from aggregator.protection.gather_pool import GatherPool
+from aggregator.protection.gather_pool import Budget
 from aggregator.protection.hedge_budget import HedgeBudget, HedgeSettings
-from aggregator.protection.running import Progress
 from aggregator.reads.plan import State
 from aggregator.statement.assumptions import KnownSpellings
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
-from alder.common_errors import over_memory, unavailable
+from alder.common_errors import unavailable
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -56,37 +56,6 @@ _SEVERITY: Final = {
     leaf_pb2.INDEX_VERDICT_DIFFERENT: 2,
     leaf_pb2.INDEX_VERDICT_DAMAGED: 3,
 }
-
-
-@dataclass(slots=True)
-class Budget:
-    """How many bytes a query may gather. ``progress`` counts the bytes gathered so far.
-
-    ``pool`` limits the bytes of all running queries together. ``streams`` releases the streams that
-    leaves have handed over, and must be closed when the query ends.
-    """
-
-    bytes_max: int
-    progress: Progress
-    pool: GatherPool | None = None
-    streams: ExitStack = field(default_factory=ExitStack)
-    taken_bytes: int = 0
-
-    def take(self, size_bytes: int) -> None:
-        """Subtracts bytes from the budget.
-
-        Raises AlderError: LIMIT once the budget is exceeded, OVERLOADED if the pool is full.
-        """
-        self.taken_bytes += size_bytes
-        self.progress.size_bytes_gathered += size_bytes
-        if self.taken_bytes > self.bytes_max:
-            raise over_memory(
-                "the query gathers more data than the server allows; "
-                "filter more, aggregate, or read fewer columns",
-                self.bytes_max,
-            )
-        if self.pool is not None:
-            self.pool.check(self.progress)
 
 
 @dataclass(slots=True)
@@ -327,9 +296,9 @@ class Scatter:
         begin_s = time.monotonic()
         taken = dict.fromkeys(by_leaf, 0)
 
-        def count(leaf: str, size_bytes: int) -> None:
+        def count(leaf: str, size_bytes: int) -> Path | None:
             taken[leaf] += size_bytes
-            budget.take(size_bytes)
+            return budget.take(size_bytes)
 
         async def send(first: str, leaf: str, shards: list[int]) -> Answer:
             own = request
@@ -342,10 +311,7 @@ class Scatter:
             if joined is not None:
                 own.joined.shards.extend(joined_shards[first])
             hedge = leaf != first
-            take: Take = partial(count, first)
-            if hedge:  # A hedge's bytes count only if it wins, and then they replace the loser's.
-                others_bytes = budget.taken_bytes - taken[first]
-                take = Budget(budget.bytes_max, Progress(), taken_bytes=others_bytes).take
+            take: Take = budget.for_hedge(taken[first]).take if hedge else partial(count, first)
             note = None if hedge else died
             async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
                 client = self._directory.leaf(leaf_of(leaf))
@@ -365,8 +331,8 @@ class Scatter:
                 )
             if hedge and request.latest:
                 _check_freshness(answer.trailer.shards, route.reported)
-            budget.progress.rows_gathered += answer.rows.num_rows
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
+            budget.progress.rows_gathered += figures.rows
             return answer, replace(figures, overtaken_by=leaf_of(leaf)) if hedge else figures
 
         async def ask(leaf: str, shards: list[int]) -> list[Answer]:

@@ -14,6 +14,7 @@ from aggregator.gather.threshold import LeafGroups, NextRound, ThresholdSearch, 
 from aggregator.reads.distribution import TopSearch
 from alder.conversion.arrow_ipc import to_bytes
 from alder.v1 import leaf_pb2
+from alder_common.engine.spill_files import is_in_file
 
 _ALL: Final = leaf_pb2.WantedGroups(all=True)
 _FIRST: Final = leaf_pb2.WantedGroups()
@@ -33,8 +34,10 @@ async def first_groups(call: Call, search: TopSearch, one_cut: bool) -> Gathered
     notes: list[str] = []
     leaves = {leaf.leaf: leaf for leaf in first.leaves}
     while True:
-        rounds.take(_parts(answers))
         try:
+            if is_in_file(answers.rows):
+                raise TooManyCandidates  # The search would compare them in memory.
+            rounds.take(_parts(answers))
             next_round = rounds.next_round()
         except TooManyCandidates:
             whole = await call(_ALL, None)

@@ -8,6 +8,7 @@ that may be in a file does so in batches, with :func:`batches_of` or :func:`note
 these pages back to the operating system.
 """
 
+import gc
 import mmap
 import shutil
 import tempfile
@@ -30,6 +31,8 @@ _RESIDENT_BYTES: Final = 8 << 20
 """The pages of mappings are released after this many bytes were read."""
 _RELEASES_MAX: Final = 512
 """A release takes time in proportion to the mappings, so huge ones are released less often."""
+_COLLECT_S_MIN: Final = 2.0
+_COLLECT_S_MAX: Final = 30.0
 
 
 class _Mappings:
@@ -39,6 +42,8 @@ class _Mappings:
         self._lock = threading.Lock()
         self._ranges: WeakKeyDictionary[mmap.mmap, range] = WeakKeyDictionary()
         self._read_bytes = 0
+        self._collect_s = 0.0
+        """The delay before the next garbage collection; 0 if none is planned."""
 
     def __bool__(self) -> bool:
         return bool(self._ranges)
@@ -47,7 +52,29 @@ class _Mappings:
         buffer = pa.py_buffer(mapping)
         with self._lock:
             self._ranges[mapping] = range(buffer.address, buffer.address + buffer.size)
+            if not self._collect_s:
+                self._collect_later()
+            self._collect_s = _COLLECT_S_MIN
         return buffer
+
+    def _collect_later(self) -> None:
+        self._collect_s = min(2 * self._collect_s or _COLLECT_S_MIN, _COLLECT_S_MAX)
+        timer = threading.Timer(self._collect_s, self._collect)
+        timer.daemon = True
+        timer.start()
+
+    def _collect(self) -> None:
+        """Frees the files of failed queries, whose tracebacks hold them in reference cycles.
+
+        An idle process would never run the garbage collector by itself.
+        """
+        if self:
+            gc.collect()
+        with self._lock:
+            if self:
+                self._collect_later()
+            else:
+                self._collect_s = 0.0
 
     def contain_any(self, addresses: Iterable[int]) -> bool:
         with self._lock:
@@ -157,6 +184,11 @@ def to_file(schema: pa.Schema, batches: Iterable[pa.RecordBatch], directory: Pat
         return file.table()
     finally:
         file.close()
+
+
+def move_to_file(table: pa.Table, directory: Path) -> pa.Table:
+    """Like :func:`to_file`, for a table that may be in a file already."""
+    return table if is_in_file(table) else to_file(table.schema, table.to_batches(), directory)
 
 
 def is_in_file(table: pa.Table) -> bool:

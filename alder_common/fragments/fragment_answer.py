@@ -7,7 +7,7 @@ running the fragment's SQL. The aggregator then runs that SQL as a part of the w
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Hashable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,7 @@ import pyarrow as pa
 from alder.common_errors import unavailable
 from alder.conversion.arrow_ipc import SMALL_BYTES, join_chunks
 from alder.v1 import leaf_pb2
-from alder_common.engine.spill_files import SpillFile
+from alder_common.engine.spill_files import SpillFile, move_to_file
 
 if TYPE_CHECKING:
     from alder_common.engine.row_streams import RowStream
@@ -69,6 +69,11 @@ class FragmentAnswer:
     stream: "RowStream | None" = None
     release: Callable[[], None] | None = None
     stepped: pa.Table | None = None
+
+    def in_files(self, directory: Path) -> "FragmentAnswer":
+        """The same result with its tables on disk. Blocks, and raises AlderError(LIMIT)."""
+        stepped = None if self.stepped is None else move_to_file(self.stepped, directory)
+        return replace(self, rows=move_to_file(self.rows, directory), stepped=stepped, fixed=())
 
 
 class _ReceivedStream:

@@ -325,6 +325,9 @@ async def _write(context: Context, response: Message) -> None:
 async def _abort(context: Context, method: Method, error: Exception) -> None:
     if not isinstance(error, AlderError):
         logger.error("%s failed", method.path, exc_info=error)
+    # gRPC keeps the error until the next call, and the frames of a query hold its rows and files.
+    error.__traceback__ = error.__cause__ = error.__context__ = None
+    if not isinstance(error, AlderError):
         error = AlderError(
             Reason.INTERNAL, f"{method.path} failed inside the server; the server log says why"
         )

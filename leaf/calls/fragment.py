@@ -21,6 +21,7 @@ from typing import Final, TypeVar
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import level_of
+from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 from alder_common.fragments.assumed_state import outdated
@@ -171,7 +172,8 @@ class FragmentCalls:
         """
         with ExitStack() as held:
             answer = await self.run(request, timeout_s, unfinished, fragment_answer, held)
-            take(answer.size_bytes)
+            if (directory := take(answer.size_bytes)) and answer.size_bytes > SMALL_BYTES:
+                answer = await asyncio.to_thread(answer.in_files, directory)
             if answer.release is None:
                 return answer
             held.callback(answer.release)
@@ -375,5 +377,11 @@ def fragment_tools(settings: LeafSettings, spill: Path | None) -> FragmentTools:
     partials, threads = PartialCache(settings.partials_bytes), ScanThreads(settings.scan_threads)
     kernels = Kernels(engine, partials, settings.codes_bytes, settings.dictionary_bytes)
     return FragmentTools(
-        engine, kernels, partials, settings.scan_bytes_max, settings.input_bytes_max, threads
+        engine,
+        kernels,
+        partials,
+        settings.scan_bytes_max,
+        settings.input_bytes_max,
+        threads,
+        result_bytes_max=settings.result_bytes_max,
     )

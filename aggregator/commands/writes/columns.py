@@ -16,6 +16,7 @@ from alder.catalog.sql_types import SqlType
 from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder_common.catalog.schema import Schema
+from alder_common.engine.spill_files import is_in_file
 from alder_common.syntax.nodes import Expression, Parameter, Query, Select, Values
 
 _PLAIN_TYPE: Final = re.compile(r"[A-Z_]+( WITH TIME ZONE|\(\d+,\d+\))?(\[\])?")
@@ -180,6 +181,8 @@ def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa
     """Gives exact numbers the type of a field's other decimals, if that changes none of them."""
     element = SqlType(source).innermost
     if element.is_exact and target.sql.innermost.is_decimal and not target.is_declared:
+        if is_in_file(pa.table({"values": values})):
+            return values  # The cast would copy them into memory.
         [tag] = declared_tags(target.sql_type)
         wide = pa.decimal256(76, 38)
         with suppress(pa.ArrowInvalid, pa.ArrowNotImplementedError):

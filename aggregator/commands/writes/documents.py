@@ -19,6 +19,7 @@ from alder.conversion import documents, json_type, tables
 from alder.conversion.times import innermost
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
+from alder_common.engine.spill_files import batches_of, note_read
 
 _LONG_FRACTION: Final = r"^-?[0-9.]{17,}$"
 _FLOAT_DIGITS: Final = 15
@@ -30,11 +31,7 @@ def batches(rows: pa.Table) -> Iterator[documents.Batch]:
     Of several columns with one name, at most one has a value in each row.
     """
     if _are_documents(rows):
-        try:
-            parts = pc.coalesce(*(one.cast(pa.string()) for one in rows.columns)).drop_null().chunks
-        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
-            raise invalid("a value of _doc must be JSON or its text; use to_json(...)") from error
-        yield from map(whole, documents.batches(text for one in parts for text in one.to_pylist()))
+        yield from map(whole, documents.batches(_document_texts(rows)))
         return
     if len(set(rows.column_names)) < rows.num_columns:
         yield from map(whole, documents.batches(_joined(rows)))
@@ -49,6 +46,15 @@ def batches(rows: pa.Table) -> Iterator[documents.Batch]:
 
 def _are_documents(rows: pa.Table) -> bool:
     return set(rows.column_names) == {"_doc"}
+
+
+def _document_texts(rows: pa.Table) -> Iterator[str]:
+    for batch in batches_of(rows):
+        try:
+            texts = pc.coalesce(*(one.cast(pa.string()) for one in batch.columns)).drop_null()
+        except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
+            raise invalid("a value of _doc must be JSON or its text; use to_json(...)") from error
+        yield from texts.to_pylist()
 
 
 def typed(text: str, types: str) -> documents.Document:
@@ -84,6 +90,7 @@ def as_documents(rows: pa.Table) -> Iterator[tuple[pa.Array, list[str]]]:
             for texts, declared in tables.documents_of([batch], _database()):
                 yield texts, _with_long_decimals(batch.slice(begin, len(texts)), declared or "")
                 begin += len(texts)
+            note_read(batch.nbytes)
     except AlderError:
         _database.cache_clear()  # After an internal error, DuckDB refuses all further queries.
         raise
@@ -157,7 +164,7 @@ def lost_types(collection: Collection, rows: pa.Table) -> list[str]:
         "a merge patch" if is_patch else nested if can.maps_are_objects else f"a map or {nested}"
     )
     for at, name in enumerate(() if _are_documents(rows) else rows.column_names):
-        for batch in rows.select([at]).to_batches():
+        for batch in batches_of(rows.select([at])):
             leaves = (
                 innermost(batch[0]) if is_patch else _stored_as_json(batch[0], can.maps_are_objects)
             )

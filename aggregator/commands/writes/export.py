@@ -25,11 +25,14 @@ from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import forbidden, unavailable, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
+from alder_common.engine.spill_files import note_read, size_bytes_of
 
 _FORM: Final = "COPY (SELECT ...) TO 'NAME.parquet' [(FORMAT parquet)]"
 _NAME: Final = re.compile(r"(\w[\w.=-]{0,99}/){0,8}\w[\w.=-]{0,99}\.parquet", re.ASCII)
 """No part begins with a dot or is empty, so a name can't leave the directory."""
 _GROUP_ROWS: Final = 1 << 17
+_GROUP_BYTES: Final = 32 << 20
+"""Wide rows get smaller row groups, because a whole group is in memory while it is written."""
 _RETRIES: Final = 3
 
 
@@ -69,14 +72,17 @@ class Export:
 def _write(rows: pa.Table, url: str, cancelled: threading.Event) -> None:
     from pyarrow import parquet  # Most aggregators never export, so they need not load this.
 
+    row_bytes = max(size_bytes_of(rows) // max(rows.num_rows, 1), 1)
+    group_rows = min(_GROUP_ROWS, _GROUP_BYTES // row_bytes + 1)
     rows = with_json_types(rows)
     try:
         with (
             _new_object(url) if url.startswith("s3://") else _new_file(Path(url)) as sink,
             parquet.ParquetWriter(sink, rows.schema, compression="zstd") as writer,
         ):
-            for begin in range(0, rows.num_rows, _GROUP_ROWS):
-                writer.write_table(rows.slice(begin, _GROUP_ROWS))
+            for begin in range(0, rows.num_rows, group_rows):
+                writer.write_table(rows.slice(begin, group_rows))
+                note_read(group_rows * row_bytes)
                 if cancelled.is_set():
                     raise AlderError(Reason.CANCELLED, "the export was cancelled")
     except FileExistsError:

@@ -207,8 +207,8 @@ def test_a_large_scan_does_not_evict_what_small_ones_use(loaded):
     assert not work.pages
 
 
-def test_a_leaf_refuses_a_large_result_but_not_a_large_scan(loaded, on_the_leaf):
-    with serving(loaded, scan_bytes_max=1 << 20) as server:
+def test_a_leaf_without_files_refuses_a_large_result_but_not_a_large_scan(loaded, on_the_leaf):
+    with serving(loaded, scan_bytes_max=1 << 20, result_bytes_max=0) as server:
         assert server.execute("SELECT count(note) FROM events WHERE note > 'n'").fetchall()[0][0]
         with pytest.raises(alder.Error, match="more than 1 MiB of rows from one leaf"):
             server.execute("SELECT note, rank() OVER (ORDER BY id) FROM events").fetchall()

@@ -15,6 +15,7 @@ from aggregator.service import AggregatorSettings
 from alder.conversion.arrow_ipc import join_chunks
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
+from alder_common.engine import spill_files
 
 MIB = 1 << 20
 
@@ -53,7 +54,7 @@ def test_a_large_result_that_bypasses_duckdb_is_kept_in_a_file(tmp_path):
     settings = AggregatorSettings(engine=EngineSettings(result_memory_bytes_max=100))
     cluster = Cluster({"ev": [{"n": n} for n in range(50)]}, settings=settings)
     cluster.aggregator._queries._engine.directory = tmp_path
-    with patch.object(unread_results, "to_file", wraps=unread_results.to_file) as to_file:
+    with patch.object(spill_files, "to_file", wraps=spill_files.to_file) as to_file:
         assert cluster.rows("select n from ev order by n limit 40") == [(n,) for n in range(40)]
     assert to_file.call_count == 1
     cluster.close()
