@@ -63,9 +63,13 @@ class StoreMark:
         """Raises AlderError(CORRUPT) if the opened store lacks a write that was synced."""
         if last_write < self._write:
             raise damaged(self._store, "its write-ahead log lacks writes that were synced to disk")
-        self._inode = self._store.stat().st_ino
+        self.note_place()
         self._follow_manifest()
         self.note(last_write)
+
+    def note_place(self) -> None:
+        """Remembers the store's directory, for :meth:`check_in_place`."""
+        self._inode = self._store.stat().st_ino
 
     def note(self, write: int) -> None:
         """Marks all writes up to the sequence number ``write`` as durable.

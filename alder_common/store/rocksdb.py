@@ -31,6 +31,7 @@ from rocksdict import (
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError
+from alder_common.store import summary
 from alder_common.store.failures import store_failure
 from alder_common.store.mark import StoreMark
 from alder_common.store.opening import LOCK_FILE, unchanged_on_failure
@@ -135,6 +136,10 @@ class Store:
         with self._failing("opened"):
             path.mkdir(parents=True, exist_ok=True)
             self._mark = StoreMark(path, kept_open=strict_wal)
+        self._start(read_only)
+
+    def _start(self, read_only: bool) -> None:
+        with self._failing("opened"):
             self._open()
         if not read_only:
             self._check_whole()
@@ -389,10 +394,22 @@ class Store:
         try:
             with self._failing("opened"):
                 self._mark.check(self._db.latest_sequence_number())
+                self._end_summary()
         except AlderError:
             with suppress(AlderError):
                 self._release()
             raise
+
+    def _end_summary(self) -> None:
+        """Applies the writes that the store's summary has taken, and removes the summary."""
+        found = summary.load(self.path)
+        if found and found.writes and found.sequence == self._db.latest_sequence_number():
+            batch = WriteBatch(raw_mode=True)
+            for (family, key), value in found.writes.items():
+                batch.put(key, value, self._handles[family])
+            self._db.write(batch)
+            self._db.flush_wal(sync=True)
+        summary.remove(self.path)
 
     def _release(self) -> None:
         self._handles.clear()

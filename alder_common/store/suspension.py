@@ -23,14 +23,14 @@ class Suspension:
         self._lock_file = lock_file
         self._held: BinaryIO | None = None
         # Reentrant, because closing uses the database, and a collected scan ends at any time.
-        self._lock = threading.RLock()
+        self.lock = threading.RLock()
         self._users = 0
         self._used_s = time.monotonic()
         self._idle_factor = 1
 
     def begin_use(self, reopen: Callable[[], None]) -> None:
         """Keeps the database open until :meth:`end_use`. Raises the errors of ``reopen``."""
-        with self._lock:
+        with self.lock:
             if self.is_suspended:
                 self.unlock()
                 reopen()
@@ -40,7 +40,7 @@ class Suspension:
 
     def end_use(self) -> None:
         """Ends one use of the database."""
-        with self._lock:
+        with self.lock:
             self._users -= 1
             self._used_s = time.monotonic()
 
@@ -54,16 +54,27 @@ class Suspension:
 
     def suspend(self, idle_s: float, flush: Callable[[], None], close: Callable[[], None]) -> bool:
         """Closes the database if it is idle; else False. If ``flush`` fails, it stays open."""
-        with self._lock:
+        with self.lock:
             if not self.is_idle(idle_s):
                 return self.is_suspended
             flush()
             self.is_suspended = True
             close()
-            with suppress(OSError):  # Reopening reports a lasting problem.
-                self._held = self._lock_file.open("r+b")
-                fcntl.lockf(self._held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self._hold_lock_file()  # Reopening reports a lasting problem.
             return True
+
+    def start_suspended(self) -> bool:
+        """Begins with a closed database. Returns False if another process may be using it."""
+        self.is_suspended = self._hold_lock_file()
+        return self.is_suspended
+
+    def _hold_lock_file(self) -> bool:
+        with suppress(OSError):
+            self._held = self._lock_file.open("r+b")
+            fcntl.lockf(self._held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            return True
+        self.unlock()
+        return False
 
     def unlock(self) -> None:
         """Releases the lock file, if this object holds it."""

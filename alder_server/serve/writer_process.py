@@ -44,10 +44,10 @@ async def writer_process(server: Standalone, siblings: Siblings, stack: AsyncExi
         The next query then sees everything that the call changed or reported.
         """
         yield
-        siblings.watermark.raise_to(0, publisher.publish())
+        siblings.watermark.raise_to(0, publisher.publish_if_followed())
 
     for name, leaf in leaves.items():
-        leaf.watch(publisher.publish)
+        leaf.watch(publisher.publish_if_followed)
         services = {
             LEAF: wrapped(leaf, publishing),
             PROOF: leaf.prover,

@@ -7,6 +7,7 @@ files. Everything here runs on the event loop.
 
 import asyncio
 import itertools
+import math
 import socket
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
@@ -28,6 +29,7 @@ HEARTBEAT_S: Final = 1.0
 """After this time an update is sent even if it is empty, to show that the writer is alive."""
 BEATS_PER_FULL_CHECK: Final = 30
 """How often idle shards are checked for changes too."""
+_Active = tuple[Collection[ShardKey], Iterable[tuple[ShardKey, Shard]]]
 
 
 @dataclass(eq=False, repr=False)
@@ -35,16 +37,15 @@ class Publisher:
     """Sends updates of the writer process's shards to query processes over a Unix socket.
 
     The functions ``shards`` and ``catalog`` return the open shards and the current catalog. If
-    there are many shards, ``active`` returns the keys of those that may have changed, and the open
-    shards with these keys.
+    there are many shards, ``active`` returns the keys of those that were used since a monotonic
+    time, and the open shards with these keys.
     """
 
     address: Path
     shards: Callable[[], Iterable[tuple[ShardKey, Shard]]]
     catalog: Callable[[], Snapshot]
-    active: Callable[[], tuple[Collection[ShardKey], Iterable[tuple[ShardKey, Shard]]]] | None = (
-        None
-    )
+    active: Callable[[float], _Active] | None = None
+    _checked_s: float = -math.inf
     _snapshot: SnapshotVersion = field(default_factory=SnapshotVersion)
     _followers: int = 0
     _published: Signal = field(default_factory=Signal)
@@ -60,8 +61,8 @@ class Publisher:
             found = ((key, leaf.get(key)) for key in keys if not leaf.placement.joins(key))
             return [(key, shard) for key, shard in found if shard]
 
-        def active() -> tuple[Collection[ShardKey], Iterable[tuple[ShardKey, Shard]]]:
-            keys = {key for leaf in leaves for key in leaf.active_keys()}
+        def active(since_s: float) -> _Active:
+            keys = {key for leaf in leaves for key in leaf.active_keys(since_s)}
             return keys, (one for leaf in leaves for one in readable(keys, leaf))
 
         def every() -> Iterable[tuple[ShardKey, Shard]]:
@@ -83,16 +84,16 @@ class Publisher:
         self._listener.close()
         self._snapshot = SnapshotVersion()
 
-    def publish_if_followed(self) -> None:
-        """Publishes, unless no query process is connected."""
-        if self._followers:
-            self.publish()
+    def publish_if_followed(self) -> int:
+        """Like :meth:`publish`, but returns 0 while no query process is connected."""
+        return self.publish() if self._followers else 0
 
     def publish(self, checks_all: bool = False) -> int:
         """Creates a new snapshot version if anything has changed. Returns the newest version."""
         last, catalog = self._snapshot, self.catalog()
+        since_s, self._checked_s = self._checked_s, time.monotonic()
         keys, replicas = (
-            self.active() if self.active and not checks_all else (last.shards, self.shards())
+            self.active(since_s) if self.active and not checks_all else (last.shards, self.shards())
         )
         now = chosen(replicas, last.shards)
         changed = {key: one for key, one in now.items() if not one.same_as(last.shards.get(key))}
@@ -125,6 +126,7 @@ class Publisher:
         for beat in itertools.count(1):
             await asyncio.sleep(HEARTBEAT_S)
             if self._followers:
+                self._checked_s = -math.inf  # Files also change when their last reader ends.
                 self.publish(checks_all=not beat % BEATS_PER_FULL_CHECK)
                 self._published.notify()
             elif self._snapshot.shards:  # Otherwise its segments would stay on disk.

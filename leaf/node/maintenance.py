@@ -204,7 +204,7 @@ class Maintenance:
         for key in islice(idle, min(excess, SUSPENDS_PER_ROUND)):
             with self._shards.using([key]) as shards:
                 for shard in shards.values():
-                    await self._sync(key, partial(shard.store.suspend, idle_s))
+                    await self._sync(key, partial(shard.rest, idle_s))
 
     def _next_round(self) -> list[ShardKey]:
         """Chooses the shards that the next maintenance round visits.

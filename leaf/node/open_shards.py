@@ -15,12 +15,15 @@ Everything here runs on the event loop; stores are opened and closed on worker t
 
 import asyncio
 import logging
+import math
 import time
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import Executor
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import takewhile
 from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
@@ -88,6 +91,7 @@ class Shards:
         self.node_id = node_id
         self._stores = ReplicaStores(directory, settings, documents, storage)
         self._executor = executor
+        self._open_stores_max = settings.open_stores
         self._history = history or WholeHistory()
         self.placement = Placement()
         self.revision = 0
@@ -100,7 +104,9 @@ class Shards:
         self._changing = asyncio.Lock()
         self._served_in: dict[ShardKey, int] = {}
         """The newest generation in which each shard may have served; new shards are absent."""
-        self._used_s: dict[ShardKey, float] = {}
+        self._used_s: OrderedDict[ShardKey, float] = OrderedDict()
+        """When each active shard was last used, oldest first."""
+        self._in_use: Counter[ShardKey] = Counter()
         self._last_opening = 0
         self._openings: dict[int, int] = {}
         """For each collection, the number of the last opening of one of its shards."""
@@ -131,18 +137,17 @@ class Shards:
         """Every open shard."""
         return {key: entry.shard for key, entry in self._open.items()}
 
-    def active_keys(self) -> list[ShardKey]:
+    def active_keys(self, since_s: float = -math.inf) -> list[ShardKey]:
         """The shards that were recently used, opened, closed or placed, or are still in use.
 
-        Frequent checks visit only these, so that idle shards cost nothing.
+        Frequent checks visit only these, so that idle shards cost nothing. Uses before the
+        monotonic time ``since_s`` don't count.
         """
-        since_s, opened = time.monotonic() - ACTIVE_S, self._open
-        self._used_s = {
-            key: at_s
-            for key, at_s in self._used_s.items()
-            if at_s >= since_s or (key in opened and opened[key].users)
-        }
-        return list(self._used_s)
+        used_s, oldest_s = self._used_s, time.monotonic() - ACTIVE_S
+        while used_s and next(iter(used_s.values())) < oldest_s:
+            used_s.popitem(last=False)
+        recent = takewhile(lambda key: used_s[key] >= since_s, reversed(used_s))
+        return list({*recent, *self._in_use})
 
     def active(self) -> dict[ShardKey, Shard]:
         """The open shards among :meth:`active_keys`."""
@@ -158,6 +163,7 @@ class Shards:
     def note_use(self, key: ShardKey) -> None:
         """Makes a shard active. Call it for any change that is made outside of :meth:`using`."""
         self._used_s[key] = time.monotonic()
+        self._used_s.move_to_end(key)
 
     def opened_after(self, opening: int) -> tuple[int, list[int]]:
         """The number of the last opening of a shard, and the collections of those after a number.
@@ -179,7 +185,7 @@ class Shards:
         for entry in held.values():
             entry.users += 1
             if activates:
-                self.note_use(entry.key)
+                self._in_use[entry.key] += 1
         try:
             yield {key: entry.shard for key, entry in held.items()}
         finally:
@@ -187,6 +193,9 @@ class Shards:
                 entry.users -= 1
                 if activates:
                     self.note_use(entry.key)
+                    self._in_use[entry.key] -= 1
+                    if not self._in_use[entry.key]:
+                        del self._in_use[entry.key]
                 if not entry.users:
                     entry.unused.set()
 
@@ -297,8 +306,9 @@ class Shards:
         """Closes every shard once it is unused."""
         async with self._changing:
             self.placement = Placement()
+            rests = len(self._open) > self._open_stores_max
             for key in list(self._open):
-                await self._close(self._open.pop(key))
+                await self._close(self._open.pop(key), rests)
         await asyncio.gather(*self._drops.values())
 
     async def _add_missing(self) -> None:
@@ -393,14 +403,14 @@ class Shards:
         finally:
             del self._drops[key]
 
-    async def _close(self, entry: _OpenShard) -> None:
+    async def _close(self, entry: _OpenShard, rests: bool = False) -> None:
         """Closes a shard once it is unused. Unwritten rows are later read from the log again."""
         self.note_use(entry.key)
         while entry.users:
             entry.unused.clear()
             await entry.unused.wait()
         try:
-            await self._on_thread(entry.shard.close)
+            await self._on_thread(partial(entry.shard.close, rests))
         except AlderError as error:
             logger.error("%s did not close cleanly: %s", entry.shard.path, error)
 

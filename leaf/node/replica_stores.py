@@ -75,6 +75,7 @@ class ReplicaStores:
         except AlderError:
             shard.close()
             raise
+        shard.store.forget_summary()
         self.kept.discard(path)
         with suppress(OSError):
             (path / UNPLACED_FILE).unlink()

@@ -93,8 +93,12 @@ class Completeness:
         Raises AlderError(UNAVAILABLE) if the store can't be written.
         """
         intact = self._generation >= last
+        entry = keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation
+        if intact and self._replica.store.put_while_resting(*entry):
+            self._generation = generation
+            return True
         batch = self._replica.store.batch()
-        batch.put(keyspace.META, keyspace.GENERATION_KEY, b"%d" % generation)
+        batch.put(*entry)
         with self._replica.lock:
             since = self.refill_since
             if not intact and since is None:

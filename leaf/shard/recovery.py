@@ -21,6 +21,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
 from alder_common.catalog.schema import Schema
 from alder_common.store.options import StoreMemory
+from alder_common.store.resting import RestingStore
 from alder_common.store.rocksdb import Store, prefix_end
 from leaf.format import keyspace
 from leaf.format.keyspace import Counters, Manifest, StreamRecord
@@ -94,13 +95,13 @@ def open_replica(
     cache: PageCache,
     memory: StoreMemory | None,
     storage: ObjectStorage | None = None,
-) -> tuple[Store, Recovered]:
+) -> tuple[RestingStore, Recovered]:
     """Opens or creates the store of the shard ``name``.
 
     Raises AlderError: CORRUPT if the store is damaged, so that the caller may wipe it; UNSUPPORTED
     if it has another format version; UNAVAILABLE if it can't be opened at the moment.
     """
-    store = Store(path, keyspace.FAMILIES, memory=memory)
+    store = RestingStore(path, keyspace.FAMILIES, memory=memory)
     try:
         return store, recover(store, name, cache, storage)
     except Exception as error:
@@ -318,7 +319,8 @@ def _remove_orphans(store: Store, manifest: Manifest) -> None:
             if begin < end and next(iter(store.scan(family, begin, end)), None) is not None:
                 batch.delete_range(family, begin, end)
         begin = end if end == _NUMBERS_END else keyspace.number_key(keyspace.number_of(end) + 1)
-    store.write(batch)
+    if not batch.raw.is_empty():
+        store.write(batch)
 
 
 _NUMBERS_END: Final = b"\xff" * 9

@@ -20,6 +20,7 @@ from alder.catalog.positions import PositionVector
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
 from alder_common.store.options import StoreMemory
+from alder_common.telemetry.metrics import Cache
 from leaf.format import keyspace
 from leaf.remote.reading import ObjectStorage
 from leaf.rows.merge_patches import Patches
@@ -37,7 +38,7 @@ from leaf.shard.erasing import Erasing, fetch_erased, without_erased
 from leaf.shard.offloading import Offloading
 from leaf.shard.purging import Purging
 from leaf.shard.quarantine import Position, Quarantine
-from leaf.shard.recovery import open_replica
+from leaf.shard.recovery import open_replica, recover
 from leaf.shard.redrive import check_redrive
 from leaf.shard.row_deletions import Deletions, split_deletions, stored_pending, with_deletions
 from leaf.shard.scrub import Scrub
@@ -392,11 +393,29 @@ class Shard:
         """The size of the shard's files on disk."""
         return self._replica.store.size_bytes()
 
-    def close(self) -> None:
-        """Syncs and closes the store. No other call on the shard may be running."""
+    def rest(self, idle_s: float) -> None:
+        """Closes the store's files if they were not used for ``idle_s``, until their next use.
+
+        If the shard is small, they also stay closed when the leaf next starts.
+        """
+
+        def read_as_at_start() -> None:
+            cache, storage = PageCache(0, Cache.PAGES), self._replica.segments.storage
+            Completeness(self._replica, recover(self.store, self._name, cache, storage).rebuild_to)
+            PartialStore(self.store, self.keyed)
+
+        self.store.rest(idle_s, read_as_at_start)
+
+    def close(self, rests: bool = False) -> None:
+        """Syncs and closes the store. No other call on the shard may be running.
+
+        With ``rests``, it first calls :meth:`rest`.
+        """
         try:
             self.collect()
             self.sync()
+            if rests and self.store.is_idle(0):
+                self.rest(0)
         finally:
             self._replica.store.close()
 

@@ -11,7 +11,8 @@ from typing import Final
 
 from alder.common_errors import corrupt, unavailable
 from alder.errors import AlderError, Reason
-from alder_common.store.rocksdb import Batch, Store
+from alder_common.store.resting import RestingStore
+from alder_common.store.rocksdb import Batch
 from leaf.format import keyspace
 from leaf.format.keyspace import Manifest
 from leaf.rows.tombstones import Archive
@@ -38,7 +39,7 @@ class ReplicaState:
     """
 
     def __init__(
-        self, store: Store, segments: SegmentFiles, manifest: Manifest, view: ShardView
+        self, store: RestingStore, segments: SegmentFiles, manifest: Manifest, view: ShardView
     ) -> None:
         self.lock: Final = threading.Lock()
         self.store: Final = store
