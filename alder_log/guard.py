@@ -13,8 +13,8 @@ leaf that is down must not stop producers.
 import asyncio
 import uuid
 from collections import Counter
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from typing import Final, NamedTuple
 
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
@@ -101,6 +101,17 @@ class LogGuard:
         self._compare(collection, positions)
         self._topics.release(collection.name)
         self._waiting.discard(collection.name)
+
+    @asynccontextmanager
+    async def growing(self, collection: Collection, partitions: int) -> AsyncIterator[int]:
+        """Implements :meth:`alder_common.interfaces.log_validator.LogValidator.growing`."""
+        if (topic := self._topic(collection)) is None:
+            yield 0
+            return
+        if partitions > topic.spec.partitions:
+            await self._log.grow(topic, partitions)
+        yield (count := topic.spec.partitions)
+        topic.in_rotation = count
 
     def _new_ends(self, collection: Collection, positions: list[_Position]) -> dict[int, int]:
         """Returns the offset at which each rolled-back partition resumes.

@@ -338,6 +338,12 @@ class EmbeddedLog:
         if self._disk.failure is not None:
             raise self._disk.failure.with_traceback(None)
 
+    async def grow(self, topic: Topic, partitions: int) -> None:
+        """Gives a topic at least so many partitions. Raises AlderError(INVALID_ARGUMENT)."""
+        if partitions > max(self.settings.partitions_max, topic.spec.partitions):
+            raise invalid(f"a topic may have at most {self.settings.partitions_max} partitions")
+        await self.exclusively(self._writes.grow, topic, partitions)
+
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
         """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost."""
         await self.exclusively(self._writes.skip_to, spec, ends)

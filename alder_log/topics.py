@@ -130,6 +130,8 @@ class Topic:
         self.statement_lock = asyncio.Lock()
         """Held from the first commit of a statement to its last; see ``alder_log.statements``."""
         self.partitions = [Partition(self, number) for number in range(spec.partitions)]
+        self.in_rotation = spec.partitions
+        """How many partitions get appends by turns. New ones count once tailers know of them."""
         self._turn = 0
         self._turn_bytes = 0
 
@@ -142,6 +144,12 @@ class Topic:
             )
         return self.partitions[number]
 
+    def grow(self, spec: TopicSpec) -> None:
+        """Adds partitions. The list is replaced, so that running work can keep the old one."""
+        added = (Partition(self, number) for number in range(self.spec.partitions, spec.partitions))
+        self.spec, self.partitions = spec, [*self.partitions, *added]
+        self.statement_number = new_statement_number()
+
     def partition_for(self, size_bytes: int) -> Partition:
         """Chooses the partition for an append message that does not specify one.
 
@@ -150,7 +158,7 @@ class Topic:
         many partitions would be expensive.
         """
         if self._turn_bytes >= TURN_BYTES:
-            self._turn = (self._turn + 1) % len(self.partitions)
+            self._turn = (self._turn + 1) % self.in_rotation
             self._turn_bytes = 0
         self._turn_bytes += size_bytes
         return self.partitions[self._turn]

@@ -147,6 +147,13 @@ class Writes:
         self._topics.by_name[name] = self._topics.by_name.pop(topic.spec.name)
         topic.spec = spec
 
+    async def grow(self, topic: Topic, partitions: int) -> None:
+        """Gives a topic at least so many partitions."""
+        if topic.spec.partitions < partitions and not topic.deleted:
+            spec = replace(topic.spec, partitions=partitions)
+            await self._disk.write(lambda store: store.put_topic(spec))
+            topic.grow(spec)
+
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
         """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost.
 

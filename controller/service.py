@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from alder.catalog.identity import ServerIdentity
-from alder.catalog.model import Node
+from alder.catalog.model import LOG_SOURCE, Node
 from alder.v1 import catalog_pb2, common_pb2
 from alder_common.cluster.source_history import SourceHistory
 from alder_common.interfaces.log_validator import LogValidator
@@ -77,6 +77,9 @@ class Controller(CollectionRequests, AlertRequests):
         Call this before the log serves requests. :meth:`close` also closes ``guard``.
         """
         self._guard = guard
+        # After a crash or a restore, the log or the catalog may lack partitions of the other.
+        for one in [one for one in self.snapshot.collections.values() if not one.topic]:
+            await self._grow_log(one, len(one.source(LOG_SOURCE).partitions))
         await guard.start()
 
     def ask_about_sources(self, reach: SourceReach) -> None:

@@ -36,7 +36,7 @@ class Explain:
         if saved is not None:
             await saved.prepare(run, server)
         if not self.analyze:
-            prepared = await server.queries.prepare(run)
+            prepared = await server.queries.prepare(run, skips_shards=True)
             _check_nothing_hidden(run)
             steps = operators(run, prepared, server.queries.scatter)
             steps = await with_rollups(steps, run, prepared, server)

@@ -111,8 +111,7 @@ def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list
     names = _Names(prepared.plan)
     _add_joins(root, prepared.plan, names)
     for read in prepared.plan.reads:
-        collection = prepared.at.collections[read.collection]
-        branch = _add_read(root, read, collection, names, steps[read.table])
+        branch = _add_read(root, read, prepared.at.matching(read), names, steps[read.table])
         _add_local_step(branch, prepared.plan, read)
     if prepared.plan.local is None:
         root.add(f"finish: {names.finish_sql()}")
@@ -138,7 +137,7 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
         for line in answered.notes:
             joins.add(line)
     for read, answer in zip(prepared.plan.reads, answered.answers, strict=True):
-        collection = prepared.at.collections[read.collection]
+        collection = prepared.at.matching(read)
         branch = _add_read(root, read, collection, names)
         if has_stepped:
             _add_local_step(branch, prepared.plan, read)
@@ -193,7 +192,7 @@ def _add_read(
     branch = root.add(f"read {collection.name}{moment}{called}: {shards} on {on}")
     branch.add(f"class {read.read_class.label}: {READ_CLASSES[read.read_class]}")
     if read.whole_key and leaves > 1:
-        path = collection.key_path or collection.shard_by_path
+        path = collection.sharded_by
         branch.add(f"groups: sharded by {path}, so each group with a non-null key is on one leaf")
     elif read.search is not None and leaves > 1:
         branch.add(f"groups: the top {read.search.rows} of each leaf, then the missing candidates")

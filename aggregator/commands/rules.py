@@ -75,7 +75,8 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
         case Insert(name=name):
             return [(Right.APPEND, name)]
         case CreateCollection(request=request, fills=fills):
-            return [(Right.DEFINE, request.name), *[(Right.APPEND, request.name)] * fills]
+            defined = [(Right.DEFINE, one) for one in (request.name, request.colocate_with) if one]
+            return [*defined, *[(Right.APPEND, request.name)] * fills]
         case AddColumns(name=name):
             return [(Right.DEFINE, name), (Right.QUERY, name)]  # Errors show the types of fields.
         case Rename(name, new_name):

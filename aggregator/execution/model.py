@@ -19,7 +19,8 @@ from aggregator.planning.join_strategy import JoinLimits
 from aggregator.protection.admission import AdmissionSettings
 from aggregator.protection.hedge_budget import HedgeSettings
 from aggregator.protection.running import Progress, Stage
-from aggregator.reads.plan import Plan, State
+from aggregator.reads.plan import Plan, Read, State
+from aggregator.reads.shard_keys import may_skip_shards, slots_for, with_slots
 from aggregator.statement.privileges import needs_own_privileges
 from aggregator.statement.table_name import AsOf, TableName
 from alder.auth.model import Identity
@@ -191,6 +192,14 @@ class Cut:
     def route(self, name: str) -> Route:
         """The replicas from which the named collection is read."""
         return self.routes[self.collections[name].collection_id]
+
+    def matching(self, read: Read) -> Collection:
+        """The collection of a read, with only the shards that can have its rows."""
+        collection = self.collections[read.collection]
+        if not may_skip_shards(collection):
+            return collection
+        schema = self.states[collection.collection_id].schema
+        return with_slots(collection, slots_for(read.fragment.terms, collection, schema))
 
     def by_id(self) -> dict[int, Collection]:
         """The collections by id."""

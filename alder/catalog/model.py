@@ -175,6 +175,7 @@ class Collection:
     - ``table``: the copy of a database table that it holds, if any.
     - ``lost_objects``: segments that object storage has lost, and that an operator has given up.
     - ``group``: its colocation group, whose members have equal keys on the same leaves; 0 for none.
+    - ``log_moved``: its log was moved to Kafka, but the id of its topic is that of one on disk.
     """
 
     name: str
@@ -203,6 +204,7 @@ class Collection:
     initial_ends: tuple[int, ...] = ()
     lost_objects: tuple[str, ...] = ()
     group: int = 0
+    log_moved: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":

@@ -167,6 +167,7 @@ class CollectionCalls(Calls):
         keep_slots: bool = False,
         remove_sources: Sequence[str] = (),
         copy_again: bool = False,
+        log_partitions: int | None = None,
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
         """Adds, removes, pauses, resumes or seeks sources, and returns the collection.
@@ -176,6 +177,7 @@ class CollectionCalls(Calls):
         sources to read. ``remove_sources`` names sources in which no file or partition was found
         yet; :meth:`rebuild` removes the others. With ``keep_slots``, a PostgreSQL source is removed
         without dropping its replication slot. With ``copy_again``, its table gets a new snapshot.
+        ``log_partitions`` gives the collection's log that many partitions, if it has fewer.
 
         ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
         ``epoch``. Pass the collection's epoch from the time when the shards reported their current
@@ -190,6 +192,7 @@ class CollectionCalls(Calls):
             add_urls=add_urls,
             keep_slots=keep_slots,
             copy_again=copy_again,
+            log_partitions=checked_count("log_partitions", log_partitions),
             remove_sources=remove_sources,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)

@@ -29,6 +29,12 @@ class LogValidator(Protocol):
     async def close(self) -> None:
         """Stops comparing the log with the shards."""
 
+    def growing(self, collection: Collection, partitions: int) -> AbstractAsyncContextManager[int]:
+        """Gives a topic at least so many partitions, and yields their number; 0 if it is missing.
+
+        Appends go to the new partitions only after the block, which must add them to the catalog.
+        """
+
     async def new_generation(self, collection: Collection) -> None:
         """Starts a new log generation after a rollback, so that the log accepts appends again.
 

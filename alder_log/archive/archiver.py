@@ -89,10 +89,10 @@ class Archiver:
     async def save(self, topic: Topic) -> SavedLog:
         """Uploads all records up to now, and describes the topic as of now."""
         saved = await self._log.state_of(topic)
-        ends = {one: saved.partitions[one.number].end for one in topic.partitions}
+        ends = {one: at.end for one, at in zip(topic.partitions, saved.partitions, strict=False)}
         while await self._upload_some(topic, ends):
             pass
-        for one in topic.partitions:
+        for one in ends:
             described = saved.partitions[one.number]
             described.begin, described.expired = min(one.bounds.begin, ends[one]), one.expired
             described.objects.extend(at for at in one.objects if at.end > described.begin)

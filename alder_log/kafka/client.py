@@ -111,7 +111,7 @@ class KafkaLogClient:
         if (collection := self._snapshot().collections.get(name)) is None:
             return []
         topic = topic_of(collection)
-        if not is_in_kafka(topic) or topic_id not in ("", str(topic.topic_id)):
+        if not is_in_kafka(collection) or topic_id not in ("", str(topic.topic_id)):
             return []
         url = self._url.topic(topic)
         return [KafkaPartition(url, topic, number) for number in range(topic.partitions)]

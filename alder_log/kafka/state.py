@@ -21,6 +21,8 @@ TIMESTAMP: Final = b"timestamp"
 TOPIC: Final = b"topic/"
 BEGIN: Final = b"begin/"
 END: Final = b"end/"
+EXPIRED: Final = b"expired/"
+"""Only a log that was trimmed before it was moved to Kafka has such entries."""
 HISTORY: Final = b"history/"
 PRODUCER: Final = b"producer/"
 INT64: Final = struct.Struct(">q")
@@ -52,7 +54,9 @@ class State:
 
     def without(self, topic: TopicSpec) -> Changes:
         """Returns the changes that remove one log topic's entries from the state topic."""
-        prefixes = tuple(kind + topic.key for kind in (TOPIC, BEGIN, END, HISTORY, PRODUCER))
+        prefixes = tuple(
+            kind + topic.key for kind in (TOPIC, BEGIN, END, EXPIRED, HISTORY, PRODUCER)
+        )
         return {key: None for key in self._entries if key.startswith(prefixes)}
 
     def recovered(self, exists: Callable[[TopicSpec], bool]) -> Recovered:
@@ -76,6 +80,7 @@ class State:
             topic,
             [Bounds(self.number(BEGIN + key), self.number(END + key)) for key in keys],
             [History() if one is None else History.decode(one) for one in histories],
+            [self.number(EXPIRED + key) for key in keys],
         )
 
     def _under(self, prefix: bytes) -> dict[bytes, bytes]:

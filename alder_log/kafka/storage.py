@@ -19,7 +19,7 @@ from alder_log.kafka.search import FETCH_WAIT_MS, settle, until_end
 from alder_log.kafka.state import INT64, Changes, State
 from alder_log.kafka.url import LogUrl
 from alder_log.kafka.writer import IdExpired, Writer
-from alder_log.place import PlacedBlock, ReadRange, Recovered, Refusal, Storage
+from alder_log.place import PlacedBlock, ReadRange, Recovered, Refusal, Storage, StoredTopic
 from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
@@ -152,12 +152,16 @@ class KafkaStorage:
         self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
 
     def put_topic(self, topic: TopicSpec) -> None:
-        """Creates a topic, or gives a staged topic its final name.
+        """Creates a topic, gives a staged topic its final name, or adds partitions to a topic.
 
         The topic is registered in the state topic before it is created in Kafka, so a crash can't
         leave a Kafka topic that the log does not know about.
         """
         for known in self._state.topics():
+            if known.key == topic.key and known.partitions < topic.partitions:
+                self._writer.add_partitions(self._url.topic(topic), topic.partitions)
+                self._commit({state.TOPIC + topic.key: topic.to_json()})
+                return
             if known.key == topic.key and known.name != topic.name:
                 if known.final_name == topic.name:
                     self._commit({state.TOPIC + topic.key: topic.to_json()})
@@ -178,6 +182,22 @@ class KafkaStorage:
         except Refusal:
             self._commit(self._state.without(topic))
             raise
+
+    def put_blocks(self, topic: TopicSpec, number: int, group: Sequence[tuple[Block, int]]) -> None:
+        """Appends blocks of another log, each with its generation. Then call :meth:`put_state`."""
+        partition = self._partition(topic, number)
+        self._commit({}, [partition.encode(*one) for one in group])
+
+    def put_state(self, topic: StoredTopic, producers: Mapping[bytes, bytes], next_us: int) -> None:
+        """Stores the offsets, histories and producers of a topic of another log."""
+        changes: Changes = {state.PRODUCER + key: entry for key, entry in producers.items()}
+        changes[state.TIMESTAMP] = INT64.pack(next_us)
+        for number, (begin, end) in enumerate(topic.bounds):
+            key = partition_prefix(topic.spec.key, number)
+            offsets = {state.BEGIN: begin, state.END: end, state.EXPIRED: topic.expired[number]}
+            changes |= {kind + key: INT64.pack(one) for kind, one in offsets.items()}
+            changes[state.HISTORY + key] = topic.histories[number].encode()
+        self._commit(changes)
 
     def delete_topic(self, topic: TopicSpec, next_timestamp_us: int) -> None:
         """Removes a topic and its records."""

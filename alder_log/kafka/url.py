@@ -7,6 +7,7 @@ from typing import Final
 from urllib.parse import parse_qsl
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import LOG_SOURCE, Collection
 from alder.common_errors import invalid
 from alder.errors import AlderError
 from alder_log.topics import TopicSpec
@@ -92,9 +93,10 @@ def new_topic_id() -> uuid.UUID:
     return uuid.UUID(f"{digits[:12]}{_ID_VERSION}{digits[13:]}")
 
 
-def is_in_kafka(topic: TopicSpec) -> bool:
-    """True for a topic that is stored in Kafka, False for one on disk."""
-    return topic.topic_id.version == _ID_VERSION
+def is_in_kafka(collection: Collection) -> bool:
+    """True if a collection's log is stored in Kafka, False if it is on disk."""
+    topic_id = uuid.UUID(collection.source(LOG_SOURCE).topic_id)
+    return collection.log_moved or topic_id.version == _ID_VERSION
 
 
 def _wrong(why: str) -> AlderError:

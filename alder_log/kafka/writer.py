@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from confluent_kafka import KafkaError, KafkaException, Message
-from confluent_kafka.admin import NewTopic
+from confluent_kafka.admin import NewPartitions, NewTopic
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.common_errors import unavailable
@@ -157,10 +157,28 @@ class Writer:
         with self._calling(f"create the topic {topic.topic}", KafkaError.TOPIC_ALREADY_EXISTS):
             admin = self._brokers.admin(topic)
             admin.create_topics([wanted], request_timeout=self._url.timeout_s)[topic.topic].result()
+        self._await_leaders(topic, partitions)
+
+    def add_partitions(self, topic: TopicUrl, partitions: int) -> None:
+        """Gives a topic at least so many partitions, and waits until they have leaders."""
+        if len(self._brokers.topic(topic).partitions) < partitions:
+            wanted, timeout_s = NewPartitions(topic.topic, partitions), self._url.timeout_s
+            with self._calling(f"add partitions to the topic {topic.topic}"):
+                admin = self._brokers.admin(topic)
+                admin.create_partitions([wanted], request_timeout=timeout_s)[topic.topic].result()
+        self._await_leaders(topic, partitions)
+        # The producer refuses a partition that its metadata lacks.
+        with self._calling(f"look up the topic {topic.topic}"):
+            self._producer.list_topics(topic.topic, self._url.timeout_s)
+
+    def _await_leaders(self, topic: TopicUrl, partitions: int) -> None:
         deadline_s = time.monotonic() + self._url.timeout_s
         while True:
             try:
-                self._brokers.end_offsets(topic, self._brokers.topic(topic).partitions)
+                found = self._brokers.topic(topic).partitions
+                if len(found) < partitions:
+                    raise unavailable(f"the brokers don't list all partitions of {topic.topic} yet")
+                self._brokers.end_offsets(topic, found)
                 return
             except AlderError:
                 if time.monotonic() > deadline_s:

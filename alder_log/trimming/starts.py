@@ -38,7 +38,7 @@ class Starts:
         """For each partition, the first offset within a period before the topic's newest record."""
         newest_us = max([await self._end_us(one) for one in topic.partitions])
         firsts = [one.bounds.begin for one in topic.partitions]
-        for one in topic.partitions:
+        for one in topic.partitions[: len(firsts)]:
             # The search is refused if the partition has no older record.
             with ignoring(Reason.OUT_OF_RANGE):
                 firsts[one.number] = await self._reads.first_after(one, newest_us - period_us)

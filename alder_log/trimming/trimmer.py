@@ -108,7 +108,8 @@ class LogTrimmer:
             found, warning = await self._trim(starts, topic, collection)
         except AlderError as error:
             found, warning = _everywhere(topic, error.message), ""
-        for partition, limit in zip(topic.partitions, found, strict=True):
+        # Partitions that were added meanwhile wait for the next round.
+        for partition, limit in zip(topic.partitions, found, strict=False):
             partition.held_by = limit.reason
         topic.warning = warning and f"the log of {collection.name} keeps old records: {warning}"
 
@@ -121,8 +122,9 @@ class LogTrimmer:
             warns = undecided and collection.settings.retain_us
             return _everywhere(topic, reason), reason if warns else ""
         firsts = await starts.first_young(topic, limits.period_us(collection, self._grace_us))
-        furthest = [await starts.start_for(one, firsts[one.number]) for one in topic.partitions]
-        if furthest == [one.bounds.begin for one in topic.partitions]:
+        partitions = topic.partitions[: len(firsts)]
+        furthest = [await starts.start_for(one, firsts[one.number]) for one in partitions]
+        if furthest == [one.bounds.begin for one in partitions]:
             return list(map(limits.young, firsts)), ""
         reports = await self._reports(collection)
         if reason := limits.lacks_store(collection, reports):
@@ -131,7 +133,7 @@ class LogTrimmer:
             found = _everywhere(topic, reason)
         else:
             found = [limits.limit_of(collection, reports, *one) for one in enumerate(firsts)]
-            for one, limit in zip(topic.partitions, found, strict=True):
+            for one, limit in zip(partitions, found, strict=True):
                 expired = limits.expired_until(collection, reports, one.number)
                 await starts.advance(
                     one, limit.offset, expired, lambda: not self._obstacle(topic, collection)
@@ -181,7 +183,7 @@ async def _overdue(starts: Starts, topic: Topic, collection: Collection, found: 
     settings = collection.settings
     patience_us = (settings.retain_us + settings.history_us) * 5 // 4 + OVERDUE_US
     firsts = await starts.first_young(topic, patience_us)
-    for one, limit in zip(topic.partitions, found, strict=True):
+    for one, limit in zip(topic.partitions, found, strict=False):
         if await starts.start_for(one, firsts[one.number]) > one.bounds.begin:
             return limit.reason
     return ""

@@ -24,6 +24,7 @@ from alder_common.cluster.log_reach import seek_past_gap
 from alder_common.interfaces.health import LOG_PART, problem_of, state_of
 from alder_log.guard import topic_of
 from alder_log.offline.salvage import Salvaged, salvage
+from alder_server.commands import log_growth
 from controller.store import CatalogStore
 
 TIMEOUT_S: Final = 120.0
@@ -31,7 +32,11 @@ TIMEOUT_S: Final = 120.0
 
 @click.group()
 def log() -> None:
-    """Show or trim the log, or recover after it lost records."""
+    """Show, trim, grow or move the log, or recover after it lost records."""
+
+
+log.add_command(log_growth.partitions)
+log.add_command(log_growth.move)
 
 
 @log.command()

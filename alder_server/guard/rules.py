@@ -108,6 +108,8 @@ def _check_sources(caller: Identity, urls: Sequence[str]) -> None:
 
 def _create(caller: Identity, name: str, request: catalog_pb2.CreateCollectionRequest) -> None:
     caller.require(DEFINE, name)
+    if request.colocate_with:  # The other collection's jobs then depend on this one.
+        caller.require(DEFINE, request.colocate_with)
     _check_sources(caller, request.source_urls)
 
 
@@ -132,7 +134,9 @@ def _define(
 
 def _rebuild(caller: Identity, name: str, request: catalog_pb2.RebuildRequest) -> None:
     settings = "transform_sql", "retain_us", "history_us", "time_path", "time_zone"
-    changes = any(map(request.HasField, settings))
+    changes = any(map(request.HasField, (*settings, "shard_by_path", "colocate_with")))
+    if request.colocate_with:
+        caller.require(DEFINE, request.colocate_with)
     if changes or request.indexes or request.remove_sources or not caller.may(OPERATE, name):
         caller.require(DEFINE, name)
     if request.remove_sources or request.from_earliest:

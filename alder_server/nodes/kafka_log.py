@@ -12,7 +12,6 @@ from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import LogClient
 from alder_log import EmbeddedLog, LogSettings
 from alder_log.archive.reader import ArchiveReader
-from alder_log.guard import topic_of
 from alder_log.kafka.client import KafkaLogClient
 from alder_log.kafka.storage import KafkaPlace
 from alder_log.kafka.url import LogUrl, is_in_kafka, new_topic_id
@@ -57,14 +56,13 @@ def check_kind(snapshot: Snapshot, url: str) -> None:
     Raises AlderError(INVALID_ARGUMENT) otherwise.
     """
     for name, collection in sorted(snapshot.collections.items()):
-        if is_in_kafka(topic_of(collection)) != bool(url):
+        if is_in_kafka(collection) != bool(url):
             where = "on the controller's disk" if url else "in Kafka"
             back = "remove the log setting from" if url else "restore the log setting in"
             raise invalid(
                 f"the collection {name} has its log {where}; {back} the controller's "
-                "configuration file. To change the kind of log, start a new cluster and copy the "
-                "documents to it, or drop all collections first: see 'The log in Kafka' in the "
-                "manual"
+                "configuration file. `alder log move` moves a log to Kafka: see 'The log in "
+                "Kafka' in the manual"
             )
 
 

@@ -166,7 +166,7 @@ class Composer:
                 shards, log, composed.to[name] = fitting, after.log, cut
             elif before is None:
                 self._notes.append(f"{name} is from a later time, because of an ERASE or its age")
-            elif not is_in_kafka(topic_of(entries[0])):
+            elif not is_in_kafka(entries[0]):
                 self._notes.append(f"{name} is as of {time_text(log.time_us)}")
         if at_us is not None and (entries[0].has_external_sources or not log.partitions):
             self._notes.append(

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from alder.catalog.model import (
+    LOG_SOURCE,
     Collection,
     CollectionSettings,
     Snapshot,
@@ -32,6 +33,7 @@ from controller.collections import (
     definitions,
     deletions,
     erasures,
+    log_partitions,
     log_trimming,
     mirrors,
     rebuild,
@@ -396,6 +398,8 @@ class CollectionRequests:
             collection = self._collection(state, request.collection)
             return sources.changed(state, collection, request, self._settings)
 
+        if request.log_partitions:
+            await self._catalog.uninterrupted(self._add_partitions(request))
         # A request that will be refused must not drop a slot.
         drops = request.remove_sources and not request.keep_slots and decide(self._catalog.state)
         collection = self._collection(self._catalog.state, request.collection)
@@ -405,6 +409,22 @@ class CollectionRequests:
             collection=self._collection(state, request.collection).to_proto(),
             revision=state.snapshot.revision,
         )
+
+    async def _add_partitions(self, request: catalog_pb2.ChangeSourcesRequest) -> None:
+        async with self._defining:
+            collection = self._collection(self._catalog.state, request.collection)
+            sources.changed(self._catalog.state, collection, request, self._settings)  # Its errors.
+            log_partitions.check_growth(collection, request.log_partitions)
+            await self._grow_log(collection, request.log_partitions)
+
+    async def _grow_log(self, collection: Collection, partitions: int) -> None:
+        if self._guard is None:
+            raise unsupported("this controller does not keep the log, so it can't add partitions")
+        async with self._guard.growing(collection, partitions) as count:
+            if count > len(collection.source(LOG_SOURCE).partitions):
+                await self._catalog.change(
+                    lambda now: log_partitions.with_partitions(now.snapshot, collection.name, count)
+                )
 
     @asynccontextmanager
     async def _released(self, collection: Collection, names: Container[str]) -> AsyncIterator[None]:

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from itertools import pairwise
 
+from sim_keyed_queries import KeyedQueries
 from sim_network import Network, Schedule
 from sim_store import Decide, Leaf, Log, Map, Reaches, Record, Violation
 from sim_tailer import Tailer
@@ -32,6 +33,8 @@ class Rules:
     decide: Decide = decide
     choose_cut: ChooseCut = choose_cut
     reaches: Reaches = PositionVector.reaches
+    asks_again: bool = True
+    remembers_cuts: bool = True
 
 
 class World:
@@ -58,6 +61,7 @@ class World:
         self._assignment = 1
         self._answers: list[tuple[PositionVector, list[Record]]] = []
         self.queries_answered = 0
+        self.keyed_queries = KeyedQueries(self, rules.asks_again, rules.remembers_cuts)
         self._schedule_faults()
 
     def run(self) -> None:
@@ -92,6 +96,7 @@ class World:
             (self._sync_some_leaf, 20),
             (lambda: self._query(self._map), 25),
             (self._query_again, 10),
+            (lambda: self.keyed_queries.start(self._chosen(self._map)), 60),
         ):
             for _ in range(random.randint(0, most)):
                 after(random.randint(1, FAULTS_END), action)

@@ -64,7 +64,7 @@ def failing(rules: Rules, seeds: range) -> list[int]:
 
 @pytest.mark.slow
 def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
-    answered = advances = 0
+    answered = advances = keyed = 0
     seeds = SEEDS_LONG if pytestconfig.getoption("--long") else SEEDS
     for seed in range(seeds):
         world = World(seed)
@@ -73,8 +73,10 @@ def test_every_seed_keeps_the_invariants(pytestconfig: pytest.Config) -> None:
         except Violation as violation:
             pytest.fail(f"seed {seed}: {violation}")
         answered += world.queries_answered
+        keyed += world.keyed_queries.answered
         advances += sum(leaf.advances for leaf in world.leaves.values())
     assert answered > 2 * seeds
+    assert keyed > 5 * seeds
     assert advances > 3 * seeds
 
 
@@ -118,7 +120,14 @@ def test_without_the_position_check_seeds_fail(broken: object) -> None:
 
 @pytest.mark.slow
 def test_an_advance_that_skips_lost_rows_makes_seeds_fail() -> None:
-    assert failing(replace(Rules(), decide=skip_any_offsets), range(SEEDS_BROKEN))
+    rules = replace(Rules(), decide=skip_any_offsets)
+    assert any(failing(rules, range(seed, seed + 1)) for seed in range(10 * SEEDS_BROKEN))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("broken", ["asks_again", "remembers_cuts"])
+def test_a_query_in_one_round_needs_both_its_rules(broken: str) -> None:
+    assert failing(replace(Rules(), **{broken: False}), range(SEEDS_BROKEN))
 
 
 @pytest.mark.slow

@@ -46,6 +46,7 @@ _OPTIONS: Final = {
     "VERSION": "version_path", "DELETED": "deleted_path", "MERGE": "merge", "ENVELOPE": "envelope",
     "RETAIN": "retain_us", "HISTORY": "history_us", "TRANSFORM": "transform_sql",
     "CLUSTER_BY": "cluster_by_paths", "TIME_ZONE": "time_zone",
+    "COLOCATE_WITH": "colocate_with",
 }  # fmt: skip
 """The field of the request or of its settings for each option."""
 _REFUSED: Final = (

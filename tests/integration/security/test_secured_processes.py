@@ -45,13 +45,13 @@ def test_a_cluster_with_mutual_tls_appends_queries_moves_and_backs_up(
         with (tmp_path / f"{name}.toml").open("a") as file:
             file.write(tables.replace("/etc/alder", str(tmp_path)))
     nodes.start()
-    become("node")
-    with nodes.connect() as node:
-        node.access.assign("admin", "admin")
-        node.access.grant("reader", "query", on="events")
-        node.access.assign("ann", "reader")
     become("admin")
+    with terminal(tmp_path) as shell:
+        [command] = commands("docs/operate/tls.md", "Mutual TLS in a cluster")
+        shell.run(f"{command.replace('/etc/alder', str(tmp_path))} --server {nodes.target}")
     with nodes.connect() as admin:
+        admin.access.grant("reader", "query", on="events")
+        admin.access.assign("ann", "reader")
         eventually(lambda: len(admin.cluster.nodes()) == 4, "all nodes")
         admin.create_collection("events", shards=1)
         appended = admin.append("events", [{"n": n} for n in range(100)])
