@@ -222,7 +222,6 @@ class Leaf:
             settings,
         )
         self.advances = AdvanceCalls(shards, readiness, self._maintenance, self._apply_threads)
-        readiness.on_behind = self.advances.hurry
         self._quarantine = QuarantineCalls(shards, readiness, self._apply_threads)
         self._fragments = FragmentCalls(
             shards, readiness, repair.on_error, self._query_workers, tools, activity, settings

@@ -68,7 +68,7 @@ class RestingStore(Store):
 
     def write(self, batch: Batch, sync: bool = False) -> None:
         """Like :meth:`Store.write`. Raises Unsummarizable while this thread records a summary."""
-        if self._recorded():
+        if self._recording and self._recorded():
             raise Unsummarizable
         super().write(batch, sync)
 

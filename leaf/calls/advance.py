@@ -54,6 +54,7 @@ class _Stream:
             changed()
 
     def hurry(self) -> None:
+        """Asks the tailer to send its next request at once, because a query waits for it."""
         if self._may_hurry:
             self._may_hurry, self.response.hurry = False, True
             self.is_due.set()
@@ -86,6 +87,7 @@ class AdvanceCalls:
             stream.receive(requests, self._apply, self.readiness.changed)
         )
         receiving.add_done_callback(lambda _: stream.is_due.set())
+        self.readiness.on_behind.append(stream.hurry)
         try:
             while not receiving.done():
                 await stream.is_due.wait()
@@ -93,13 +95,9 @@ class AdvanceCalls:
             if not receiving.cancelled():
                 receiving.result()
         finally:
+            self.readiness.on_behind.remove(stream.hurry)
             del self._streams[stream]
             receiving.cancel()
-
-    def hurry(self) -> None:
-        """Asks each tailer to send its next request at once, because a query waits for it."""
-        for stream in self._streams:
-            stream.hurry()
 
     def end_streams(self) -> None:
         """Ends all streams, for which a stopping server would otherwise wait."""

@@ -37,7 +37,7 @@ class Readiness:
         self._moved = Signal()
         self._closing = False
         self.on_change: Callable[[], object] = lambda: None
-        self.on_behind: Callable[[], object] = lambda: None
+        self.on_behind: list[Callable[[], object]] = []
         """Called whenever a request finds that a shard has not reached the positions it needs."""
 
     def changed(self) -> None:
@@ -73,8 +73,8 @@ class Readiness:
         """True if the shards have reached the given positions. Ignores shards that are not open."""
         shards = [self._shards.get(key) for key in keys]
         reached = all(shard is None or shard.view.positions.reaches(wanted) for shard in shards)
-        if not reached:
-            self.on_behind()
+        for notify in () if reached else self.on_behind:
+            notify()
         return reached
 
     def are_ready(self, keys: Sequence[ShardKey], cut: PositionVector | None) -> bool:

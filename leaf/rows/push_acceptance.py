@@ -97,27 +97,28 @@ class Decision:
 
 def decide(state: AcceptanceState, push: PushHeader) -> Decision:
     """Decides whether a shard in this state accepts the push."""
-    position = state.positions[push.key]
+    position = state.positions[key := push.key]
     if push.collection_id != state.collection_id:
         return Decision(leaf_pb2.APPLY_STATUS_NOT_OWNER, 0)
     if push.epoch != state.epoch:
         return Decision(leaf_pb2.APPLY_STATUS_STALE_EPOCH, position)
-    if state.identities.get(push.key, push.source_identity) != push.source_identity:
+    if state.identities.get(key, push.source_identity) != push.source_identity:
         return Decision(leaf_pb2.APPLY_STATUS_IDENTITY_CHANGED, position)
     if push.assignment < state.assignment:
         return Decision(leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT, position)
-    if not _continues(state, push) or push.to_offset < push.from_offset:
+    starts_there = push.from_offset == position or _is_in_empty_offsets(state, push)
+    if not starts_there or push.to_offset < push.from_offset:
         return Decision(leaf_pb2.APPLY_STATUS_POSITION_MISMATCH, position)
     return Decision(leaf_pb2.APPLY_STATUS_APPLIED, push.to_offset)
 
 
-def _continues(state: AcceptanceState, push: PushHeader) -> bool:
-    """True if the push has all that the shard lacks before the push's end."""
+def _is_in_empty_offsets(state: AcceptanceState, push: PushHeader) -> bool:
+    """True if the shard is before the push's start, and has nothing to get up to there."""
     position, empty_from = state.positions[push.key], push.from_offset - push.empty_offsets
     if empty_from < position < push.from_offset:
         # The tailer has not compared the source's history with the shard's at this offset (I12).
         return state.leader_epochs.get(push.key) == push.leader_epoch
-    return position in (empty_from, push.from_offset)
+    return position == empty_from
 
 
 def has_reached_end(decision: Decision, push: PushHeader) -> bool:
@@ -128,14 +129,14 @@ def has_reached_end(decision: Decision, push: PushHeader) -> bool:
 
 def applied(state: AcceptanceState, push: PushHeader) -> AcceptanceState:
     """Returns the shard's state after an accepted push, with the partition's position advanced."""
-    leader_epochs = state.leader_epochs
+    key, leader_epochs = push.key, state.leader_epochs
     if push.to_offset > push.from_offset:
         # An unknown leader epoch must also replace the old one, which belongs to an earlier
         # position.
-        leader_epochs = {**leader_epochs, push.key: push.leader_epoch}
+        leader_epochs = {**leader_epochs, key: push.leader_epoch}
     return replace(
         state,
         leader_epochs=leader_epochs,
-        positions=state.positions.advanced(push.key, push.to_offset),
-        identities={**state.identities, push.key: push.source_identity},
+        positions=state.positions.advanced(key, push.to_offset),
+        identities={**state.identities, key: push.source_identity},
     )

@@ -116,8 +116,9 @@ class PartitionState:
     @property
     def idle(self) -> bool:
         """True if every known record has been applied by every replica."""
-        is_waiting = self.pushes or self.ranges or self.reported != self.positions
-        return self.phase is Phase.RUNNING and not is_waiting
+        is_acknowledged = self.acknowledged.items() <= self.positions.items()
+        is_sent = not self.pushes and not self.ranges
+        return self.phase is Phase.RUNNING and is_sent and is_acknowledged
 
 
 Transition = tuple[PartitionState, list[Effect]]
@@ -156,7 +157,7 @@ def step(state: PartitionState, event: Event) -> Transition:
             return _wait(replace(state, error=error))
         case RangeRead(number, read, empty) if state.reading == (number, read.begin):
             ranges = *state.ranges, read
-            shards = {one: state.empty_shards[one] for one in state.ranges} | {read: empty}
+            shards = {**state.empty_shards, read: empty} if state.ranges else {read: empty}
             return _advance(replace(state, reading=None, ranges=ranges, empty_shards=shards))
         case Pushed(number, results) if number in state.pushes:
             return _advance(_with_results(state, number, results))
@@ -309,7 +310,7 @@ def _with_results(
                 trouble = True
             else:
                 failed |= {replica}
-    state = _with_positions(_with_failed(state, frozenset(failed)), told)
+    state = _with_positions(_with_failed(state, frozenset(failed)) if failed else state, told)
     return replace(
         state,
         acknowledged={**state.acknowledged, **acknowledged},
@@ -379,7 +380,8 @@ def _without_done_ranges(state: PartitionState) -> PartitionState:
     ranges = tuple(held for held in state.ranges if held.end > low)
     if ranges and ranges[0].begin > low:
         ranges = ()
-    return replace(state, ranges=ranges)
+    empty_shards = {one: state.empty_shards[one] for one in ranges} if ranges else {}
+    return replace(state, ranges=ranges, empty_shards=empty_shards)
 
 
 def _push(state: PartitionState) -> Transition:
