@@ -14,6 +14,7 @@ from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.reads.direct_finish import DirectFinish, finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.reads.pushdown import ROWS
+from aggregator.reads.small_partials import final_groups
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.engine.prepared_connection import PreparedSql
@@ -113,10 +114,12 @@ def finished_directly(
     """Builds the result without DuckDB if rows need only sorting and a limit; else returns None."""
     if plan.direct is None or len(answers) != 1 or answers[0].pending:
         return None
-    if plan.plan_class is PlanClass.PARTIALS and not _has_finished_groups(
-        plan.reads[0], answers[0]
-    ):
-        return None
+    if plan.plan_class is PlanClass.PARTIALS:
+        if not all(scan.engine in _GROUPS_FINISHED for scan in answers[0].scans):
+            return None
+        if not _has_finished_groups(plan.reads[0], answers[0]):
+            groups = final_groups(answers[0].rows, plan.reads[0].fragment.aggregation)
+            return None if groups is None else finish_result(*plan.direct, groups)
     # A leaf of another release need not sort its rows.
     is_sorted = shares_memory and _is_sorted(plan.direct[0], plan.reads[0], answers[0])
     if is_in_file(answers[0].rows) and (plan.direct[0].orders or plan.direct[0].constants):
@@ -137,8 +140,6 @@ def _has_finished_groups(read: Read, answer: Gathered) -> bool:
 
     That requires that only one leaf responded, or that no group has rows on two leaves.
     """
-    if not all(scan.engine in _GROUPS_FINISHED for scan in answer.scans):
-        return False
     if len(answer.leaves) == 1:
         return True
     return bool(read.whole_key) and answer.rows.column(read.whole_key).null_count <= 1

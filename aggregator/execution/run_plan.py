@@ -36,7 +36,6 @@ from aggregator.protection.query_quotas import memory_quota_bytes
 from aggregator.protection.running import Stage
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.reads.plan import Plan, Read
-from aggregator.reads.shard_keys import may_skip_shards, slots_for, with_slots
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
@@ -222,10 +221,8 @@ class PlanRunner:
         request.hands_over_only_few = not _may_hand_over(prepared.plan)
         route, died = at.route(read.collection), run.coverage.died.add
         joined = None if colocated is None else at.route(colocated.collection)
-        if joined is None and may_skip_shards(collection):
-            schema = at.states[collection.collection_id].schema
-            collection = with_slots(collection, slots_for(read.fragment.terms, collection, schema))
-            route = route.only(collection)
+        if joined is None:
+            route = route.only(collection := at.matching(read))
         assumed = at.assumed.get(collection.collection_id)
         if assumed and not assumed.is_confirmed and read.fragment.HasField("estimate"):
             assumed, request.latest = None, True

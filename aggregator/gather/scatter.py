@@ -250,11 +250,11 @@ class Scatter:
 
     def shares_memory(self, collection: Collection) -> bool:
         """True if all leaves of a collection are in this process and pass tables by reference."""
+        leaves = (leaf for shard in collection.shards for leaf in shard.leaves)
         try:
-            leaves = [self._directory.leaf(leaf_of(leaf)) for leaf in collection.shards_by_leaf()]
+            return all(self._directory.leaf(leaf_of(leaf)).shares_memory for leaf in leaves)
         except AlderError:
             return False
-        return all(leaf.shares_memory for leaf in leaves)
 
     def stamp(self, collection: Collection) -> Hashable | None:
         """A value that changes whenever :meth:`state` might; None if only a call can tell."""

@@ -55,6 +55,7 @@ VALUES_BYTES_MAX: Final = 100_000
 
 A plan holds several copies of the values.
 """
+_FEW_SHARDS: Final = 16
 _NAMES_MAX: Final = 64
 """The number of schemas whose column names are cached."""
 
@@ -126,6 +127,9 @@ class PlanCache:
         self._names: LruCache[Hashable, tuple[Schema, Names]] = LruCache(
             _NAMES_MAX, Cache.COLUMN_NAMES
         )
+        self._distributions: LruCache[Hashable, tuple[Collection, Distribution]] = LruCache(
+            _NAMES_MAX
+        )
 
     def forget(self) -> None:
         """Drops all cached plans."""
@@ -178,7 +182,9 @@ class PlanCache:
             distributions = dict.fromkeys(collections, Distribution(incremental=True))
             layouts = None
         else:
-            distributions = {name: _distribution(name, one) for name, one in collections.items()}
+            distributions = {
+                name: self._distribution_of(name, one) for name, one in collections.items()
+            }
             layouts = _layouts([*distributions.values()])
         now_us = self._wall_clock_us() if now_us is None else now_us
         spec = _PlanRequest(
@@ -336,6 +342,15 @@ class PlanCache:
             is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(node),
             now_us=now_us,
         )
+
+    def _distribution_of(self, name: str, collection: Collection) -> Distribution:
+        """Cached by the collection's ``id()``, so that a query for one key visits no shard."""
+        if len(collection.shards) <= _FEW_SHARDS:
+            return _distribution(name, collection)
+        if (found := self._distributions.get((name, id(collection)))) is None:
+            found = collection, _distribution(name, collection)
+            self._distributions.put((name, id(collection)), found)
+        return found[1]
 
     def _names_of(self, collection: Collection, schema: Schema, changes: bool) -> Names:
         """Returns the column names of a schema, cached by the schema's ``id()``.

@@ -22,10 +22,11 @@ from aggregator.execution.model import Cut, Prepared, Run
 from aggregator.execution.queries import Queries
 from aggregator.execution.zoned_results import in_zone
 from aggregator.planning.incremental import ADDED, KEPT, REMOVED, STALE
+from aggregator.reads import small_partials
 from aggregator.reads.direct_finish import DirectFinish, finish_result
 from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import POSITION, AsOf, TableName
-from aggregator.subscriptions import changes, small_partials
+from aggregator.subscriptions import changes
 from aggregator.subscriptions.position import Position
 from alder.catalog.positions import PositionVector
 from alder.common_errors import over_limit
