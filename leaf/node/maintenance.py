@@ -151,7 +151,6 @@ class Maintenance:
         any of them being sealed.
         """
         if shard := self._shards.get(key):
-            self._shards.note_use(key)
             self._count_tail(key)
             self._seal_if_due(key, shard)
 

@@ -65,18 +65,13 @@ class PreparedRange:
     """The fields that occur for the first time in this range."""
     is_loss: bool = False
     """True if the source no longer has the records of this range."""
+    empty_shards: frozenset[int] = frozenset()
+    """The shards of which the range changes nothing but the position."""
 
     @property
     def size_bytes(self) -> int:
         """The size of the encoded rows and quarantined records."""
         return sum(part.size_bytes for part in self.parts.values())
-
-    @property
-    def empty_shards(self) -> frozenset[int]:
-        """The shards of which the range changes nothing but the position."""
-        if self.fields or self.is_loss:
-            return frozenset()
-        return frozenset(shard for shard, part in self.parts.items() if part is _NOTHING)
 
     def rows(self, shard: int, begin: int, empty_offsets: int = 0) -> ShardRows:
         """Returns the rows to push to one shard, starting at offset ``begin``."""
@@ -93,10 +88,11 @@ class PreparedRange:
 def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
     """Splits rows by shard and encodes them, once for all replicas of a shard."""
     refused = rows_by_shard(rows.quarantine_slots, shards)
-    parts = {}
+    parts, empty_shards = {}, set()
     for shard, indices in rows_by_shard(rows.slots, shards).items():
         if not len(indices) and not len(refused[shard]):
             parts[shard] = _NOTHING
+            empty_shards.add(shard)
             continue
         table = without_empty_columns(take_rows(rows.table, indices))
         quarantine = take_rows(rows.quarantine, refused[shard])
@@ -113,6 +109,7 @@ def prepare(rows: Rows, shards: Sequence[Shard | Replica]) -> PreparedRange:
         rows.leader_epoch,
         _ends_of(rows.table.column("_log_time")),
         tuple(first_seen_fields(rows.first_seen)),
+        empty_shards=frozenset(() if rows.first_seen else empty_shards),
     )
 
 

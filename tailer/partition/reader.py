@@ -209,7 +209,9 @@ class PartitionReader:
             self._built_to = end = (rest[-1] if rest else first).range.end
         unbuilt = raw.since(end) if end < raw.end else None
         prepared = prepare(first, replicas)
-        return replace(prepared, is_loss=True) if raw.is_loss else prepared, rest, unbuilt
+        if raw.is_loss:
+            prepared = replace(prepared, is_loss=True, empty_shards=frozenset())
+        return prepared, rest, unbuilt
 
     def _release(self) -> None:
         self._builder = None

@@ -89,6 +89,9 @@ def node_of(arguments: list[str]) -> NodeConfig:
     role, start = arguments[0], Mock()
     with (
         patch(f"alder_server.nodes.{role}.{role}_node", start),
+        patch(
+            f"alder_server.nodes.{role}.run_{role}", lambda one, _: start(None, one), create=True
+        ),
         patch.multiple(
             "alder_server.commands.node",
             server_process=lambda *_: nullcontext(),
