@@ -42,10 +42,14 @@ PlanAlone = Callable[[Cut], Awaitable[Plan | None]]
 
 @dataclass(frozen=True, slots=True)
 class Outline:
-    """The shards that a query needs, by table name. ``prepared`` is its plan for all shards."""
+    """The shards that a query needs, by table name. ``prepared`` is its plan for all shards.
+
+    ``may_assume`` is false if a request for positions is likely to save more than it costs.
+    """
 
     needed: Mapping[str, Collection]
     prepared: Prepared | None = None
+    may_assume: bool = True
 
     def plan_for(self, at: Cut) -> Plan | None:
         """The plan, if it was made for the same shards, replicas and schemas as a cut has."""
@@ -166,7 +170,10 @@ class EarlyPlans:
         needed = {
             name: with_slots(one, slots.get(one.collection_id)) for name, one in collections.items()
         }
-        return Outline(needed, Prepared(planned, at))
+        # Under earlier rules, a number skips shards only if they are known to have no strings.
+        has_old_rules = not all(one.capabilities.hashes_normal_form for one in whole)
+        gains = has_old_rules and slots != slots_of_plan(planned, collections, states, True)
+        return Outline(needed, Prepared(planned, at), not gains)
 
     async def _survey(self, collections: Iterable[Collection], age_s_max: float) -> bool:
         """Starts the surveys that are due. True if it has waited for some, as they were too old."""

@@ -198,8 +198,10 @@ class Cut:
         collection = self.collections[read.collection]
         if not may_skip_shards(collection):
             return collection
-        schema = self.states[collection.collection_id].schema
-        return with_slots(collection, slots_for(read.fragment.terms, collection, schema))
+        key = collection.collection_id
+        is_current = key not in self.assumed and key not in self.narrowed
+        slots = slots_for(read.fragment.terms, collection, self.states[key].schema, is_current)
+        return with_slots(collection, slots)
 
     def by_id(self) -> dict[int, Collection]:
         """The collections by id."""

@@ -404,7 +404,8 @@ class Queries:
             outline = (
                 await early.outline(run, collections, plan, is_retry) if skips_shards else None
             )
-            if outline and runs and (at := early.assume_cut(run, collections, outline.needed)):
+            is_early = outline and outline.may_assume and runs
+            if outline and is_early and (at := early.assume_cut(run, collections, outline.needed)):
                 with _unless_outdated():
                     return await run_at(at, outline.plan_for(at))
             if outline and outline.needed != collections:

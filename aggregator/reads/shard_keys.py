@@ -45,11 +45,16 @@ def may_skip_shards(collection: Collection) -> bool:
     return len(collection.shards) > 1 and bool(collection.sharded_by)
 
 
-def slots_for(terms: Iterable[Term], collection: Collection, schema: Schema) -> Slots:
-    """The slots of the rows that can meet all terms."""
+def slots_for(
+    terms: Iterable[Term], collection: Collection, schema: Schema, is_current: bool
+) -> Slots:
+    """The slots of the rows that can meet all terms.
+
+    ``is_current``: all shards have just reported the schema, so no row has a type that it lacks.
+    """
     sharding = Sharding.of(collection)
     found = (
-        _slots_of_term(term, sharding, schema)
+        _slots_of_term(term, sharding, schema, is_current)
         for term in terms
         if term.operator in _EQUAL and len(term.values_json) <= VALUES_MAX
     )
@@ -57,14 +62,18 @@ def slots_for(terms: Iterable[Term], collection: Collection, schema: Schema) -> 
 
 
 def slots_of_plan(
-    plan: Plan, collections: Mapping[str, Collection], states: Mapping[int, State]
+    plan: Plan,
+    collections: Mapping[str, Collection],
+    states: Mapping[int, State],
+    is_current: bool = False,
 ) -> dict[int, Slots]:
     """By collection id, the slots that the reads of a plan need together."""
     needed: dict[int, Slots] = {}
     for read in plan.reads:
         collection = collections[read.collection]
         key, terms = collection.collection_id, [*read.fragment.terms, *_joined_terms(plan, read)]
-        own, others = slots_for(terms, collection, states[key].schema), needed.get(key, set())
+        own = slots_for(terms, collection, states[key].schema, is_current)
+        others = needed.get(key, set())
         needed[key] = None if own is None or others is None else {*own, *others}
     return needed
 
@@ -117,7 +126,7 @@ def _path_of(read: Read, column: str) -> str:
     )
 
 
-def _slots_of_term(term: Term, sharding: Sharding, schema: Schema) -> Slots:
+def _slots_of_term(term: Term, sharding: Sharding, schema: Schema, is_current: bool) -> Slots:
     merged = merged_path(term.path)
     path = merged.path if merged else term.path
     if path == "_id" and sharding.key_path:
@@ -131,6 +140,8 @@ def _slots_of_term(term: Term, sharding: Sharding, schema: Schema) -> Slots:
         is_known = tags <= _PLAIN and schema.column_types.get(path) != sql_types.UUID
     if not (tags and is_known):
         return None
+    if not (is_current or sharding.hashes_normal_form):
+        tags |= {"string"}  # A skipped shard may have got the first one, such as "042".
     found = [_hashed_texts(json.loads(one), sharding, tags) for one in term.values_json]
     return {sharding.slot_of_text(one) for own in found for one in own} if all(found) else None
 
@@ -152,8 +163,9 @@ def _hashed_texts(value: object, sharding: Sharding, tags: Set[str]) -> Sequence
         return [text]
     if is_number and (not sharding.rules or ("string" in tags and not isinstance(value, str))):
         return ()  # Each of a number's many spellings has its own slot.
-    # The usual other type counts even if the schema lacks it, since a skipped shard may have it.
     number = [normal_form(text)] if is_number else []
+    if not isinstance(value, str):
+        return number
     return [json.dumps(text, ensure_ascii=False) if sharding.hashes_json else text, *number]
 
 

@@ -76,11 +76,12 @@ class State:
     def _stored(self, topic: TopicSpec) -> StoredTopic:
         keys = [partition_prefix(topic.key, number) for number in range(topic.partitions)]
         histories = [self._entries.get(HISTORY + key) for key in keys]
+        expired = [self.number(EXPIRED + key) for key in keys]
         return StoredTopic(
             topic,
             [Bounds(self.number(BEGIN + key), self.number(END + key)) for key in keys],
             [History() if one is None else History.decode(one) for one in histories],
-            [self.number(EXPIRED + key) for key in keys],
+            expired if any(expired) else (),
         )
 
     def _under(self, prefix: bytes) -> dict[bytes, bytes]:

@@ -1,6 +1,7 @@
 """A query calls only the shards that can match, and usually calls each of them once."""
 
 import time
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -215,3 +216,17 @@ def test_a_split_changes_the_shards_that_a_key_needs(cluster):
     cluster.follower.snapshot = replace(snapshot, revision=2, collections=changed)
     assert calls_of(cluster, sql) == ([(6, 606)], 1, 1)
     assert calls_of(cluster, sql) == ([(6, 606)], 0, 1)
+
+
+@pytest.mark.parametrize(("rules", "calls"), [(7, (8, 1)), (RULES_NEWEST, (0, 1))])
+def test_a_number_finds_the_first_string_that_equals_it(monkeypatch, rules, calls):
+    monkeypatch.setattr(early_plans, "SURVEY_EVERY_S", 1e3)
+    monkeypatch.setattr(early_plans, "SURVEY_AGE_S_MAX", 2e3)
+    with closing(Cluster({"ev": EVENTS}, 8, None, {"ev": "n"}, 8, rules)) as cluster:
+        sql = "select count(*) from ev where n = 42"
+        cluster.rows(sql)
+        assert calls_of(cluster, sql) == ([(1,)], *calls)
+        for text in ("042", "42.0", "4.2e1"):
+            cluster.append("ev", {"n": text})
+        assert cluster.rows(sql) == [(4,)]
+        assert cluster.rows("select count(*) from ev where n = '42'") == [(1,)]
