@@ -356,6 +356,7 @@ class Lane:
                 leader_epoch=prepared.leader_epoch,
                 assignment=self._feed.fence.assignment,
                 fields=prepared.fields,
+                offers_advances=True,
             )
 
         return make
