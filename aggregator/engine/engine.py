@@ -34,7 +34,7 @@ from alder_common.engine.prepared_connection import (
     PreparedSql,
 )
 from alder_common.engine.row_streams import RowStream, StreamSource, engine_error
-from alder_common.engine.spill_files import TableStream, collect, is_in_file
+from alder_common.engine.spill_files import TableStream, collect, is_in_file, table_of
 from alder_common.fragments.fragment_answer import FixedRows
 from alder_common.sql import integer_ranges
 from alder_common.sql.engine_errors import plain_sentence, query_error
@@ -297,7 +297,7 @@ def _with_types(table: pa.Table, columns: Sequence[tuple[str, str]]) -> pa.Table
         pa.field(name, kind, metadata={SQL_TYPE_KEY: result_type(sql_type).encode()})
         for (name, sql_type), kind in zip(columns, table.schema.types, strict=True)
     ]
-    return pa.Table.from_arrays(table.columns, schema=pa.schema(fields))
+    return table_of(table.columns, pa.schema(fields))
 
 
 def _result(

@@ -22,6 +22,7 @@ from aggregator.statement.aliases import expand_aliases, resolve_term
 from aggregator.statement.placeholders import read_row_count
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.v1 import leaf_pb2
+from alder_common.engine.spill_files import table_of
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     ColumnRef,
@@ -220,7 +221,7 @@ def finish_result(
         groups = groups.append_column(name, pa.repeat(constant.value, groups.num_rows))
     arrays = [groups.column(column) for column, _ in plan.columns]
     schema = _schema(plan.columns, tuple(types), *map(attrgetter("type"), arrays))
-    return pa.Table.from_arrays(arrays, schema=schema)
+    return table_of(arrays, schema)
 
 
 @lru_cache(256)

@@ -13,7 +13,7 @@ import mmap
 import shutil
 import tempfile
 import threading
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import chain
 from pathlib import Path
@@ -191,15 +191,22 @@ def move_to_file(table: pa.Table, directory: Path) -> pa.Table:
     return table if is_in_file(table) else to_file(table.schema, table.to_batches(), directory)
 
 
-def is_in_file(table: pa.Table) -> bool:
-    """True if some rows of a table are in a file."""
+def is_in_file(rows: pa.Table | pa.ChunkedArray) -> bool:
+    """True if some rows of a table or column are in a file."""
     if not _MAPPINGS:
         return False
-    # A column may be computed, such as a constant, or have no buffer at all.
-    buffers = (
-        one for column in table.columns for chunk in column.chunks for one in chunk.buffers()
-    )
+    columns = rows.columns if isinstance(rows, pa.Table) else [rows]
+    buffers = (one for column in columns for chunk in column.chunks for one in chunk.buffers())
     return _MAPPINGS.contain_any(one.address for one in buffers if one is not None and one.size)
+
+
+def table_of(columns: Sequence[pa.ChunkedArray], schema: pa.Schema) -> pa.Table:
+    """Like ``Table.from_arrays``, which would read a few pages of each batch in a file at once."""
+    if not _MAPPINGS or len({tuple(map(len, one.chunks)) for one in columns}) != 1:
+        return pa.Table.from_arrays(columns, schema=schema)
+    chunks = zip(*(one.chunks for one in columns), strict=True)
+    batches = (pa.RecordBatch.from_arrays(list(own), schema=schema) for own in chunks)
+    return pa.Table.from_batches(_released(batches), schema)
 
 
 def size_bytes_of(table: pa.Table) -> int:

@@ -95,8 +95,10 @@ class Records:
             self.rows.append(part.rows)
             if (size_bytes := size_bytes + len(part.records)) <= _KEPT_BYTES_MAX:
                 self._kept.append(part)
-            request.records = part.records
-            outcome = await _tried(run, server, request) if asks else None
+            # A message keeps every value that was ever assigned to it, so each part gets its own.
+            own = tailer_pb2.CheckRecordsRequest(records=part.records)
+            own.MergeFrom(request)
+            outcome = await _tried(run, server, own) if asks else None
             if outcome is None:
                 asks = False
             elif outcome.refusal:

@@ -181,7 +181,7 @@ def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa
     """Gives exact numbers the type of a field's other decimals, if that changes none of them."""
     element = SqlType(source).innermost
     if element.is_exact and target.sql.innermost.is_decimal and not target.is_declared:
-        if is_in_file(pa.table({"values": values})):
+        if is_in_file(values):
             return values  # The cast would copy them into memory.
         [tag] = declared_tags(target.sql_type)
         wide = pa.decimal256(76, 38)

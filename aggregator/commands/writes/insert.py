@@ -36,6 +36,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token, tokens
 from alder.v1.query_pb2 import ExecuteRequest
 from alder_common.catalog.schema import Schema
+from alder_common.engine.spill_files import batches_of, table_of
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Query, Row, Select, Values
 
@@ -201,7 +202,9 @@ async def converted(
         if _LOCAL_TIME.search(columns.sql_type(field)):
             warnings.add(f"the timestamps in {name} were read as UTC; cast them to TIMESTAMPTZ")
     values = map(columns.as_seen_decimals, with_json_types(rows).columns, sources.values(), targets)
-    return pa.table(list(values), names=list(names)), sorted(warnings)
+    arrays = list(values)
+    schema = pa.schema(zip(names, (one.type for one in arrays), strict=True))
+    return table_of(arrays, schema), sorted(warnings)
 
 
 def _reads_typed_members(run: Run) -> bool:
@@ -220,7 +223,7 @@ def _reads_typed_members(run: Run) -> bool:
 def with_json_types(rows: pa.Table) -> pa.Table:
     """Gives the JSON columns of a result Arrow's JSON type, so that they don't pass for strings."""
     schema = pa.schema(map(json_type.marked, rows.schema))
-    batches = [json_type.with_schema(one, schema) for one in rows.to_batches()]
+    batches = [json_type.with_schema(one, schema) for one in batches_of(rows)]
     return pa.Table.from_batches(batches, schema)
 
 

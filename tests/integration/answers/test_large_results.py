@@ -226,4 +226,6 @@ def test_copy_of_ten_times_the_memory_budget(tmp_path: Path) -> None:
         reader = pa.RecordBatchReader.from_stream(connection.execute("FROM wide", timeout_s=600))
         assert sum(map(len, reader)) == rows
         print(f"SELECT: {peak_bytes(aggregator) >> 20} MiB at most")
+        connection.execute(f"CREATE TABLE part AS FROM wide WHERE n < {rows // 5}", timeout_s=600)
+        print(f"CREATE TABLE AS: {peak_bytes(aggregator) >> 20} MiB at most")
         assert peak_bytes(aggregator) < idle_bytes + budget_bytes
