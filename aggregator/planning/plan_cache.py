@@ -41,6 +41,7 @@ from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import query_pb2
 from alder_common.catalog.schema import Schema
+from alder_common.catalog.sharding import Sharding
 from alder_common.lru import LruCache
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax import masking, tree
@@ -418,7 +419,9 @@ def _distribution(name: str, collection: Collection) -> Distribution:
     """
     sole = len(collection.shards_by_leaf()) == 1
     slots = () if _reads_changes(name) else slots_of(collection)
-    return Distribution(sole, collection.sharded_by, collection.keyed, slots, collection.rules)
+    # The key of a Kafka record may have the shard key although its document lacks that field.
+    keyed = collection.keyed and not Sharding.of(collection).is_composite
+    return Distribution(sole, collection.sharded_by, keyed, slots, collection.rules)
 
 
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:
