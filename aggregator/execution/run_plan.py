@@ -238,6 +238,7 @@ class PlanRunner:
                 budget,
                 leaves,
                 died,
+                joined=joined,
                 assumed=assumed,
             )
 

@@ -17,6 +17,7 @@ select o.word, count(*) from o anti join i on o.k = i.k group by 1
 select o.word, count(*) from o semi join i on o.k = i.k where o.n > 10 group by 1
 select i.price % 3 p, count(*) from o join i on o.k = i.k where price < 30 and n < 900 group by p
 select w.w, count(*), sum(i.price) from o join i on o.k = i.k join w on w.word = o.word group by 1
+select count(distinct i.price) from o join i on o.k = i.k
 select count(distinct o.word), count(i.price) from o, i where o.k = i.k
 """.strip().splitlines()
 APART = """
