@@ -80,8 +80,8 @@ def build_shard(
         child = Child(slots, Streams(records, kept.ordinal_bits), at)
         opened = [Parent(*one, child) for one in zip(stores, views, parents.values(), strict=True)]
         _check_parents(opened, slots)
-        store = stack.enter_context(closing(Store(target, keyspace.FAMILIES)))
-        writer = ChildWriter(store, child.streams, kept, settings)
+        built = stack.enter_context(closing(Store(target, keyspace.FAMILIES)))
+        writer = ChildWriter(built, child.streams, kept, settings)
         _copy(opened, collection, SlotFinder(collection, documents), writer)
         writer.finish(_meta(opened, records, writer.log_times_us.tolist()))
     return at
