@@ -7,6 +7,7 @@ from itertools import count
 import generated_partitions
 import pytest
 import volume
+from generated_partitions import PARTITIONS
 from listening_server import listening
 
 from alder.client import Connection
@@ -23,8 +24,10 @@ def server(tmp_path_factory: pytest.TempPathFactory):
     with listening(root, auth=True, postgres=False, http=False, leaves=3) as listener:
         with listener.connect() as connection:
             for seed, name in enumerate(("a", "b")):
-                connection.execute(f"CREATE TABLE {name} WITH (shard_by = 'u', shards = 6)")
-                append(connection, name, generated_partitions.documents(seed, "ints", 200))
+                options = f"shard_by = 'u', shards = 6, partitions = {PARTITIONS}"
+                connection.execute(f"CREATE TABLE {name} WITH ({options})")
+                documents = generated_partitions.documents(seed, "ints", 200)
+                generated_partitions.append_spread(connection, name, documents)
             connection.execute("CREATE TABLE kinds AS SELECT 'buy' AS kind, 'b' AS label")
         yield listener
 

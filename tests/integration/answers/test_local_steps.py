@@ -1,5 +1,6 @@
 """Work on the shard key runs on the leaves of a cluster, with the results of the class `gather`."""
 
+import re
 from collections import Counter
 from collections.abc import Iterator
 
@@ -9,6 +10,7 @@ import pyarrow as pa
 import pytest
 import volume
 from deployment import cluster
+from generated_partitions import PARTITIONS
 
 from alder.client import Connection
 
@@ -70,8 +72,11 @@ def load(connection: Connection, name: str, definition: str, rows: object) -> No
 @pytest.fixture(scope="module")
 def small(connection: Connection) -> Connection:
     for seed, (name, (keys, definition)) in enumerate(TABLES.items()):
-        load(connection, name, definition, generated_partitions.documents(seed, keys, 300))
-        load(connection, f"{name}2", definition, generated_partitions.documents(-seed, keys, 120))
+        options = definition.replace("WITH (", f"WITH (partitions = {PARTITIONS}, ")
+        for table, rows in ((name, 300), (f"{name}2", 120)):
+            connection.execute(f"CREATE TABLE {table} {options}")
+            documents = generated_partitions.documents(seed + rows, keys, rows)
+            generated_partitions.append_spread(connection, table, documents)
     kinds = [{"kind": kind, "label": kind[0]} for kind in generated_partitions.KINDS[1:]]
     load(connection, "kinds", "", kinds)
     return connection
@@ -104,6 +109,14 @@ def test_generated_statements_have_the_results_of_gathered_rows(small: Connectio
         assert ways["operator local step: "] > count / 5
     if table in {"strings", "ints"}:
         assert ways["colocated: "]
+
+
+@pytest.mark.parametrize("table", ["strings", "ints"])
+def test_the_rows_without_a_key_are_on_several_leaves(small: Connection, table: str) -> None:
+    """Otherwise the generated statements could not show that these rows are brought together."""
+    small.execute("SET join_strategy = colocated")
+    explained = report(small, f"SELECT rank() OVER (PARTITION BY u ORDER BY n) FROM {table}")
+    assert len(re.findall(r"; [1-9]\d* rows have no shard key", explained)) > 1
 
 
 def test_long_intervals_do_not_overflow_on_their_way(small: Connection) -> None:

@@ -8,6 +8,7 @@ import json
 import random
 
 KINDS = ("view", "cart", "buy", "help")
+PARTITIONS = 6
 KEYS = {
     "strings": lambda rng: json.dumps(f"u{rng.randrange(40)}"),
     "ints": lambda rng: str(rng.randrange(40)),
@@ -34,6 +35,13 @@ def documents(seed: int, keys: str, count: int) -> list[str]:
         key = rng.choices(("", '"u": null, ', f'"u": {KEYS[keys](rng)}, '), (1, 1, 8))[0]
         found.append("{" + key + json.dumps(fields)[1:])
     return found
+
+
+def append_spread(connection, name: str, rows: list[str]) -> None:
+    """Appends to all partitions, because neighbouring rows without a key share a shard."""
+    for partition in range(PARTITIONS):
+        token = connection.append(name, rows[partition::PARTITIONS], partition=partition)
+        connection.execute(f"SELECT count(*) FROM {name}", min_positions=token)
 
 
 _LAYERS = """
