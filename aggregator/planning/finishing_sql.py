@@ -95,16 +95,16 @@ class Types:
         self._connection.close()
 
     def finish_split(
-        self, split: Split, columns: list[tuple[str, str]], counts_apart: bool = True
+        self, split: Split, columns: list[tuple[str, str]], is_local_part: bool = False
     ) -> Finished | None:
         """Builds the SQL that combines the leaves' partials into the result of a split aggregate.
 
         Returns None if the split would not give the same result as the original statement.
-        ``counts_apart``: a lone distinct count may be computed without DuckDB.
+        ``is_local_part``: the leaves send intervals as text, and DuckDB computes all of the result.
         """
         cursor = self._connection.cursor()
         try:
-            return _finish_split(cursor, split, columns, counts_apart)
+            return _finish_split(cursor, split, columns, is_local_part)
         except duckdb.Error:
             return None
         finally:
@@ -150,7 +150,7 @@ def _finish_split(
     cursor: duckdb.DuckDBPyConnection,
     split: Split,
     columns: list[tuple[str, str]],
-    counts_apart: bool,
+    is_local_part: bool,
 ) -> Finished | None:
     rows = Cte(pushdown.ROWS, _Text(_no_rows(columns)))
 
@@ -163,6 +163,8 @@ def _finish_split(
         probed = over_no_rows(tree.select(split.probes, tree.table(pushdown.ROWS)))
         types = dict(zip(types, map(str, probed.types), strict=True))
     if any(_ARRIVES_CHANGED.search(sql_type) for sql_type in types.values()):
+        return None
+    if not is_local_part and any(_sums_intervals(one, types) for one in split.aggregates):
         return None
     keys = [*split.keys, *split.distinct_keys]
     if any("BIGNUM" in types[key] for key in keys):
@@ -178,7 +180,7 @@ def _finish_split(
         return None
     restored = (*((key, types[key]) for key in keys), *((one, own.get(one, "")) for one in states))
     empty: pa.Table = over_no_rows(split.leaf.replace(where=None)).to_arrow_table()
-    distinct_column = _distinct_column(split, types) if counts_apart else ""
+    distinct_column = "" if is_local_part else _distinct_column(split, types)
     if distinct_column:
         restored = ((distinct_column, "BIGINT"),)
         empty = pa.table({distinct_column: pa.array([], pa.int64())})
@@ -220,6 +222,12 @@ def _finish_split(
     return Finished(
         query, restored, result_types, search, distinct_column, merge, has_lists, empty.slice(0, 0)
     )
+
+
+def _sums_intervals(aggregate: Aggregate, types: Mapping[str, str]) -> bool:
+    """True if the state has a sum of intervals, which Arrow wraps around at 292 years of hours."""
+    is_average = aggregate.is_sent and aggregate.function in {"avg", "mean"}
+    return is_average and any(types[probe] == "INTERVAL" for probe in aggregate.types_of)
 
 
 def _distinct_column(split: Split, types: Mapping[str, str]) -> str:

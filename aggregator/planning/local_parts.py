@@ -233,7 +233,7 @@ class PartCutter:
         if split is None:
             return None
         split = replace(split, aggregation=None, direct=None)
-        finished = self.types.finish_split(split, list(columns), counts_apart=False)
+        finished = self.types.finish_split(split, list(columns), is_local_part=True)
         # Such states are as large as the values themselves.
         if finished is None or finished.has_list_states or not _can_send(finished.columns):
             return None

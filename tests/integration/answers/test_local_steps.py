@@ -130,6 +130,14 @@ def test_long_intervals_do_not_overflow_on_their_way(small: Connection) -> None:
         assert "operator local step: " in report(small, sql)
 
 
+def test_the_sum_behind_an_average_of_intervals_does_not_overflow(small: Connection) -> None:
+    small.execute("RESET join_strategy")
+    average = "epoch(avg(to_hours(2000000 + i.n * 0)))"
+    for source in ("ints i", "ints i GROUP BY kind", "ints i JOIN kinds USING (kind)"):
+        rows = small.execute(f"SELECT {average} FROM {source}").fetchall()
+        assert set(rows) == {(2_000_000 * 3600,)}, source
+
+
 def test_explain_shows_where_a_window_runs(small: Connection) -> None:
     small.execute("RESET join_strategy")
     sql = "SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY u ORDER BY x) AS r FROM ints)"
