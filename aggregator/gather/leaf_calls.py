@@ -6,6 +6,7 @@ Each error is labelled with the leaf's name and reported to the leaf's circuit b
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, TypeVar
 
 from aggregator.gather.coverage import LeafError, leaf_of
@@ -16,6 +17,7 @@ from alder.errors import AlderError, Reason, Silent, Unreachable
 T = TypeVar("T")
 HANGS_S: Final = 0.5
 """A healthy leaf responds to a trivial request well within this time."""
+_PROBE_AFTER_S: Final = 0.1
 _OF_THE_LEAF: Final = frozenset(
     {Reason.UNAVAILABLE, Reason.INTERNAL, Reason.CORRUPT, Reason.DEADLINE, Reason.NOT_OWNER}
 )
@@ -42,6 +44,9 @@ class LeafCall:
     It adds the leaf's name to errors, and updates the leaf's circuit breaker. If ``runs`` is true,
     the call may legitimately take long, so a timeout does not count as a failure of the leaf.
     ``died`` is called with the name of the leaf if the connection to it breaks.
+
+    ``probe`` makes a trivial call, which tells a slow query from a leaf that hangs. It is sent if
+    the response is late, and ``runs`` only holds once the leaf has responded to it.
     """
 
     def __init__(
@@ -52,6 +57,7 @@ class LeafCall:
         shards: list[int],
         runs: bool = False,
         died: Callable[[str], None] | None = None,
+        probe: Callable[[], Awaitable[object]] | None = None,
     ) -> None:
         self._circuits = circuits
         self._collection = collection
@@ -59,6 +65,8 @@ class LeafCall:
         self._shards = shards
         self._runs = runs
         self._died = died
+        self._probe = probe
+        self._probing: asyncio.TimerHandle | asyncio.Task[None] | None = None
         self._begun_s = time.monotonic()
 
     async def __aenter__(self) -> None:
@@ -66,8 +74,22 @@ class LeafCall:
             self._circuits.check(self._leaf, self._begun_s)
         except Unreachable as error:
             raise LeafError(error, self._collection, self._leaf, self._shards, False) from error
+        if self._probe is not None:
+            loop = asyncio.get_running_loop()
+            self._probing = loop.call_later(_PROBE_AFTER_S, self._start_probe, self._probe)
+
+    def _start_probe(self, probe: Callable[[], Awaitable[object]]) -> None:
+        async def ask() -> None:
+            with suppress(AlderError):
+                await probe()
+                self._runs = True
+
+        self._runs = False
+        self._probing = asyncio.create_task(ask())
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        if self._probing is not None:
+            self._probing.cancel()
         broken = isinstance(error, Unreachable)
         late = isinstance(error, AlderError) and error.reason is Reason.DEADLINE
         if broken or (late and not self._runs):

@@ -157,11 +157,8 @@ class Scatter:
         [route] = self.router.routes([collection], Coverage()).values()
 
         async def ask(leaf: str, shards: list[int]) -> _Report | None:
-            request = leaf_pb2.PositionsRequest(
-                collection=collection.name, collection_id=collection.collection_id, shards=shards
-            )
             with suppress(AlderError):
-                return await self._positions(leaf, request, HANGS_S)
+                return await self._report(collection, leaf, shards, HANGS_S)
             return None
 
         asked_s = time.monotonic()
@@ -233,6 +230,14 @@ class Scatter:
             for path, own in zip(paths, answer.spellings, strict=True):
                 found[path] = merged_for(path, found[path], frozenset(own.flags))
         return self.spellings.learn(collection.collection_id, found)
+
+    async def _report(
+        self, collection: Collection, leaf: str, shards: list[int], timeout_s: float
+    ) -> _Report:
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name, collection_id=collection.collection_id, shards=shards
+        )
+        return await self._positions(leaf, request, timeout_s)
 
     async def _positions(
         self, leaf: str, request: leaf_pb2.PositionsRequest, timeout_s: float
@@ -313,7 +318,10 @@ class Scatter:
             hedge = leaf != first
             take: Take = budget.for_hedge(taken[first]).take if hedge else partial(count, first)
             note = None if hedge else died
-            async with LeafCall(self.circuits, route.collection, leaf, shards, True, note):
+            is_first = assumed is not None and not assumed.is_confirmed
+            report = partial(self._report, route.collection, leaf, shards, timeout_s)
+            probe = report if is_first else None
+            async with LeafCall(self.circuits, route.collection, leaf, shards, True, note, probe):
                 client = self._directory.leaf(leaf_of(leaf))
                 answer = await client.answer(own, take, timeout_s, unfinished)
             if answer.release is not None:
