@@ -50,14 +50,18 @@ class Audit:
         while True:
             await asyncio.sleep(self._interval_s)
             snapshot = self._catalog.state.snapshot
-            for one in snapshot.collections.values():
-                shards = [shard for shard in one.shards if shard.other_leaves]
-                asked = leaf_pb2.ReplicasRequest(collection_id=one.collection_id, with_digests=True)
-                leaves = (leaf for shard in shards for leaf in shard.leaves)
-                reports = await self._survey.reports(snapshot, asked, leaves)
-                for shard in shards:
-                    with suppress(AlderError):
-                        await self._compare(one, shard, reports)
+            replicated = [
+                (one, shard)
+                for one in snapshot.collections.values()
+                for shard in one.shards
+                if shard.other_leaves
+            ]
+            leaves = (leaf for _, shard in replicated for leaf in shard.leaves)
+            asked = leaf_pb2.ReplicasRequest(with_digests=True)
+            reports = await self._survey.reports(snapshot, asked, leaves)
+            for one, shard in replicated:
+                with suppress(AlderError):
+                    await self._compare(one, shard, reports)
 
     def problems(self) -> list[common_pb2.Problem]:
         """Reports missing replicas and diverged replicas. No single leaf can detect them."""
