@@ -15,7 +15,7 @@ from http_client import Http
 from postgres_client import connected, fails_with
 from waiting import eventually
 
-from aggregator.gather import scatter
+from aggregator.protection import gather_pool
 from alder.auth.quotas import Quotas
 from alder.cli.main import cli
 from alder.client import Error, producers
@@ -145,7 +145,7 @@ def test_the_memory_quota_lowers_each_limit_for_its_user_only(site, where, monke
     module, limit = {
         "aggregator": (engine_errors, "more memory than the server"),
         "leaf": (engine_errors, "more memory than a leaf"),
-        "gathered": (scatter, "gathers more data"),
+        "gathered": (gather_pool, "gathers more data"),
     }[where]
     monkeypatch.setattr(module, "over_memory", Mock(wraps=module.over_memory))
     token = user_with(site, query_memory_bytes=32 << 20)

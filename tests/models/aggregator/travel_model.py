@@ -23,6 +23,7 @@ from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source, SourcePartition
 from alder.conversion.arrow_ipc import join_chunks
 from alder.v1 import log_pb2, query_pb2
+from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import split_evenly
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
@@ -162,8 +163,10 @@ class Travel:
 
     def shard_of(self, record: Record) -> int:
         """The shard that keeps a record."""
-        name = record.key if self.keyed else record.row_id
-        return crc32(name.encode()) % self.shards
+        if not self.keyed:
+            return crc32(record.row_id.encode()) % self.shards
+        slot = Sharding.of(self.collection).slot_of_text(record.key)
+        return next(one.shard for one in self.collection.shards if slot < one.slot_end)
 
     def push(self, shard: int, partition: int, to_offset: int) -> None:
         """Feeds a shard with a partition's records up to an offset."""
