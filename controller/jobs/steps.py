@@ -115,9 +115,9 @@ class Running:
         """Decides the next step from an observation that was made in the current step."""
         step = self.operation.step
         if self.is_verified(seen):
-            for at, one in self._linked().items():
-                if one.step is not Step.VERIFYING or at not in seen.verified:
-                    return step, f"{one.collection}, which is colocated, is not ready yet"
+            for at, linked in self._linked().items():
+                if linked.step is not Step.VERIFYING or at not in seen.verified:
+                    return step, f"{linked.collection}, which is colocated, is not ready yet"
         if self.operation.is_undecided:
             return self._building(seen)
         if step is Step.DRAINING:
