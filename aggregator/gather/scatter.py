@@ -337,7 +337,7 @@ class Scatter:
                     f"{leaf_of(leaf)} runs an older release, which can't compute in the time zone "
                     f"{request.fragment.time_zone}; finish the upgrade, or run RESET TimeZone",
                 )
-            if hedge and request.latest:
+            if hedge and request.latest and not request.fragment.HasField("estimate"):
                 _check_freshness(answer.trailer.shards, route.reported)
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
             budget.progress.rows_gathered += figures.rows

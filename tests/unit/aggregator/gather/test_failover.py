@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+from dataclasses import replace
 from functools import cache
 
 import duckdb
@@ -11,6 +12,7 @@ from replica_model import EVENTS, Replicated
 
 from aggregator.execution import attempts, cut
 from aggregator.gather import hedging, routing, survey
+from aggregator.planning import join_order
 from aggregator.protection.hedge_budget import HedgeSettings
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
@@ -27,6 +29,7 @@ QUERIES = [
     "select n from ev where x < 4 order by n desc limit 9",
     "select a.n, b.n from ev a join ev b on a.n = b.n + 3 order by 1",
 ]
+JOIN_OF = "select count(*) from ev a join ev2 b on a.n = b.n where a.n > {}"
 AWAY = {"positions", "execute"}
 NEVER = HedgeSettings(share_max=0.0)
 ALWAYS = HedgeSettings(share_max=1.0)
@@ -178,6 +181,19 @@ def test_a_fragment_that_needs_a_sole_leaf_is_not_hedged_to_two(make, monkeypatc
     assert cluster.rows(sql) == [(3,)]
     cluster.on["a"].hangs = {"from execute on"}
     assert cluster.rows(sql) == [(3,)]
+
+
+def test_the_estimate_for_a_join_may_be_hedged_before_the_cut_is_known(make, monkeypatch):
+    monkeypatch.setattr("aggregator.gather.stages.SMALL_ROWS", 1)
+    monkeypatch.setattr(join_order, "NETWORK", join_order.FORCED)
+    cluster = make("ab ba", ALWAYS)
+    known = cluster.follower.snapshot.collections
+    known["ev2"] = replace(known["ev"], name="ev2", collection_id=2)
+    for _ in range(3):  # Until the leaves are known to be at the same positions.
+        cluster.rows(JOIN_OF.format(1))
+    cluster.on["a"].hangs = {"execute"}
+    for least in range(2, 5):
+        assert cluster.rows(JOIN_OF.format(least)) == [(59 - least,)]
 
 
 def test_newest_rows_are_not_taken_from_a_replica_that_is_behind(make):
