@@ -5,7 +5,7 @@ Two rewrites are applied to the subqueries in a FROM clause, the innermost first
 1. A subquery that only computes columns and filters rows is merged. Its columns are replaced by
    their expressions, and its condition is added to the outer one.
 2. Into any other subquery the outer conditions are moved that give the same result there, such as
-   those on its group keys or on the inputs of a UNION.
+   those on its group keys, on the keys of its windows, or on the inputs of a UNION.
 
 In between, ``unnest`` is moved to the leaves (:mod:`aggregator.planning.flat_rows`), since merging
 can make that possible, and the other way round.
@@ -16,7 +16,7 @@ condition either stays outside the barrier, or is wrapped in a CASE that tests t
 conditions first.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, TypeVar
 
@@ -24,8 +24,10 @@ from aggregator.binding.binder import Bound
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.planning import list_conditions
 from aggregator.planning.flat_rows import FlatRows
+from aggregator.planning.shard_locality import list_window_keys
 from aggregator.predicates import comparisons, list_members, model
 from aggregator.reads import pushdown
+from aggregator.reads.distribution import EQUAL_BY_BYTES
 from aggregator.statement import barriers, templates
 from aggregator.statement.aliases import resolve_term
 from aggregator.statement.barriers import Barrier, Guard
@@ -51,7 +53,6 @@ from alder_common.syntax.nodes import (
     Show,
     Subquery,
     TableRef,
-    Window,
 )
 
 _MERGED_NODES_MAX: Final = 4_000
@@ -187,7 +188,7 @@ class _Inliner:
 
     def _filter_subquery(self, query: Query, alias: str, condition: Expression) -> Query | None:
         """The query with a condition on its columns; None if that would change its rows."""
-        if query.distinct is not None or query.limit:
+        if query.limit or (query.distinct is not None and not isinstance(query, Select)):
             return None
         if isinstance(query, SetOperation):
             # DuckDB casts the inputs to a common type, which could change a condition's meaning.
@@ -196,15 +197,13 @@ class _Inliner:
             inputs = [self._filter_subquery(part, alias, condition) for part in query.inputs]
             return query.replace(inputs=tuple(filter(None, inputs))) if all(inputs) else None
         select = barriers.look_inside(query)
-        if not isinstance(select, Select) or select.distinct is not None or select.limit:
+        if not isinstance(select, Select) or select.limit or select.sample:
             return None
-        if (
-            select.qualify
-            or select.sample
-            or tree.contains(select.replace(source=NoTable()), Window)
-        ):
-            return None
-        columns = self._filterable(select)
+        columns, partitions = self._filterable(select), list_window_keys(select)
+        if select.distinct is not None:
+            partitions.append(select.distinct or tuple(select.items))
+        for terms in partitions:
+            columns = self._keys_among(columns, [resolve_term(one, select.items) for one in terms])
         read = {names[-1] for names in tree.column_names(condition) if names[0] == alias}
         if read - columns.keys() or _copied_nodes(condition, alias, columns) > _MERGED_NODES_MAX:
             return None
@@ -217,6 +216,12 @@ class _Inliner:
         where = tree.conjunction([*tree.conjuncts(select.where), moved])
         select = self._with_moved_conditions(select.replace(where=where))
         return Barrier(select) if is_barrier else select
+
+    def _keys_among(self, columns: Columns, keys: Sequence[Expression | None]) -> Columns:
+        """The columns that have the very same value in all rows whose keys are equal."""
+        fields = {tree.names_of(key): self.bindings.field_at(key) for key in keys if key}
+        same = {name for name, one in fields.items() if one and one[1].sql_type in EQUAL_BY_BYTES}
+        return {alias: one for alias, one in columns.items() if tree.names_of(one) in same}
 
     def _input_types(self, operation: SetOperation, name: str) -> set[object]:
         """The SQL types of a column in the inputs of a set operation; unique if not known."""

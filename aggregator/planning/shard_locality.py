@@ -23,6 +23,7 @@ from alder_common.syntax.nodes import (
     BaseTable,
     Collate,
     Comparison,
+    Constant,
     DerivedTable,
     Expression,
     Join,
@@ -91,7 +92,7 @@ class Locality:
             found = (resolve_term(term, select.items) for term in terms)
             return any(tree.names_of(term) in source.keys for term in found)
 
-        partitions = [window.partitions for window in tree.find_all(Window, own)]
+        partitions = list_window_keys(own)
         is_grouped = is_aggregate(select)
         if is_grouped:
             partitions.append(() if select.has_grouping_sets else select.groups)
@@ -179,6 +180,14 @@ def can_move(node: Node) -> bool:
     A collation is lost when a column is sent.
     """
     return not (tree.contains(node, Subquery, Star, Collate) or is_volatile(node))
+
+
+def list_window_keys(select: Select) -> list[tuple[Expression, ...]]:
+    """The PARTITION BY of each window, without constants: a number there names no column."""
+    return [
+        tuple(term for term in window.partitions if not isinstance(term, Constant))
+        for window in tree.find_all(Window, select.replace(source=NoTable()))
+    ]
 
 
 def is_aggregate(select: Select) -> bool:

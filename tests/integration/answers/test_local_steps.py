@@ -138,6 +138,12 @@ def test_the_sum_behind_an_average_of_intervals_does_not_overflow(small: Connect
         assert set(rows) == {(2_000_000 * 3600,)}, source
 
 
+def test_a_number_in_partition_by_is_not_the_shard_key(small: Connection) -> None:
+    small.execute("SET join_strategy = colocated")
+    sql = "SELECT max(c), count(u) FROM (SELECT u, count(*) OVER (PARTITION BY 1) AS c FROM ints)"
+    assert result(small, sql, "auto") == result(small, sql, "gather")
+
+
 def test_explain_shows_where_a_window_runs(small: Connection) -> None:
     small.execute("RESET join_strategy")
     sql = "SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY u ORDER BY x) AS r FROM ints)"

@@ -17,6 +17,9 @@ from tests.models.aggregator.aggregator_model import Cluster
 EVENTS = [{"tenant": f"t{n % 40}", "kind": "abc"[n % 3], "n": n} for n in range(240)]
 PLANS = [{"name": f"t{n}", "plan": n % 2} for n in range(40)]
 OF_TENANT = "select count(*), sum(n) from ev where tenant = '{}'"
+NEWEST = "select tenant, n from ev qualify row_number() over (partition by {} order by n desc) = 1"
+TWO_WINDOWS = f"{NEWEST.format('tenant')} and rank() over (order by n) > 220"
+DISTINCT_ON = "select distinct on ({}) tenant, n from ev order by n desc"
 GROUPED = "select kind, count(*) from ev group by kind order by kind"
 
 
@@ -78,6 +81,13 @@ def test_a_query_for_one_tenant_is_one_call(cluster):
         ("select count(*) from ev join plans on name = tenant where name = 't1'", [(6,)], 4),
         ("select count(*) from ev a join ev b using (tenant) where a.tenant = 't1'", [(36,)], 3),
         ("select count(*) from ev as of position 'log/0:100' where tenant = 't1'", [(3,)], 2),
+        (f"select n from ({NEWEST.format('tenant')}) where tenant = 't1'", [(201,)], 1),
+        (f"select n from ({DISTINCT_ON.format('tenant')}) where tenant = 't1'", [(201,)], 1),
+        (
+            "select count(*) from (select distinct tenant from ev) where tenant = 't1'",
+            [(1,)],
+            1,
+        ),
     ],
 )
 def test_shards_are_skipped_through_any_form_of_equality(cluster, sql, rows, calls_max):
@@ -95,6 +105,11 @@ def test_shards_are_skipped_through_any_form_of_equality(cluster, sql, rows, cal
         ("select count(*) from ev where upper(tenant) = 'T1'", 6),
         ("select count(*) from ev left join plans on name = tenant and name = 't1'", 240),
         ("select count(*) from (from ev where tenant = 't1' union all from ev)", 246),
+        (f"select count(*) from ({NEWEST.format('kind')}) where tenant = 't1'", 0),
+        (f"select count(*) from ({NEWEST.format('1')}) where tenant = 't1'", 0),
+        (f"select count(*) from ({DISTINCT_ON.format('kind')}) where tenant = 't1'", 0),
+        (f"select count(*) from ({NEWEST.format('tenant')}) where n = 1", 0),
+        (f"select count(*) from ({TWO_WINDOWS}) where tenant = 't39'", 1),
     ],
 )
 def test_other_conditions_read_all_shards(cluster, sql, count):
