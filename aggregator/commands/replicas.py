@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import wait_for_revision
@@ -34,11 +34,15 @@ class SetReplicas:
                 "a standalone server has only one replica of each shard; start a cluster for "
                 "more replicas"
             )
-        name = (await server.queries.collection(self.name)).name
+        collection = await server.queries.collection(self.name)
+        name, known = collection.name, server.follower.snapshot.collections.values()
+        members = {one.log_topic for one in known if collection.group == one.group != 0}
         request = cluster_pb2.SetReplicasRequest(collection=name, replicas=self.replicas)
         response = await server.cluster.set_replicas(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
-        return Answer.of_rows(self.result, [(name, self.replicas)])
+        answer = Answer.of_rows(self.result, [(name, self.replicas)])
+        warning = f"this applies to all {len(members)} collections of the colocation group"
+        return replace(answer, warnings=[warning]) if len(members) > 1 else answer
 
 
 def parse(sql: str, first: Sequence[Token]) -> SetReplicas | None:

@@ -1,6 +1,7 @@
 """Computes the catalog change that creates a collection. Does no I/O."""
 
 from collections.abc import Sequence
+from copy import copy
 from dataclasses import replace
 from typing import Final
 
@@ -99,6 +100,10 @@ def replacement(
     collections = state.snapshot.collections
     others = {name: one for name, one in collections.items() if one.log_topic != request.name}
     IDENTITY.get().check_count("collections", {one.log_topic for one in others.values()})
+    if request.colocate_with == request.name and (old := collections.get(request.name)):
+        request = copy(request)  # It stays in the group of the collection that it replaces.
+        mates = (one.log_topic for one in others.values() if old.group and one.group == old.group)
+        request.colocate_with = next(mates, "")
     topic = log_pb2.CreateTopicResponse(topic_id=topic_id, partitions=len(ends))
     dropped = replace(state, snapshot=replace(state.snapshot, collections=others))
     *founders, put = created(dropped, request, topic, settings)

@@ -134,7 +134,19 @@ def rebuild(
         finish_rebuild(connection, name, built.collection_id)
         if time_path and stored_time_path(time_path):
             _check_event_times(connection, name, time_path)
+        if shard_by:
+            _check_shard_key(connection, name, shard_by)
     click.echo(f"rebuilt {name}")
+
+
+def _check_shard_key(connection: Connection, name: str, path: str) -> None:
+    """Warns of a path that is probably misspelled, if the user may query the collection."""
+    with suppress(Error):
+        found = connection.describe(name)
+        known = {one.path for one in found.columns if not one.path.startswith("_")}
+        if known and not (path in known or path.startswith("_") or found.overflow):
+            message = f"no document has the field {path!r}, so queries can't skip shards by it"
+            click.echo(f"warning: {message}", err=True)
 
 
 def _check_event_times(connection: Connection, name: str, time_path: str) -> None:

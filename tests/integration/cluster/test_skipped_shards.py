@@ -140,6 +140,27 @@ def test_a_join_stays_on_the_leaves_through_jobs_and_rebuilds(running):
         connection.execute("RESET join_strategy")
 
 
+def test_a_table_stays_in_its_group_when_it_is_replaced_or_renamed(running):
+    connection = running.connection
+    connection.execute("CREATE TABLE big WITH (shard_by = 'k', shards = 3) AS SELECT 1 AS k")
+    connection.execute("CREATE TABLE a WITH (key = 'k', colocate_with = 'big') AS SELECT 1 AS k")
+    connection.execute("CREATE OR REPLACE TABLE a WITH (key = 'k', colocate_with = 'a') AS FROM a")
+    connection.execute("ALTER TABLE a RENAME TO b")
+    groups = [connection.describe(name).collection.group for name in ("big", "b")]
+    assert groups[0] == groups[1] != 0
+    assert connection.execute("SELECT count(*) FROM big JOIN b USING (k)").fetchall() == [(1,)]
+    changed = connection.execute("ALTER COLLECTION b SET REPLICAS 2")
+    assert changed.fetchall() == [("b", 2)]
+    assert "all 2 collections of the colocation group" in str(changed.trailer.warnings)
+
+
+def test_a_rebuild_warns_of_a_shard_key_that_no_document_has(running):
+    running.connection.execute("CREATE TABLE typos AS SELECT 1 AS k, {'b': 2} AS a")
+    for path, warns in (("K", True), ("k", False), ("a.b", False)):
+        done = running.deployment.alder("rebuild", "typos", "--shard-by", path)
+        assert (done.returncode, "no document has the field" in done.stderr) == (0, warns), path
+
+
 def test_a_query_for_one_key_works_while_other_leaves_are_down(running):
     connection = running.connection
     connection.create_collection("users", key_path="id", shards=3)
