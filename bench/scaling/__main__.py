@@ -19,7 +19,7 @@ from bench.scaling.workloads import WORKLOADS, Bench, load_events
 
 _ISOLATED: Final = "ALDER_BENCH_ISOLATED"
 _COLUMNS: Final = (
-    "Work", "Leaves", "Version", "CPU, ms", *ROLES, "Calls to leaves", "to others",
+    "Work", "Leaves", "Version", "CPU, ms", *ROLES, "Requests to leaves", "to others",
     "Bytes to leaves", "from leaves", "Wall, ms",
 )  # fmt: skip
 

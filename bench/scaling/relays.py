@@ -5,7 +5,7 @@ The counts come from the wire, so they mean the same for every release.
 
 import asyncio
 import threading
-from collections import Counter
+from collections import Counter, defaultdict
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -14,22 +14,38 @@ RELAY_HOST: Final = "127.0.0.2"
 """A node advertises this host, where its relay listens on the node's own port."""
 _PREFACE_BYTES: Final = 24
 _FRAME_HEADER_BYTES: Final = 9
-_HEADERS: Final = 1
+_DATA: Final = 0
+_MESSAGE_HEADER_BYTES: Final = 5
 
 
 class CallCounter:
-    """Counts the calls in what an HTTP/2 client sends. Each begins with one HEADERS frame."""
+    """Counts the request messages that a gRPC client sends, as many calls may share a stream."""
 
     def __init__(self) -> None:
-        self._skip, self._pending = _PREFACE_BYTES, b""
+        self._frames, self._at = bytearray(), _PREFACE_BYTES
+        self._streams: defaultdict[bytes, bytearray] = defaultdict(bytearray)
 
     def count(self, received: bytes) -> int:
-        """The number of calls that begin in the next bytes of the connection."""
-        data, at, calls = self._pending + received, self._skip, 0
-        while at + _FRAME_HEADER_BYTES <= len(data):
-            calls += data[at + 3] == _HEADERS
-            at += _FRAME_HEADER_BYTES + int.from_bytes(data[at : at + 3])
-        self._skip, self._pending = max(at - len(data), 0), data[at:]
+        """The number of messages that end in the next bytes of the connection."""
+        frames, at, calls = self._frames, self._at, 0
+        frames += received
+        while (body := at + _FRAME_HEADER_BYTES) <= len(frames):
+            if (end := body + int.from_bytes(frames[at : at + 3])) > len(frames):
+                break
+            if frames[at + 3] == _DATA:
+                calls += self._count_in(bytes(frames[at + 5 : body]), frames[body:end])
+            at = end
+        self._frames, self._at = frames[at:], max(at - len(frames), 0)
+        return calls
+
+    def _count_in(self, stream: bytes, received: bytearray) -> int:
+        data, calls = self._streams[stream], 0
+        data += received
+        while len(data) >= (end := _MESSAGE_HEADER_BYTES + int.from_bytes(data[1:5])):
+            del data[:end]
+            calls += 1
+        if not data:
+            del self._streams[stream]
         return calls
 
 

@@ -3,10 +3,13 @@
 import math
 from dataclasses import dataclass
 
+from aggregator.execution.early_plans import SURVEY_EVERY_S
+from aggregator.gather.survey import EVERY_S
+
 
 @dataclass(frozen=True, slots=True)
 class Costs:
-    """Measured costs: CPU seconds per query, call, row, event or push, and bytes per event."""
+    """Measured costs: CPU seconds per query, call, row, event, push or poll; bytes per event."""
 
     query_s: float
     aggregator_call_s: float
@@ -17,6 +20,10 @@ class Costs:
     tailer_push_s: float
     leaf_push_s: float
     event_bytes: float
+    aggregator_key_s: float = 0.0
+    leaf_key_s: float = 0.0
+    aggregator_poll_s: float = 0.0
+    leaf_poll_s: float = 0.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +43,32 @@ class Assumed:
     replica_events: int = 10_000_000
     copy_bytes_per_s: int = 100 << 20
     move_s: float = 2.0
+    polls_per_s: float = 1 / SURVEY_EVERY_S + 1 / EVERY_S
 
 
-def works_s(costs: Costs, assumed: Assumed) -> tuple[float, float]:
-    """A leaf's time in the two rounds of a query: reporting positions, and running the fragment."""
-    return costs.leaf_call_s, costs.leaf_call_s + assumed.rows_read * costs.row_s
+def work_s(costs: Costs, assumed: Assumed) -> float:
+    """A leaf's time for the fragment of a query."""
+    return costs.leaf_call_s + assumed.rows_read * costs.row_s
+
+
+def polling_share(costs: Costs, assumed: Assumed, leaves: int) -> float:
+    """The share of its core that an aggregator spends on polling the leaves of one collection."""
+    return assumed.polls_per_s * leaves * costs.aggregator_poll_s
+
+
+def key_queries_per_s(costs: Costs, assumed: Assumed, leaves: int) -> tuple[float, int]:
+    """The highest rate of queries for one key, and the fewest aggregators that reach it.
+
+    Each further aggregator also takes time from every leaf, by polling it.
+    """
+    each = max(1 - polling_share(costs, assumed, leaves), 0) / costs.aggregator_key_s
+
+    def rate(aggregators: int) -> float:
+        free = 1 - aggregators * assumed.polls_per_s * costs.leaf_poll_s
+        return min(aggregators * each, leaves * free / costs.leaf_key_s)
+
+    best = max(range(1, 10 * leaves), key=rate)
+    return rate(best), best
 
 
 def fan_outs(leaves: int) -> tuple[int, int]:
@@ -51,23 +79,21 @@ def fan_outs(leaves: int) -> tuple[int, int]:
 
 def query_s(costs: Costs, assumed: Assumed, levels: tuple[int, ...]) -> float:
     """The latency of a query; ``levels`` has the fan-out of each level of aggregators."""
-    total_s, call_s = costs.query_s, costs.aggregator_call_s
-    for round_s in works_s(costs, assumed):
-        for calls in levels:
-            last_s = (calls + 1) * call_s / 2 + assumed.round_trip_s + round_s
-            round_s = max(calls * call_s, last_s)
-        total_s += round_s
-    return total_s
+    round_s, call_s = work_s(costs, assumed), costs.aggregator_call_s
+    for calls in levels:
+        last_s = (calls + 1) * call_s / 2 + assumed.round_trip_s + round_s
+        round_s = max(calls * call_s, last_s)
+    return costs.query_s + round_s
 
 
 def queries_per_s(costs: Costs, leaves: int) -> float:
     """The maximum query throughput of one aggregator."""
-    return 1 / (costs.query_s + 2 * leaves * costs.aggregator_call_s)
+    return 1 / (costs.query_s + leaves * costs.aggregator_call_s)
 
 
 def stalled_share(assumed: Assumed, leaves: int) -> float:
     """The share of queries in which at least one call stalls."""
-    return 1 - (1 - assumed.stall_share) ** (2 * leaves)
+    return 1 - (1 - assumed.stall_share) ** leaves
 
 
 def tree_pays_from(costs: Costs, assumed: Assumed, factor: float) -> int:

@@ -26,6 +26,7 @@ def rewritten(page: str, costs: Costs, machine: str) -> str:
         "measured": [*_measured(costs), ("", "machine", machine)],
         "assumed": _assumed(assumed),
         "queries": (_queries(simulation, leaves) for leaves in LEAVES),
+        "keys": (_keys(costs, assumed, leaves) for leaves in LEAVES),
         "tree": ((f"{one} x", formulas.tree_pays_from(costs, assumed, one)) for one in (1.1, 2, 5)),
         "ingest": (
             (one, formulas.events_per_s(costs, assumed, one), simulation.events_per_s(one))
@@ -41,6 +42,10 @@ def _measured(costs: Costs) -> Rows:
         ("q", "aggregator: a small GROUP BY, without its calls", f"{costs.query_s * 1e3:.2f} ms"),
         ("a", "aggregator: one call to a leaf", f"{costs.aggregator_call_s * 1e3:.2f} ms"),
         ("c", "leaf: one call", f"{costs.leaf_call_s * 1e3:.2f} ms"),
+        ("x", "aggregator: a query for one key", f"{costs.aggregator_key_s * 1e3:.2f} ms"),
+        ("y", "leaf: that query", f"{costs.leaf_key_s * 1e3:.2f} ms"),
+        ("g", "aggregator: one poll of a leaf", f"{costs.aggregator_poll_s * 1e3:.2f} ms"),
+        ("h", "leaf: one poll", f"{costs.leaf_poll_s * 1e3:.2f} ms"),
         ("r", "leaf: one row of an aggregate", f"{costs.row_s * 1e9:.0f} ns"),
         ("t", "tailer: one event", f"{costs.tailer_event_s * 1e6:.1f} µs"),
         ("l", "leaf: one event, with sealing", f"{costs.leaf_event_s * 1e6:.1f} µs"),
@@ -57,6 +62,7 @@ def _assumed(assumed: Assumed) -> Rows:
         ("p", "share of calls that stall, independently", f"{assumed.stall_share:.1%}"),
         ("", "length of a stall", f"{assumed.stall_s:g} s"),
         ("", "spread of all work and sizes, log-normal", f"{assumed.spread:.0%}"),
+        ("f", "polls of each leaf by each aggregator", f"{assumed.polls_per_s:g} a second"),
         ("R", "replicas of each shard", assumed.replicas),
         ("T", "tailers", f"N / {assumed.leaves_per_tailer}"),
         ("", "partitions of each tailer", assumed.partitions_per_tailer),
@@ -66,6 +72,12 @@ def _assumed(assumed: Assumed) -> Rows:
         ("b", "speed of a copy", f"{assumed.copy_bytes_per_s >> 20} MiB/s"),
         ("o", "the rest of a move: catch up, verify, drain", f"{assumed.move_s:g} s"),
     ]
+
+
+def _keys(costs: Costs, assumed: Assumed, leaves: int) -> list[str | float]:
+    rate, aggregators = formulas.key_queries_per_s(costs, assumed, leaves)
+    polling = min(formulas.polling_share(costs, assumed, leaves), 1)
+    return [leaves, leaves / costs.leaf_key_s, rate, aggregators if rate else "", f"{polling:.0%}"]
 
 
 def _queries(simulation: Simulation, leaves: int) -> list[str | float]:

@@ -27,14 +27,12 @@ class Simulation:
     def queries_s(self, levels: tuple[int, ...], hedged: bool, queries: int) -> Times:
         """The latencies of queries that run one after the other. Only leaves stall."""
         shape = queries, *reversed(levels)
-        total_s = np.full(queries, self.costs.query_s)
-        for work_s in formulas.works_s(self.costs, self.assumed):
-            spares_s = self._work_s(work_s, shape) if hedged else None
-            round_s = self._round_s(self._work_s(work_s, shape), spares_s)
-            while round_s.ndim > 1:
-                round_s = self._round_s(round_s, None)
-            total_s += round_s
-        return total_s
+        work_s = formulas.work_s(self.costs, self.assumed)
+        spares_s = self._work_s(work_s, shape) if hedged else None
+        round_s = self._round_s(self._work_s(work_s, shape), spares_s)
+        while round_s.ndim > 1:
+            round_s = self._round_s(round_s, None)
+        return self.costs.query_s + round_s
 
     def events_per_s(self, leaves: int) -> float:
         """The ingest rate, if a partition reads a batch only after all leaves accepted the last."""
