@@ -68,7 +68,7 @@ _ENGINES: Final = {
     leaf_pb2.FRAGMENT_ENGINE_DIRECT: "direct lookup",
     leaf_pb2.FRAGMENT_ENGINE_STORED: "stored partials",
 }
-_GENERATED: Final = re.compile(r"__c_*([akpdgs])(\d*)\Z")
+_GENERATED: Final = re.compile(r"__c_*([akpdgs])([\d_]*|\d+_\w+)\Z")
 _LAMBDA_PARAMETER: Final = "__l"
 _KINDS: Final = {
     "a": "state",
@@ -109,6 +109,8 @@ def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list
     """The EXPLAIN report of a plan that has not run. ``steps`` are the operators by table."""
     root = _root(prepared.plan)
     names = _Names(prepared.plan)
+    if prepared.plan.preaggregation is not None:
+        _add_preaggregation(root, prepared.plan.with_preaggregation())
     _add_joins(root, prepared.plan, names)
     for read in prepared.plan.reads:
         branch = _add_read(root, read, prepared.at.matching(read), names, steps[read.table])
@@ -157,6 +159,15 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
 
 def _root(plan: Plan) -> Branch:
     return Branch(f"class {plan.plan_class.label}: {PLAN_CLASSES[plan.plan_class]}")
+
+
+def _add_preaggregation(root: Branch, plan: Plan) -> None:
+    names = _Names(plan)
+    partials = [read for read in plan.reads if read.read_class is PlanClass.PARTIALS]
+    branch = root.add(f"pre-aggregate {partials[0].name} instead, if it has few groups")
+    for read in partials:
+        branch.add(f"fragment: {names.fragment(read, read.name)[0]}")
+    branch.add(f"finish: {names.finish_sql()}")
 
 
 def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:

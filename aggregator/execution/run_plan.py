@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Container, Sequence
+from collections.abc import Awaitable, Container, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
@@ -26,9 +26,10 @@ from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
 from aggregator.gather.estimates import Estimates
+from aggregator.gather.preaggregated import Attempt, Preaggregator
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.some_groups import narrowed
-from aggregator.gather.stages import StagedAnswers, gathered_in_stages
+from aggregator.gather.stages import Call, Combine, StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.protection.gather_pool import Budget, GatherPool
@@ -71,6 +72,7 @@ class PlanRunner:
         self._sealed_values = SealedValuesCache(settings.known_values_bytes, Cache.DISTINCT_VALUES)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._estimates = Estimates()
+        self._preaggregator = Preaggregator()
         self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(
             PLANS_MAX, Cache.CONSTANT_RESULTS
         )
@@ -110,21 +112,25 @@ class PlanRunner:
         plan = prepared.plan
         begin = time.monotonic()
         run.progress.stage = Stage.GATHERING
+
+        def call(read: Read, colocated: Read | None, to_finish: bool) -> Awaitable[Gathered]:
+            return self._read(run, prepared, read, colocated, budget, unfinished and to_finish)
+
+        combine_here = partial(
+            combine, self._engine, self._finishing, user_names=plan.user_names, zone=run.zone
+        )
         try:
             if any(map(attrgetter("any_groups"), plan.reads)):
                 plan = await self._with_some_groups(run, prepared, budget)
-            gathered = await gathered_in_stages(
+            gathered = (
+                await self._preaggregate(run, prepared, call, combine_here)
+                if plan.preaggregation
+                else None
+            )
+            gathered = gathered or await gathered_in_stages(
                 plan,
-                lambda read, colocated, to_finish: self._read(
-                    run, prepared, read, colocated, budget, unfinished and to_finish
-                ),
-                partial(
-                    combine,
-                    self._engine,
-                    self._finishing,
-                    user_names=plan.user_names,
-                    zone=run.zone,
-                ),
+                call,
+                combine_here,
                 self._estimates,
                 prepared.at.rows_stored(),
                 self._settings.joins,
@@ -146,6 +152,15 @@ class PlanRunner:
         result = await self._finished(run, prepared, gathered.answers)
         run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
+
+    async def _preaggregate(
+        self, run: Run, prepared: Prepared, call: Call, combine_here: Combine
+    ) -> StagedAnswers | None:
+        other = prepared.plan.preaggregation
+        if other is None or (len(other.inputs) > 1 and _reads_latest(run, other.sample)):
+            return None  # Each fragment could read other rows.
+        attempt = Attempt(prepared.plan, other, call, combine_here, prepared.at.rows_stored())
+        return await self._preaggregator.gather(attempt, run.shape_id, run.request.join_strategy)
 
     async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
         stored = prepared.at.rows_stored()

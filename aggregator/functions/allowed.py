@@ -96,6 +96,9 @@ EXPORTED: Final = NUMERIC | frozenset(
 )
 """Aggregates that can be split: leaves send partial states, which combine to the exact result."""
 
+QUANTILES: Final = frozenset({"median", "quantile", "quantile_cont", "quantile_disc"})
+"""The exact quantiles, which can be computed from counts of values."""
+
 SKETCHES: Final = {"approx_quantile": "FLOAT", "approx_top_k": "BIGINT"}
 """Approximate aggregates whose states can be merged, with the type of their constant parameter.
 

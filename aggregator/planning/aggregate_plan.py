@@ -157,6 +157,17 @@ def _split_select(
     return made if splitter.sets else _with_ending(made, bound)
 
 
+def collect_groups(node: Select, splitter: Splitter) -> Select:
+    """Passes a SELECT's keys and aggregates to ``splitter``, and returns the rest of the SELECT.
+
+    Raises NoSplitError.
+    """
+    for key in _keys(node, splitter.items, splitter):
+        splitter.add_key(tree.named(key, ""))
+    splitter.sets = _sets(node, splitter)
+    return _outer(node, splitter.items, splitter)
+
+
 def _outer(node: Select, items: list[Expression], splitter: Splitter) -> Select:
     """Builds the aggregator's part of the statement, which runs over the final groups."""
     # The order in which aggregates are found decides their names, and so the keys of partials.

@@ -9,8 +9,8 @@ not used.
 
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
 
@@ -24,13 +24,24 @@ from aggregator.planning.aggregate_plan import Split
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, is_own_state
 from aggregator.planning.incremental import partials_merge
 from aggregator.predicates.where import build_row_test
-from aggregator.reads import pushdown
+from aggregator.reads import fragments, pushdown
 from aggregator.reads.distribution import EQUAL_BY_BYTES, INTEGERS, TopSearch
-from aggregator.reads.plan import PartialsMerge
+from aggregator.reads.plan import JoinInput, PartialsMerge, Read
+from aggregator.statement.scope import Bindings, Reference
 from alder.catalog.field_types import quote
+from alder.rpc.plan_classes import PlanClass
 from alder.sql import duckdb_engine
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import BaseTable, Cte, Node, Query, Select, SqlText
+from alder_common.syntax.nodes import (
+    BaseTable,
+    Cte,
+    Expression,
+    Node,
+    NoTable,
+    Query,
+    Select,
+    SqlText,
+)
 from alder_common.syntax.printing import to_sql
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
@@ -55,6 +66,8 @@ class Finished:
     has_list_states: bool = False
     empty: pa.Table | None = None
     """The gathered table without rows."""
+    argument_types: Mapping[str, str] = field(default_factory=dict)
+    """The SQL types of the split's ``probes``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,13 +88,18 @@ class FinalGroups(Query, frozen=True):
         return SqlText((self.sql,))
 
 
-class _Text(Query, frozen=True):
+class QueryText(Query, frozen=True):
     """A query that is SQL already, because no rewrite has to look inside."""
 
     sql: str
 
     def lower(self) -> Node:
         return SqlText((self.sql,))
+
+
+def sql_item(sql: str, name: str) -> Expression:
+    """An item of a select list that is SQL already."""
+    return SqlText((sql,), alias=name)
 
 
 class Types:
@@ -110,6 +128,16 @@ class Types:
         finally:
             cursor.close()
 
+    def value_of(self, constant: Expression) -> object:
+        """The value of an expression without columns; None if it has none."""
+        cursor = self._connection.cursor()
+        try:
+            return cursor.execute(to_sql(tree.select([constant], NoTable()))).fetchall()[0][0]
+        except duckdb.Error:
+            return None
+        finally:
+            cursor.close()
+
     def columns_of(
         self, query: Query, tables: Mapping[str, TableShape]
     ) -> tuple[tuple[str, str], ...] | None:
@@ -132,6 +160,38 @@ class Types:
             cursor.close()
 
 
+def build_partials_read(
+    split: Split,
+    finished: Finished,
+    bindings: Bindings,
+    reference: Reference,
+    columns: Container[str] | None = None,
+) -> Read:
+    """The request for the partials of a split aggregate. It reads ``columns``; None means all."""
+    sql = to_sql(split.leaf)
+    fragment = fragments.build_fragment(bindings, reference, sql, split.where, columns)
+    fragment.partial_aggregate = split.partial
+    if split.aggregation is not None:
+        fragment.aggregation.CopyFrom(split.aggregation)
+    else:
+        fragments.describe_conditions(fragment, split.where)
+    return Read(
+        reference.collection,
+        split.table,
+        PlanClass.PARTIALS,
+        fragment,
+        finished.columns,
+        split.distribution.whole_key,
+        finished.search,
+        distinct_column=finished.distinct_column,
+        join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
+        merge=finished.merge,
+        has_list_states=finished.has_list_states,
+        has_distinct_keys=bool(split.distinct_keys),
+        shown_sql=fragments.print_for_people(split.leaf, bindings),
+    )
+
+
 def count_tables(query: Query) -> Counter[str]:
     """How often a query reads each table."""
     return Counter(
@@ -152,7 +212,7 @@ def _finish_split(
     columns: list[tuple[str, str]],
     is_local_part: bool,
 ) -> Finished | None:
-    rows = Cte(pushdown.ROWS, _Text(_no_rows(columns)))
+    rows = Cte(pushdown.ROWS, QueryText(_no_rows(columns)))
 
     def over_no_rows(query: Select) -> duckdb.DuckDBPyRelation:
         return cursor.sql(to_sql(query.replace(ctes=(rows,))))
@@ -190,7 +250,7 @@ def _finish_split(
         final = (
             f"max({quote(distinct_column)})"
             if distinct_column
-            else _final(aggregate, types, split.marker)
+            else finalize_sql(aggregate, types, split.marker)
         )
         finals.append(f"{final} AS {quote(aggregate.column)}")
     finals += [f"grouping({_list_names(keys)}) AS {quote(name)}" for name, keys in split.groupings]
@@ -206,7 +266,9 @@ def _finish_split(
     pairs = zip(split.where.conditions, split.where.predicates, strict=True)
     doubtful = [condition for condition, predicate in pairs if not build_row_test(predicate)]
     whole = over_no_rows(split.whole.replace(where=tree.conjunction(doubtful)))
-    parts = cursor.sql(to_sql(query.replace(ctes=(Cte(split.table, _Text(gathered)), *query.ctes))))
+    parts = cursor.sql(
+        to_sql(query.replace(ctes=(Cte(split.table, QueryText(gathered)), *query.ctes)))
+    )
     if [str(entry) for entry in whole.types] != [str(entry) for entry in parts.types]:
         return None
     search = None
@@ -219,8 +281,9 @@ def _finish_split(
         stored = dict(zip(partials.columns, map(str, partials.types), strict=True))
         merge = partials_merge(split, types, stored, empty.slice(0, 0), partial(_state, types))
     result_types = tuple(map(str, whole.types))
+    empty = empty.slice(0, 0)
     return Finished(
-        query, restored, result_types, search, distinct_column, merge, has_lists, empty.slice(0, 0)
+        query, restored, result_types, search, distinct_column, merge, has_lists, empty, types
     )
 
 
@@ -259,7 +322,8 @@ def _list_names(names: Sequence[str]) -> str:
     return ", ".join(map(quote, names))
 
 
-def _final(aggregate: Aggregate, types: Mapping[str, str], marker: str) -> str:
+def finalize_sql(aggregate: Aggregate, types: Mapping[str, str], marker: str = "") -> str:
+    """The SQL that computes an aggregate's result from the partials of a group."""
     if aggregate.final:
         return f"sum({quote(aggregate.column)})::BIGINT"
     if aggregate.key:

@@ -5,6 +5,8 @@
 - `broadcast`: for an aggregate, small tables are sent whole to the leaves of the large one, which
   join them and return partial aggregates.
 - `colocated`: like `broadcast`, for two large collections whose matching rows share a leaf.
+- `preaggregate`: the leaves of the large table aggregate it by its join keys, and the join runs on
+  the partials (:mod:`aggregator.planning.preaggregation`).
 - `gather`: all tables are gathered at once.
 """
 
@@ -14,7 +16,8 @@ from typing import Final
 
 from alder.common_errors import invalid
 
-STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated")
+PREAGGREGATE: Final = "preaggregate"
+STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated", PREAGGREGATE)
 AUTO: Final = frozenset({"", "auto"})
 SMALL_ROWS: Final = 20_000
 """A table with at most this many rows is gathered whole, because a round trip costs more."""

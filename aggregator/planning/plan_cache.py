@@ -12,7 +12,7 @@ from typing import Final
 
 from aggregator.binding.binder import Bound, bind
 from aggregator.functions.text_statistics import MissingStatistics, Statistics
-from aggregator.planning import join_strategy, plan_templates, shapes
+from aggregator.planning import join_strategy, plan_templates, preaggregation, shapes
 from aggregator.planning.clock_times import NOW_US_MAX, ClockTime
 from aggregator.planning.constant_folding import Folding
 from aggregator.planning.incremental import is_filter
@@ -96,6 +96,20 @@ class _PlanRequest:
     shares_clock: bool
     user: reader_values.Value
     sorted_numbers: frozenset[str] | None
+    always_preaggregates: bool
+
+    def find_large_tables(self) -> preaggregation.Candidates | None:
+        """The tables that may be aggregated before a join or a quantile."""
+        rows = {
+            name: self.states[one.collection_id].rows_stored
+            for name, one in self.collections.items()
+        }
+        is_forced = self.always_preaggregates
+        rows_min = max(rows.values(), default=0) if is_forced else preaggregation.LARGE_ROWS
+        large = {name for name in rows if rows[name] >= rows_min and not _reads_changes(name)}
+        if self.incremental or not large:
+            return None
+        return preaggregation.Candidates(large, is_forced, bool(self.parsed.barriers))
 
     def known_spellings(self) -> dict[str, KnownSpellings]:
         """The remembered spellings, by table name."""
@@ -203,6 +217,7 @@ class PlanCache:
             0 <= now_us < NOW_US_MAX,
             dict(parsed.reader).get(reader_values.BARE_USER),
             sorted_numbers,
+            request.join_strategy == join_strategy.PREAGGREGATE,
         )
         values = [
             given[value.name] if isinstance(value, Parameter) else value for value in parsed.values
@@ -214,6 +229,7 @@ class PlanCache:
             request.plan_class,
             zone,
             spec.joins_on_leaves,
+            spec.always_preaggregates,
             incremental,
             parsed.accelerated,
             spec.shares_clock,
@@ -332,6 +348,7 @@ class PlanCache:
             spec.distributions,
             spec.joins_on_leaves,
             spec.parsed.accelerated,
+            spec.find_large_tables(),
         )
         return replace(
             plan,
@@ -443,5 +460,6 @@ def _reads_changes(name: str) -> bool:
     return as_of is not None and as_of.except_at is not None
 
 
-def _versions(state: State) -> tuple[int, int | None]:
-    return state.schema.version, None if state.spellings is None else state.spellings.version
+def _versions(state: State) -> tuple[int, int | None, bool]:
+    spellings = None if state.spellings is None else state.spellings.version
+    return state.schema.version, spellings, state.rows_stored >= preaggregation.LARGE_ROWS

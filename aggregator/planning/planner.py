@@ -18,13 +18,14 @@ from aggregator.binding.binder import Bound
 from aggregator.binding.select_list import default_name
 from aggregator.planning import aggregate_plan, broadcast_join, join_inputs
 from aggregator.planning.any_groups import any_groups
-from aggregator.planning.finishing_sql import Finished, TableShape, Types
+from aggregator.planning.finishing_sql import Finished, TableShape, Types, build_partials_read
 from aggregator.planning.local_plans import Finishing, LocalPlanner
+from aggregator.planning.preaggregation import Candidates, plan_preaggregation
 from aggregator.planning.prepared_sql import needs_no_optimizer
 from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import fragments, pushdown, scan
 from aggregator.reads.distribution import NO_DISTRIBUTIONS, UNKNOWN, Distribution
-from aggregator.reads.plan import JoinInput, Plan, Read
+from aggregator.reads.plan import Plan, Read
 from aggregator.statement import security
 from aggregator.statement.scope import Bindings, Reference
 from alder.common_errors import invalid
@@ -65,6 +66,7 @@ class Planner:
         distributions: Mapping[str, Distribution] = NO_DISTRIBUTIONS,
         joins_on_leaves: bool = True,
         accelerated: bool = False,
+        large: Candidates | None = None,
     ) -> Plan:
         """Builds a plan for a statement.
 
@@ -73,8 +75,9 @@ class Planner:
 
         ``distributions``: how collections are distributed over leaves. ``joins_on_leaves``: also
         plan broadcast and colocated joins, and local steps. ``accelerated``: leaves may have stored
-        the partials of the statement's aggregates. Raises AlderError(INVALID_ARGUMENT) if the
-        wanted class can't run the statement.
+        the partials of the statement's aggregates. ``large``: the tables that may be aggregated
+        before a join or a quantile. Raises AlderError(INVALID_ARGUMENT) if the wanted class can't
+        run the statement.
         """
         if wanted_class and wanted_class not in CODES.values():
             raise invalid(
@@ -100,6 +103,8 @@ class Planner:
                 f"this statement can't run as {label_of(wanted_class)}, the requested plan "
                 "class; request no plan class, so that Alder chooses one"
             )
+        if large and not (wanted_class or accelerated or any(one.any_groups for one in plan.reads)):
+            plan = replace(plan, preaggregation=plan_preaggregation(bound, large, self._types))
         is_prepared = plan.reads and not wanted_class and needs_no_optimizer(bound.node)
         return replace(plan, prepared=PreparedSql()) if is_prepared else plan
 
@@ -121,28 +126,9 @@ class Planner:
         finished = self._types.finish_split(split, columns)
         if finished is None:
             return None
-        fragment = fragments.build_fragment(bindings, reference, to_sql(split.leaf), split.where)
-        fragment.partial_aggregate = split.partial
-        if split.aggregation is not None:
-            fragment.aggregation.CopyFrom(split.aggregation)
-        else:
-            fragments.describe_conditions(fragment, split.where)
-        read = Read(
-            reference.collection,
-            split.table,
-            PlanClass.PARTIALS,
-            fragment,
-            finished.columns,
-            split.distribution.whole_key,
-            finished.search,
-            distinct_column=finished.distinct_column,
-            join=JoinInput(group_keys=split.column_keys, having_sql=split.having_sql),
-            merge=finished.merge,
-            has_list_states=finished.has_list_states,
-            has_distinct_keys=bool(split.distinct_keys),
-            any_groups=None if accelerated else any_groups(split, bindings, reference),
-            shown_sql=fragments.print_for_people(split.leaf, bindings),
-        )
+        read = build_partials_read(split, finished, bindings, reference)
+        if not accelerated:
+            read = replace(read, any_groups=any_groups(split, bindings, reference))
         direct = (
             (split.direct, finished.types) if split.direct and not split.distinct_keys else None
         )

@@ -1,7 +1,7 @@
 """The plan of a statement: what the leaves run, and what is left for the aggregator."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final
 
 import pyarrow as pa
@@ -125,6 +125,45 @@ class LocalSteps:
 
 
 @dataclass(frozen=True, slots=True)
+class ValueCounts:
+    """Of the column ``value``, only the quantiles at ``fractions`` matter, for each of ``keys``."""
+
+    keys: tuple[str, ...]
+    value: str
+    fractions: tuple[float, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PartialsInput:
+    """One table of partials that stands for the rows of a large table.
+
+    ``hashes_sql``: a SELECT of the hash of each key, over a sample. ``count_column``: the number of
+    rows in each partial, if that is needed. ``value_counts`` is set if it has the values of
+    quantiles, and no join comes before them.
+    """
+
+    hashes_sql: str
+    count_column: str
+    has_quantiles: bool
+    value_counts: ValueCounts | None
+
+
+@dataclass(frozen=True, slots=True)
+class Preaggregation:
+    """A plan that aggregates a large table first (:mod:`aggregator.planning.preaggregation`).
+
+    ``inputs`` describes the first of ``reads``, which are those of the large table. ``sample``
+    reads some of its rows.
+    """
+
+    reads: tuple[Read, ...]
+    inputs: tuple[PartialsInput, ...]
+    sample: Read
+    sql: str
+    shown_sql: str
+
+
+@dataclass(frozen=True, slots=True)
 class Plan:
     """The plan of a statement: a leaf request for each table, and the SQL that computes the result.
 
@@ -169,6 +208,27 @@ class Plan:
     """The value of now(), if the statement reads the clock."""
     prepared: PreparedSql | None = field(default=None, compare=False)
     """Set if the last step may run as a prepared statement, when it has few rows."""
+    preaggregation: Preaggregation | None = None
+    """An alternative that runs if the large table has few groups."""
+
+    def with_preaggregation(self) -> "Plan":
+        """The plan that runs its ``preaggregation``."""
+        other = self.preaggregation
+        assert other is not None
+        return replace(
+            self,
+            plan_class=PlanClass.PARTIALS,
+            reads=other.reads,
+            sql=other.sql,
+            shown_sql=other.shown_sql,
+            direct=None,
+            whole_sql="",
+            reductions=(),
+            broadcasts=(),
+            colocated=(),
+            local=None,
+            preaggregation=None,
+        )
 
 
 @dataclass(frozen=True, slots=True)

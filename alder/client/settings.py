@@ -20,7 +20,7 @@ from alder.errors import AlderError, Reason
 from alder.rpc import plan_classes
 from alder.sql.tokens import Kind, Token, text_of, tokens
 
-JOIN_STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated")
+JOIN_STRATEGIES: Final = ("auto", "gather", "reduce", "broadcast", "colocated", "preaggregate")
 TIMEOUT_S_MAX: Final = 86_400.0
 
 

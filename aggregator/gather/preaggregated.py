@@ -1,0 +1,204 @@
+"""Decides whether to aggregate a large table first, and gathers its partials if so.
+
+That pays if the table has far fewer groups than rows (:mod:`aggregator.planning.preaggregation`),
+unless a selective condition on another table lets leaves skip nearly all of them. A sample of the
+rows decides, once for each shape of a statement. A result with too many groups reverses the
+decision. A wrong decision makes a query slower, but never changes its result.
+"""
+
+import asyncio
+from collections.abc import Hashable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from math import prod
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from numpy.typing import NDArray
+
+from aggregator.engine.engine import Input
+from aggregator.gather.answers import Gathered
+from aggregator.gather.leaf_calls import gather
+from aggregator.gather.stages import Call, Combine, StagedAnswers
+from aggregator.planning.join_strategy import AUTO, PREAGGREGATE
+from aggregator.reads import value_counts
+from aggregator.reads.plan import PartialsInput, Plan, Preaggregation
+from alder.errors import AlderError, Reason
+from alder_common.engine.spill_files import is_in_file
+from alder_common.lru import LruCache
+
+ROWS_PER_GROUP_MIN: Final = 16
+"""A group costs the aggregator about as much as this many rows do."""
+_SORTED_FACTOR: Final = 4
+"""It costs this many times more if DuckDB must sort it for a quantile."""
+GROUPS_FEW: Final = 1 << 16
+"""So many groups take little time, even if a narrow time range leaves them few rows each."""
+SELECTIVE_SHARE: Final = 1 / 64
+"""Keys that leave a smaller share of the rows are better looked up in an index."""
+_DOMINANT_SHARE: Final = 3 / 4
+_DECISIONS_MAX: Final = 1024
+_USES_MAX: Final = 1000
+_HASH_FACTOR: Final = np.uint64(0x9E3779B97F4A7C15)
+_FAILURES: Final = frozenset(
+    {Reason.INVALID_ARGUMENT, Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.LIMIT}
+)
+"""Leaves also evaluate expressions for rows that the join drops, which must not fail the query."""
+
+
+@dataclass(slots=True)
+class _Decision:
+    """Whether pre-aggregation pays, as found when the collection had ``stored`` rows."""
+
+    pays: bool
+    stored: int
+    uses: int = 0
+
+    def is_current(self, stored: int) -> bool:
+        return self.uses < _USES_MAX and stored / 2 <= self.stored <= stored * 2
+
+
+@dataclass(frozen=True, slots=True)
+class Attempt:
+    """One query that may be pre-aggregated. ``stored``: the rows of each collection, at most."""
+
+    plan: Plan
+    other: Preaggregation
+    call: Call
+    combine: Combine
+    stored: Mapping[str, int]
+
+    @property
+    def large_rows(self) -> int:
+        """The stored rows of the table that would be aggregated."""
+        return self.stored[self.other.sample.collection]
+
+
+class Preaggregator:
+    """Remembers for which statements pre-aggregation pays. Use from one event loop only."""
+
+    def __init__(self) -> None:
+        self._decisions: LruCache[Hashable, _Decision] = LruCache(_DECISIONS_MAX)
+
+    async def gather(self, attempt: Attempt, shape_id: int, forced: str) -> StagedAnswers | None:
+        """Gathers the pre-aggregated tables; None if the usual plan must run. Raises AlderError."""
+        if forced not in AUTO and forced != PREAGGREGATE:
+            return None
+        other, stored = attempt.other, attempt.large_rows
+        # A shape ignores literals, such as the width of a time bucket.
+        key = other.sample.collection, shape_id, forced, *(one.hashes_sql for one in other.inputs)
+        decision = self._decisions.get(key)
+        try:
+            if decision is None or not decision.is_current(stored):
+                decision = _Decision(False, stored)
+                decision.pays = forced == PREAGGREGATE or await _is_worthwhile(attempt)
+                self._decisions.put(key, decision)
+            decision.uses += 1
+            if not decision.pays:
+                return None
+            answers = await _gather_tables(attempt)
+        except AlderError as error:
+            if error.reason not in _FAILURES:
+                raise
+            if forced in AUTO:
+                self._decisions.put(key, _Decision(False, stored))
+            return None
+        for number, partials in enumerate(other.inputs):
+            if forced in AUTO and _has_too_many_groups(partials, answers[number].rows, stored):
+                decision.pays = False
+            answers[number] = await _shrink(partials, answers[number])
+        return StagedAnswers(attempt.plan.with_preaggregation(), tuple(answers))
+
+
+async def _gather_tables(attempt: Attempt) -> list[Gathered]:
+    """Gathers all tables. The first fragment of a collection may fix its cut, so others wait."""
+    reads, count = attempt.other.reads, len(attempt.other.inputs)
+    first, *small = await gather(
+        [attempt.call(one, None, False) for one in (reads[0], *reads[count:])]
+    )
+    later = await gather([attempt.call(one, None, False) for one in reads[1:count]])
+    return [first, *later, *small]
+
+
+async def _shrink(partials: PartialsInput, answer: Gathered) -> Gathered:
+    """Adds a note for EXPLAIN, and drops the counts of values that no quantile needs."""
+    rows, wanted = answer.rows, partials.value_counts
+    what = "counts of values" if partials.has_quantiles else "partials"
+    answer = replace(answer, notes=(*answer.notes, f"pre-aggregated: {len(rows)} {what}"))
+    if wanted is None or len(rows) < value_counts.ROWS_MIN or is_in_file(rows):
+        return answer
+    shrink = value_counts.keep_near_quantiles
+    fewer = await asyncio.to_thread(shrink, rows, partials.count_column, wanted)
+    return replace(answer, finished=fewer)
+
+
+def _rows_per_group_min(partials: PartialsInput) -> int:
+    is_sorted = partials.has_quantiles and partials.value_counts is None
+    return ROWS_PER_GROUP_MIN * (_SORTED_FACTOR if is_sorted else 1)
+
+
+def _has_too_many_groups(partials: PartialsInput, groups: pa.Table, stored: int) -> bool:
+    if len(groups) <= GROUPS_FEW:
+        return False
+    rows = pc.sum(groups[partials.count_column]).as_py() if partials.count_column else stored
+    return bool(2 * rows < len(groups) * _rows_per_group_min(partials))
+
+
+async def _is_worthwhile(attempt: Attempt) -> bool:
+    other, stored = attempt.other, attempt.large_rows
+    small = other.reads[len(other.inputs) :]
+    if any(attempt.stored[one.collection] * ROWS_PER_GROUP_MIN > stored for one in small):
+        return False
+    sources = {one.source for one in attempt.plan.reductions if one.target == other.sample.table}
+    filtered = [one for one in small if one.table in sources and one.join.is_filtered]
+    shares = [
+        len((await attempt.call(one, None, False)).rows) / max(attempt.stored[one.collection], 1)
+        for one in filtered
+    ]
+    if prod(shares) < SELECTIVE_SHARE:
+        return False
+    answer = await attempt.call(other.sample, None, False)
+    # The rows of one leaf are in the order of their arrival, on which the estimate depends.
+    sizes = [leaf.rows for leaf in answer.leaves]
+    fullest = sizes.index(max(sizes))
+    rows = answer.rows.slice(sum(sizes[:fullest]), sizes[fullest])
+    sample = Input(other.sample.table, other.sample.columns, rows)
+    for partials in other.inputs:
+        if partials.hashes_sql and len(rows):
+            hashes = await attempt.combine(partials.hashes_sql, [sample])
+            keys = [np.asarray(column) for column in hashes.columns]
+            own = stored // len(sizes)
+            groups = await asyncio.to_thread(estimate_groups, keys, own)
+            if groups * _rows_per_group_min(partials) > own:
+                return False
+    return True
+
+
+def estimate_groups(keys: Sequence[NDArray[np.uint64]], rows: int) -> float:
+    """Estimates the groups of a table with ``rows`` rows, from the hashed keys of its first rows.
+
+    If the sample's first and last quarter share groups, their overlap gives the size of the whole
+    population (capture and recapture). But a key that hardly changes in the sample, such as an
+    hour, may have any number of values later. Then new groups are taken to appear at the same rate.
+    """
+    size, combined = len(keys[0]), keys[0]
+    for key in keys[1:]:
+        combined = combined * _HASH_FACTOR + key
+    at_same_rate = len(_distinct(combined)) * max(rows / size, 1)
+    quarter = size // 4
+    if not quarter or any(_most_frequent(key) > size * _DOMINANT_SHARE for key in keys):
+        return at_same_rate
+    first, last = _distinct(combined[:quarter]), _distinct(combined[-quarter:])
+    shared = len(np.intersect1d(first, last, assume_unique=True))
+    return min(at_same_rate, len(first) * len(last) / shared) if shared else at_same_rate
+
+
+def _distinct(hashes: NDArray[np.uint64]) -> NDArray[np.uint64]:
+    ordered = np.sort(hashes)
+    return np.delete(ordered, np.flatnonzero(ordered[1:] == ordered[:-1]))
+
+
+def _most_frequent(hashes: NDArray[np.uint64]) -> int:
+    """How often the median occurs. A value that most rows have is the median."""
+    middle = len(hashes) // 2
+    return int(np.count_nonzero(hashes == np.partition(hashes, middle)[middle]))
