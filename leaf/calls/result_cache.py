@@ -65,8 +65,8 @@ class CachedResult:
             size_bytes += result.stepped.get_total_buffer_size()
         if size_bytes <= SMALL_BYTES:
             # The callback would keep the snapshots, and so their files, alive.
-            entry = _Entry(self._rows_read, replace(result, final_scans=None))
-            self._cache.put(self._key, entry, size_bytes + len(self._key))
+            entry = _Entry(self._rows_read, replace(result, final_scans=None, owner=None))
+            self._cache.put(self._key, entry, size_bytes + len(self._key), owner=result.owner)
 
 
 class CachedTables:

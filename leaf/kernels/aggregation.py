@@ -33,13 +33,12 @@ from leaf.kernels.grouping import (
     some_groups,
     without_last_key,
 )
-from leaf.kernels.memoised import FragmentCache, GrownTail, MemoisedPartials
+from leaf.kernels.memoised import Derived, GrownTail, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
 from leaf.scan.unsupported import Unsupported
-from leaf.segment.reader import Segment
 
 T = TypeVar("T")
 FLAGS_MAX: Final = 1 << 26
@@ -109,31 +108,29 @@ class Aggregation:
         self._builder = builder
         self._dictionaries = self._builder.dictionaries
 
-    def run(self, tasks: Sequence[ScanTask], cache: FragmentCache | None) -> Aggregated:
+    def run(self, tasks: Sequence[ScanTask], memoised: MemoisedPartials | None) -> Aggregated:
         """The result, in the plan's schema. Raises Unsupported, CORRUPT, DEADLINE, LIMIT."""
-        table = self._run(tasks, cache)
+        if memoised is not None:
+            table = self._from_cache(memoised)
+        elif self._plan.distinct is not None:
+            table = self._count_distinct_by_flags(tasks)
+        else:
+            table = self._merge_to_table(self._builder.build(tasks))
         return Aggregated(table, self._omitted, self._sealed_groups)
 
-    def _run(self, tasks: Sequence[ScanTask], cache: FragmentCache | None) -> pa.Table:
-        if cache is None and self._plan.distinct is not None:
-            return self._count_distinct_by_flags(tasks)
-        if cache is not None:
-            sealed = [task for task in tasks if isinstance(task.shard_part.data, Segment)]
-            tasks = [task for task in tasks if not isinstance(task.shard_part.data, Segment)]
-            cache = replace(cache, owner=sealed[-1].shard_part.data if sealed else None)
-            memoised = MemoisedPartials(self._builder, cache)
-            if sealed:
-                name, kept = memoised.of_segments(sealed)
-                tails = memoised.of_tails(tasks)
-                rest = [tail.whole for tail in tails]
-                if self._plan.distinct is not None and kept.groups:
-                    return self._with_counts(self._add_distinct_counts(name, kept, tails, cache))
-                if self._requested.separate_sealed and kept.groups >= _SEPARATE_MIN:
-                    return self._with_sealed_separate(name, kept, rest, cache)
-                return self._merge_to_table(self._possible_top_groups(name, kept, rest, cache))
-            if tasks:
-                return self._merge_to_table([tail.whole for tail in memoised.of_tails(tasks)])
-        return self._merge_to_table(self._builder.build(tasks))
+    def _from_cache(self, memoised: MemoisedPartials) -> pa.Table:
+        sealed, edges, tails = memoised.of_segments(), memoised.of_edges(), memoised.of_tails()
+        rest = [*edges, *(tail.whole for tail in tails)]
+        if sealed is None:
+            return self._merge_to_table(rest or self._builder.build([]))
+        kept, cache = sealed.partial, Derived(memoised.cache, sealed)
+        if self._plan.distinct is not None and kept.groups:
+            counted = self._with_values_of_tails(kept, tails, cache)
+            seen = [tail.whole for tail in tails]
+            return self._with_counts(self._with_new_values(counted, edges, kept, seen, cache))
+        if self._requested.separate_sealed and kept.groups >= _SEPARATE_MIN:
+            return self._with_sealed_separate(kept, rest, cache)
+        return self._merge_to_table(self._possible_top_groups(kept, rest, cache))
 
     def _merge_to_table(self, partials: Sequence[CodePartial]) -> pa.Table:
         partial = self._builder.merged(partials)
@@ -143,10 +140,10 @@ class Aggregation:
         return self._with_counts(without_last_key(partial, self._plan.reducers))
 
     def _with_sealed_separate(
-        self, name: Hashable, kept: CodePartial, rest: Sequence[CodePartial], cache: FragmentCache
+        self, kept: CodePartial, rest: Sequence[CodePartial], cache: Derived
     ) -> pa.Table:
         """First the groups of sealed segments, unless the caller has them, then the others."""
-        called = cache.get_or_load((_NAMED, name), lambda: secrets.token_bytes(_NAME_BYTES), len)
+        called = cache.get_or_load(_NAMED, lambda: secrets.token_bytes(_NAME_BYTES), len)
         known = called in self._requested.known
         self._sealed_groups = SealedGroups(called, 0 if known else kept.groups, known)
         parts = [] if known else [self._merge_to_table([kept])]
@@ -158,39 +155,47 @@ class Aggregation:
         self._reader.cancellation.will_process(partial.groups)
         return self._table(replace(partial, slots=partial.slots[:-1]), partial.slots[-1])
 
-    def _add_distinct_counts(
-        self, name: Hashable, kept: CodePartial, tails: Sequence[GrownTail], cache: FragmentCache
+    def _with_values_of_tails(
+        self, kept: CodePartial, tails: Sequence[GrownTail], cache: Derived
     ) -> CodePartial:
         """Groups with counts of distinct values. Only newly appended values are looked up."""
-        reducers = self._plan.reducers
-        last = cache.partials.get((_COUNTED_LIVE, name))
+        last = cache.get(_COUNTED_LIVE)
         if isinstance(last, _LiveCounts) and last.tails == [tail.name_before for tail in tails]:
             counted = last.counted
             seen = [one for tail in tails for one in tail.before]
             new = [one for tail in tails for one in tail.added]
         else:
             counted = self._derived(
-                cache, (_COUNTED, name), kept, lambda: without_last_key(kept, reducers), _SIZE
+                cache, _COUNTED, kept, lambda: without_last_key(kept, self._plan.reducers), _SIZE
             )
             seen, new = [], [tail.whole for tail in tails]
-        if not new:
-            return counted
-        other, sizes = self._builder.merged(new), self._builder.sizes()
-        if other.groups:
-            _, known = self._shared(name, kept, other, cache)
-            codes = combined_codes(other.keys, sizes)
-            for one in seen:
-                known |= shared_groups(combined_codes(one.keys, sizes), codes)[1]
-            added = without_last_key(other, reducers, ~known)
-            counted = merged([counted, added], sizes[:-1], [*reducers, Reducer.SUM])
-        names = [tail.name for tail in tails]
-        if None not in names:
-            live = _LiveCounts(names, counted)
-            cache.put((_COUNTED_LIVE, name), live, counted.size_bytes, replace=True)
+        if new:
+            counted = self._with_new_values(counted, new, kept, seen, cache)
+            live = _LiveCounts([tail.name for tail in tails], counted)
+            cache.put(_COUNTED_LIVE, live, counted.size_bytes)
         return counted
 
+    def _with_new_values(
+        self,
+        counted: CodePartial,
+        new: Sequence[CodePartial],
+        kept: CodePartial,
+        seen: Sequence[CodePartial],
+        cache: Derived,
+    ) -> CodePartial:
+        """Adds partials to the counts of the distinct values in ``kept`` and ``seen``."""
+        if not new or not (other := self._builder.merged(new)).groups:
+            return counted
+        reducers, sizes = self._plan.reducers, self._builder.sizes()
+        _, known = self._shared(kept, other, cache)
+        codes = combined_codes(other.keys, sizes)
+        for one in seen:
+            known |= shared_groups(combined_codes(one.keys, sizes), codes)[1]
+        added = without_last_key(other, reducers, ~known)
+        return merged([counted, added], sizes[:-1], [*reducers, Reducer.SUM])
+
     def _shared(
-        self, name: Hashable, kept: CodePartial, other: CodePartial, cache: FragmentCache
+        self, kept: CodePartial, other: CodePartial, cache: Derived
     ) -> tuple[NDArray[np.intp], NDArray[np.bool_]]:
         """The groups of ``kept`` that ``other`` has, and which groups of ``other`` those are.
 
@@ -200,7 +205,7 @@ class Aggregation:
         sizes = [1 << size.bit_length() for size in self._builder.sizes()]
         own = self._derived(
             cache,
-            (_COMBINED, name, *sizes),
+            (_COMBINED, *sizes[1:]),
             kept,
             lambda: combined_codes(kept.keys, sizes),
             lambda one: one.nbytes,
@@ -209,14 +214,14 @@ class Aggregation:
 
     def _derived(
         self,
-        cache: FragmentCache,
+        cache: Derived,
         key: Hashable,
         kept: CodePartial,
         load: Callable[[], T],
         size: Callable[[T], int],
     ) -> T:
         """A cached value that takes a pass over all groups of ``kept`` to compute."""
-        if key not in cache.partials:
+        if key not in cache:
             self._reader.cancellation.will_process(kept.groups)
         return cache.get_or_load(key, load, size)
 
@@ -235,22 +240,17 @@ class Aggregation:
         return self._table(partial, distinct.counts(partial))
 
     def _possible_top_groups(
-        self, name: Hashable, kept: CodePartial, rest: Sequence[CodePartial], cache: FragmentCache
+        self, kept: CodePartial, rest: Sequence[CodePartial], cache: Derived
     ) -> list[CodePartial]:
-        """The partials, with ``kept`` narrowed to the groups that can be in the top N.
-
-        ``name`` is the cache key of ``kept``.
-        """
+        """The partials, with ``kept`` narrowed to the groups that can be in the top N."""
         top = None if self._requested.all_groups else self._plan.top
         if top is None or self._plan.distinct is not None or kept.groups < _RANKED_MIN:
             return [kept, *rest]
-        ranking = self._derived(
-            cache, (_RANKING, name), kept, lambda: self._ranking(kept, top), _SIZE
-        )
+        ranking = self._derived(cache, _RANKING, kept, lambda: self._ranking(kept, top), _SIZE)
         others = [self._builder.merged(rest)] if rest else []
         chosen = np.zeros(kept.groups, dtype=bool)
         for other in others:
-            chosen[self._shared(name, kept, other, cache)[0]] = True
+            chosen[self._shared(kept, other, cache)[0]] = True
         best = ranking.best_unchanged(top.rows, chosen)
         threshold = self._requested.threshold
         if best is not None and threshold is not None:
@@ -258,7 +258,7 @@ class Aggregation:
             best = None if up_to is None else max(best, up_to, key=len)
         if best is None:
             return [kept, *others]
-        asked = [self._shared(name, kept, one, cache)[0] for one in self._requested_here()]
+        asked = [self._shared(kept, one, cache)[0] for one in self._requested_here()]
         for groups in (best, *asked, self._null_groups(kept)):
             chosen[groups] = True
         if not chosen.all():

@@ -1,49 +1,86 @@
-"""Reuses partials of earlier queries, so that a repeated query reads only the new rows.
+"""Reuses partials of earlier queries, so that a repeated query reads only the rows that changed.
 
-Partials of sealed segments are cached one by one and merged. That of a live tail is cached as far
-as the tail had come, and the later rows are added (:mod:`leaf.kernels.tail_partials`).
+The partials of a window's pieces (:mod:`leaf.windows.window`) are cached one by one and merged.
+That of a live tail is cached as far as the tail had come, and the later rows are added
+(:mod:`leaf.kernels.tail_partials`).
 
-The key of a partial contains all that it depends on: the fragment, the dictionaries of its codes,
-and the rows. So a partial that is found is right, and none has to be invalidated. Only the key of a
-live tail names just its beginning, so there it is checked that all these rows are still alive.
+An entry says which rows and dictionaries it was made of, so none has to be invalidated. If a few of
+these rows have changed, it is brought up to date and replaced.
 """
 
-from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass
+import itertools
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 from typing import Final, TypeVar
+
+import pyarrow as pa
+import xxhash
+from pyroaring import FrozenBitMap
 
 from leaf.kernels.grouping import CodePartial
 from leaf.kernels.partials import PartialBuilder
-from leaf.kernels.tail_partials import ScanTask, TailPartial, later_rows, tails
-from leaf.segment.reader import Segment
-from leaf.snapshot.partial_cache import PartialCache, rows_key
+from leaf.kernels.subtraction import Net, all_lost, for_removed_rows, subtracted
+from leaf.kernels.tail_partials import ScanTask, TailPartial, copied_rows, later_rows, tails
+from leaf.segment.dead_rows import rows_of
+from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.partial_cache import PartialCache, hidden_rows
+from leaf.snapshot.selection import SelectedRows
+from leaf.windows.window import Piece, Window
 
 T = TypeVar("T")
-_TAIL: Final = "tail"
-_SEGMENT_KEY_BYTES: Final = 128
-"""About what each segment adds to the key of a merged partial."""
+_PIECE_KEY_BYTES: Final = 128
+"""About what each piece adds to a merged partial."""
+_CHANGED_SHARE: Final = 8
+"""If more than 1/N of the rows have changed, reading all of them is cheaper."""
+_NUMBERS: Final = itertools.count()
+
+
+@dataclass(frozen=True, eq=False)
+class Kept:
+    """The partial of some pieces, with the rows of their segments that were ``hidden``.
+
+    ``scopes`` are those of the dictionaries of its codes.
+    """
+
+    net: Net
+    scopes: tuple[int, ...]
+    hidden: Mapping[Hashable, FrozenBitMap]
+    number: int = field(default_factory=_NUMBERS.__next__)
+
+    @property
+    def partial(self) -> CodePartial:
+        """The groups."""
+        return self.net.partial
+
+    @property
+    def size_bytes(self) -> int:
+        """Bytes in memory."""
+        bitmaps = {id(one): one.__sizeof__() for one in self.hidden.values() if one}
+        return self.net.size_bytes + _PIECE_KEY_BYTES * len(self.hidden) + sum(bitmaps.values())
 
 
 @dataclass(frozen=True, slots=True)
-class FragmentCache:
-    """The cache of partials, the fingerprint of their fragment, and the columns that it reads.
+class Derived:
+    """Caches values that are computed from one kept partial, and removes them with it."""
 
-    ``owner`` is the last segment that the query reads. What is cached for several segments or for a
-    live tail is removed with it, because that segment is usually the first to be merged.
-    """
+    cache: PartialCache
+    kept: Kept
 
-    partials: PartialCache
-    fingerprint: bytes
-    columns: Sequence[str] = ()
-    owner: object = None
+    def __contains__(self, key: Hashable) -> bool:
+        return (self.kept.number, key) in self.cache
 
-    def put(self, key: Hashable, value: object, size_bytes: int, replace: bool = False) -> None:
-        """Caches a value. An existing one is kept, unless ``replace`` is set."""
-        self.partials.put(key, value, size_bytes, replace=replace, owner=self.owner)
+    def get(self, key: Hashable) -> object:
+        """The cached value, or None."""
+        return self.cache.get((self.kept.number, key))
+
+    def put(self, key: Hashable, value: object, size_bytes: int) -> None:
+        """Caches or replaces a value."""
+        self.cache.put((self.kept.number, key), value, size_bytes, owner=self.kept)
 
     def get_or_load(self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the cached value; on a miss, caches the result of ``load``."""
-        return self.partials.get_or_load(key, load, size, self.owner)
+        return self.cache.get_or_load((self.kept.number, key), load, size, self.kept)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +88,7 @@ class GrownTail:
     """The partial of a live tail, ``whole``, and the partials that it was merged from.
 
     ``before`` was cached (at most one), ``added`` are of the other rows. ``name_before`` and
-    ``name`` name the rows of ``before`` and ``whole``; None unless they are the tail's first rows.
+    ``name`` name the rows of ``before`` and ``whole``.
     """
 
     whole: CodePartial
@@ -64,84 +101,180 @@ class GrownTail:
 class MemoisedPartials:
     """Partials from the cache; missing ones are built and cached. Made for one query."""
 
-    def __init__(self, builder: PartialBuilder, cache: FragmentCache) -> None:
-        self._builder = builder
-        self._cache = cache
+    def __init__(self, builder: PartialBuilder, cache: PartialCache, window: Window) -> None:
+        self._builder, self._window = builder, window
+        self.cache: Final = cache
+        self._scopes = tuple(dictionary.scope for dictionary in builder.dictionaries)
 
-    def of_segments(self, tasks: Sequence[ScanTask]) -> tuple[Hashable, CodePartial]:
-        """The partial of all sealed segments together, and its name in the cache."""
-        keys = self._keys(tasks)
-        found = self._cache.partials.get(tuple(keys))
-        if isinstance(found, CodePartial):
-            for task in tasks:
-                task.cache_hit = True
-            return tuple(keys), found
-        # After a seal all segments but the last one have been merged before.
-        earlier = self._cache.partials.get(tuple(keys[:-1]))
-        parts = [earlier] if isinstance(earlier, CodePartial) else []
-        done = len(keys) - 1 if parts else 0
-        for task in tasks[:done]:
-            task.cache_hit = True
-        pairs = zip(keys[done:], tasks[done:], strict=True)
-        entries = [(key, task, self._cache.partials.get(key)) for key, task in pairs]
-        missing = [task for _, task, cached in entries if not isinstance(cached, CodePartial)]
-        built = self._builder.build_each(missing)
-        for key, task, cached in entries:
-            part = cached if isinstance(cached, CodePartial) else next(built)
-            task.cache_hit = part is cached
-            task.cache_missed = not task.cache_hit
-            if task.cache_missed:
-                segment = task.shard_part.data
-                self._cache.partials.put(key, part, part.size_bytes, replace=False, owner=segment)
-            parts.append(part)
-        together = self._builder.merged(parts)
-        if len(parts) > 1:
-            size_bytes = together.size_bytes + _SEGMENT_KEY_BYTES * len(keys)
-            self._cache.put(tuple(keys), together, size_bytes)
-        return tuple(keys), together
+    def of_segments(self) -> Kept | None:
+        """The partial of all pieces together; None if there are none."""
+        pieces = self._window.pieces
+        for piece in pieces:
+            piece.task.cache_hit = True
+        return self._together(self._window.key, pieces) if pieces else None
 
-    def lacking(self, tasks: Sequence[ScanTask]) -> list[ScanTask]:
-        """The tasks of those sealed segments whose partials are not cached."""
-        keys, partials = self._keys(tasks), self._cache.partials
-        if tuple(keys) in partials:
+    def lacking(self) -> list[Piece]:
+        """The pieces whose partials have to be built."""
+        left = self._window.pieces
+        for key in (self._window.key, (self._window.key, "lasting")):
+            if (kept := self._cached(key)) and kept.hidden.keys() <= {one.key for one in left}:
+                left = [one for one in left if one.key not in kept.hidden]
+        return [one for one in left if not self._cached(one.key)]
+
+    def of_edges(self) -> list[CodePartial]:
+        """The partial of the window's edges, if they have rows."""
+        if not (edges := self._window.edges):
             return []
-        sealed = [task for task in tasks if isinstance(task.shard_part.data, Segment)]
-        return [task for task, key in zip(sealed, keys, strict=True) if key not in partials]
+        key, rows = (Window, self._window.key), (self._scopes, *map(_name_of_rows, edges))
+        known = self.cache.get(key)
+        if isinstance(known, tuple) and known[0] == rows:
+            return [known[1]]
+        partial = self._builder.merged(self._builder.build(edges))
+        self._window.count_matches(edges)
+        self.cache.put(key, (rows, partial), partial.size_bytes, owner=self._owner)
+        return [partial]
 
-    def of_tails(self, tasks: Sequence[ScanTask]) -> list[GrownTail]:
+    def of_tails(self) -> list[GrownTail]:
         """The partial of each live tail; a cached one is continued if possible."""
-        return [self._of_tail(tail, own) for tail, own in tails(tasks)]
+        narrowed = self._window.tail
+        grown = [self._of_tail(replica, own) for replica, own in tails(narrowed).items()]
+        self._window.count_matches(narrowed)
+        return grown
 
-    def _of_tail(self, tail: Hashable, tasks: Sequence[ScanTask]) -> GrownTail:
-        scopes = tuple(dictionary.scope for dictionary in self._builder.dictionaries)
-        key = (_TAIL, self._cache.fingerprint, scopes, tail)
-        known = self._cache.partials.get(key)
-        if isinstance(known, TailPartial) and known.is_beginning_of(tasks):
-            before, name_before = [known.partial], (tail, known.rows)
-            added = self._added(tasks, known.rows)
+    @cached_property
+    def _owner(self) -> object:
+        """Without a moving window, that is the last segment, which is the first to be merged."""
+        pieces = self._window.pieces
+        last = pieces[-1].task.shard_part.data if pieces else None
+        return self._window.owner_of(self._window.key, last)
+
+    @cached_property
+    def _hidden(self) -> dict[Hashable, FrozenBitMap]:
+        pieces = self._window.pieces
+        tasks = {id(one.task): one.task for one in pieces}
+        by_task = {number: hidden_rows(task.selected) for number, task in tasks.items()}
+        return {one.key: by_task[id(one.task)] for one in pieces}
+
+    def _cached(self, key: Hashable) -> Kept | None:
+        kept = self.cache.get((Kept, key))
+        return kept if isinstance(kept, Kept) and kept.scopes == self._scopes else None
+
+    def _keep(self, key: Hashable, net: Net, pieces: Sequence[Piece], owner: object) -> Kept:
+        kept = Kept(net, self._scopes, {one.key: self._hidden[one.key] for one in pieces})
+        self.cache.put((Kept, key), kept, kept.size_bytes, owner=owner)
+        return kept
+
+    def _together(self, key: Hashable, pieces: Sequence[Piece]) -> Kept:
+        if len(pieces) == 1:
+            return self._each(pieces)[0]
+        kept, parts, left = self._cached(key), list[Net](), pieces
+        if kept and kept.hidden == {one.key: self._hidden[one.key] for one in pieces}:
+            return kept
+        lasting = [one for one in pieces if not one.is_brief]
+        if kept and (net := self._updated(kept, pieces)):
+            parts, left = [net], [one for one in pieces if one.key not in kept.hidden]
+        elif 0 < len(lasting) < len(pieces):
+            parts = [self._together((key, "lasting"), lasting).net]
+            left = [one for one in pieces if one.is_brief]
+        parts += [one.net for one in self._each(left)]
+        return self._keep(key, self._merged(parts), pieces, self._owner)
+
+    def _each(self, pieces: Sequence[Piece]) -> list[Kept]:
+        """The partial of each piece."""
+        window, found, missing = self._window, list[Kept](), list[Piece]()
+
+        def keep(piece: Piece, net: Net) -> Kept:
+            owner = window.owner_of(piece.key, piece.task.shard_part.data)
+            return self._keep(piece.key, net, [piece], owner)
+
+        for piece in pieces:
+            if (kept := self._cached(piece.key)) is None:
+                missing.append(piece)
+            elif kept.hidden[piece.key] == self._hidden[piece.key]:
+                found.append(kept)
+            elif net := self._updated(kept, [piece]):
+                found.append(keep(piece, net))
+            else:
+                missing.append(piece)
+        # A moving window lists the rows of each piece, which takes memory.
+        for some in [[one] for one in missing] if window.motion else [missing] * bool(missing):
+            tasks = [window.narrowed(replace(one.task), one.spans) for one in some]
+            partials = self._builder.build_each(tasks)
+            for piece, task, partial in zip(some, tasks, partials, strict=True):
+                piece.task.cache_hit, piece.task.cache_missed = False, True
+                piece.task.rows_matched += 0 if task.pruned else task.rows_matched
+                found.append(keep(piece, Net(partial)))
+        return found
+
+    def _merged(self, parts: Sequence[Net]) -> Net:
+        partial = self._builder.merged([one.partial for one in parts])
+        return Net(partial, all_lost([one.lost for one in parts], self._builder.sizes()))
+
+    def _updated(self, kept: Kept, pieces: Sequence[Piece]) -> Net | None:
+        """A kept partial for the rows that are visible now; None if it is no help.
+
+        It is none if it has other pieces than these, or if the rows that went can't be subtracted.
+        """
+        own = [one for one in pieces if one.key in kept.hidden]
+        if len(own) < len(kept.hidden):
+            return None
+        pairs = [(one, kept.hidden[one.key], self._hidden[one.key]) for one in own]
+        if not (pairs := [(one, old, new) for one, old, new in pairs if old != new]):
+            return kept.net
+        segments = {id(one.task): (one.task, old, new) for one, old, new in pairs}.values()
+        changed = sum(old.symmetric_difference_cardinality(new) for _, old, new in segments)
+        if changed * _CHANGED_SHARE > sum(task.shard_part.data.rows for task, _, _ in segments):
+            return None
+        builder, net = self._builder, kept.net
+        builder.reader.cancellation.may_take_long()
+        if added := self._copies([(one, old - new) for one, old, new in pairs]):
+            net = self._merged([net, *map(Net, builder.build(added))])
+        removed = self._copies([(one, new - old) for one, old, new in pairs])
+        if removed:
+            with_extremes = builder.with_plan(for_removed_rows(builder.plan))
+            gone = with_extremes.merged(with_extremes.build(removed))
+        self._window.count_matches([*added, *removed])
+        return subtracted(net, gone, builder.plan, builder.sizes()) if removed else net
+
+    def _copies(self, changes: Sequence[tuple[Piece, FrozenBitMap]]) -> list[ScanTask]:
+        """Copies those of some rows of segments that are in the pieces; a chunk for each shard."""
+        window, tasks = self._window, list[ScanTask]()
+        by_shard = itertools.groupby(changes, lambda one: one[0].task.shard_part.replica)
+        for _, own in by_shard:
+            tables, copies = list[pa.Table](), dict[int, ScanTask]()
+            for piece, rows in (one for one in own if one[1]):
+                part = piece.task.shard_part
+                if (copy := copies.get(id(piece.task))) is None:
+                    table = copied_rows(SelectedRows(part.data, rows_of(rows)), window.needs)
+                    copy = copies[id(piece.task)] = ScanTask.of_copy(table, part)
+                inside = window.narrowed(copy, piece.spans).selected
+                if inside.rows_count and isinstance(chunk := inside.part, MemtableChunk):
+                    tables.append(chunk.table if inside.is_whole else chunk.table.take(inside.rows))
+            tasks += [ScanTask.of_copy(pa.concat_tables(tables), part)] if tables else []
+        return tasks
+
+    def _of_tail(self, replica: int, tasks: Sequence[ScanTask]) -> GrownTail:
+        first = tasks[0].shard_part.data
+        key = TailPartial, self._window.key, replica
+        origin = self._scopes, first.first_block if isinstance(first, MemtableChunk) else None
+        known = self.cache.get(key)
+        known = known if isinstance(known, TailPartial) and known.origin == origin else None
+        if known and known.is_beginning_of(tasks):
+            before, name_before = [known.partial], known.name
+            later = later_rows(tasks, known.rows, self._window.needs.stored)
+            added = self._builder.build(later) if later else []
+            tasks[-1].rows_matched = sum(task.rows_matched for task in later)
         else:
             before, name_before = [], None
             added = self._builder.build(tasks)
-        whole = self._builder.merged([*before, *added])
-        grown = TailPartial(sum(task.selected.rows_count for task in tasks), whole)
-        if not grown.is_beginning_of(tasks):
-            return GrownTail(whole, before, added, name_before, None)
-        if not isinstance(known, TailPartial) or known.rows < grown.rows:
-            self._cache.put(key, grown, whole.size_bytes, replace=True)
-        return GrownTail(whole, before, added, name_before, (tail, grown.rows))
+        grown = TailPartial.of(tasks, self._builder.merged([*before, *added]), origin)
+        # A query at an earlier cut does not replace the partial of more rows.
+        if not known or (known.name != grown.name and known.rows <= grown.rows):
+            self.cache.put(key, grown, grown.partial.size_bytes, owner=self._owner)
+        return GrownTail(grown.partial, before, added, name_before, grown.name)
 
-    def _keys(self, tasks: Sequence[ScanTask]) -> list[Hashable]:
-        """The cache key of each sealed segment's partial."""
-        scopes = tuple(dictionary.scope for dictionary in self._builder.dictionaries)
-        return [
-            (self._cache.fingerprint, scopes, *rows_key(task.shard_part.data, task.selected))
-            for task in tasks
-            if isinstance(task.shard_part.data, Segment)
-        ]
 
-    def _added(self, tasks: Sequence[ScanTask], rows: int) -> list[CodePartial]:
-        """The partials of a live tail without its first rows; none where there are no others."""
-        later = later_rows(tasks, rows, self._cache.columns)
-        added = self._builder.build(later) if later else []
-        tasks[-1].rows_matched = sum(task.rows_matched for task in later)
-        return added
+def _name_of_rows(task: ScanTask) -> Hashable:
+    chunk, rows = task.shard_part.data, task.selected.rows
+    assert isinstance(chunk, MemtableChunk)
+    return chunk.number, None if rows is None else xxhash.xxh3_128_digest(rows.tobytes())

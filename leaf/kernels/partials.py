@@ -5,6 +5,7 @@ integers once more. Rows are grouped in batches across segments, so that a query
 needs memory for a few batches and their groups only.
 """
 
+import copy
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
@@ -46,12 +47,18 @@ class PartialBuilder:
 
     def __init__(self, plan: KernelPlan, columns: ColumnCodes) -> None:
         """Raises Unsupported where a key has no dictionary."""
-        self.plan: Final = plan
+        self.plan = plan
         self._columns = columns
         self.reader: Final = columns.reader
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
         if any(one.may_block for one in self.dictionaries):
             self.reader.cancellation.may_take_long()
+
+    def with_plan(self, plan: KernelPlan) -> "PartialBuilder":
+        """A builder for other aggregates of the same groups, with the same dictionaries."""
+        other = copy.copy(self)
+        other.plan = plan
+        return other
 
     def sizes(self) -> list[int]:
         """The sizes of the dictionaries. Call this after reading codes, which may add values."""

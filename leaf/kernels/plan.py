@@ -1,7 +1,7 @@
 """Translates the aggregation of a fragment for the kernels, or refuses it."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence, Set
+from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import Final
 
@@ -35,6 +35,11 @@ class Call:
     argument: RowValue | None
     only: RowCondition | None = None
 
+    @property
+    def counts_rows(self) -> bool:
+        """True for count(*) without a filter."""
+        return self.state.function == "count_star" and self.only is None
+
 
 @dataclass(frozen=True)
 class KernelPlan:
@@ -42,7 +47,8 @@ class KernelPlan:
 
     ``distinct`` is the value whose distinct ones are counted, grouped by like one more key.
     ``calls`` has None in the place of each aggregate that counts them. ``searched`` are stored
-    columns and the kinds of index that tell which rows meet a condition on them.
+    columns and the kinds of index that tell which rows meet a condition on them. ``extra`` are
+    aggregates that partials have and the result lacks.
     """
 
     keys: tuple[RowValue, ...]
@@ -53,6 +59,7 @@ class KernelPlan:
     top: leaf_pb2.TopGroups | None
     searched: tuple[tuple[str, Index], ...] = ()
     zone: str = ""
+    extra: tuple[Call, ...] = ()
 
     @cached_property
     def grouped_by(self) -> tuple[RowValue, ...]:
@@ -62,7 +69,7 @@ class KernelPlan:
     @cached_property
     def states(self) -> tuple[Call, ...]:
         """The aggregates that have a state."""
-        return tuple(call for call in self.calls if call is not None)
+        return tuple(call for call in (*self.calls, *self.extra) if call is not None)
 
     @cached_property
     def reducers(self) -> Sequence[Reducer]:
@@ -73,6 +80,19 @@ class KernelPlan:
 def is_too_wide(aggregation: leaf_pb2.Aggregation) -> bool:
     """True if DuckDB is faster, because the kernels pass over all rows once for each aggregate."""
     return len(aggregation.aggregates) > _AGGREGATES_MAX
+
+
+def for_reuse(plan: KernelPlan, applied: Set[str], keyed: bool) -> KernelPlan:
+    """The plan for cached partials, over rows that meet the conditions whose SQL is ``applied``.
+
+    If rows have keys, the rows of each group are counted, to see when updates have taken the last.
+    """
+    counts = keyed and plan.grouped_by and not any(call.counts_rows for call in plan.states)
+    return replace(
+        plan,
+        conditions=tuple(one for one in plan.conditions if one.value.sql not in applied),
+        extra=(Call(state_of("count_star", pa.int64()), None),) if counts else (),
+    )
 
 
 def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema, keyed: bool) -> KernelPlan:

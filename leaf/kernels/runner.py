@@ -17,9 +17,9 @@ from leaf.engine.projection import Projection, engine_names
 from leaf.kernels.aggregation import Aggregated, Aggregation
 from leaf.kernels.column_codes import ColumnCodes, InputCaches
 from leaf.kernels.filters import needs_flags
-from leaf.kernels.memoised import FragmentCache, MemoisedPartials
+from leaf.kernels.memoised import MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
-from leaf.kernels.plan import KernelPlan, is_too_wide, kernel_plan
+from leaf.kernels.plan import KernelPlan, for_reuse, is_too_wide, kernel_plan
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
@@ -27,6 +27,8 @@ from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
+from leaf.windows.motion import Motions
+from leaf.windows.window import Window
 
 _PLANS_MAX: Final = 512
 _VALUES_MAX: Final = 4096
@@ -46,6 +48,7 @@ class Kernels:
         self.partials: Final = partials
         self.codes_bytes: Final = codes_bytes
         self.inputs: Final = InputCaches(codes_bytes, dictionary_bytes)
+        self.motions: Final = Motions()
         self.plans: LruCache[Hashable, KernelPlan | str] = LruCache(_PLANS_MAX, Cache.KERNEL_PLANS)
         self.misses: LruCache[Hashable, int] = LruCache(_VALUES_MAX)
         """For each input, how many queries have missed it."""
@@ -76,6 +79,8 @@ class MissingInputs:
 class KernelJob:
     """One aggregation over some parts of shards. ``name`` is the fragment's fingerprint.
 
+    With the ``window`` of the tasks, partials are cached and reused.
+
     Calls may block on the store and the engine, and raise Unsupported and AlderError: CORRUPT,
     DEADLINE.
     """
@@ -86,20 +91,26 @@ class KernelJob:
     projected: Projection
     tasks: Sequence[ScanTask]
     reader: ValueReader
-    memoise: bool
+    window: Window | None = None
+
+    @property
+    def is_moving(self) -> bool:
+        """True if the fragment has been coming again with other bounds."""
+        return bool(self.window and self.window.motion)
 
     def run(self, requested: RequestedGroups = NONE_REQUESTED) -> Aggregated:
         """The result. Each task notes its matching rows and whether it was cached."""
         with self._remembering_refusal():
-            cache = self._cache() if self.memoise else None
-            return Aggregation(self._builder(), requested).run(self.tasks, cache)
+            builder = self._builder()
+            memoised = self._memoised(builder, self.window) if self.window else None
+            return Aggregation(builder, requested).run(self.tasks, memoised)
 
     def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached."""
-        plan = self.kernels.plans.get((self.name, True))
+        plan = self.kernels.plans.get(self._plan_key)
         with suppress(Unsupported):
-            if self.memoise and isinstance(plan, KernelPlan):
-                return not MemoisedPartials(self._builder(), self._cache()).lacking(self.tasks)
+            if self.window and isinstance(plan, KernelPlan):
+                return not self._memoised(self._builder(), self.window).lacking()
         return False
 
     def missing(self) -> MissingInputs:
@@ -112,8 +123,9 @@ class KernelJob:
         with self._remembering_refusal():
             builder = self._builder()
             tasks = [task for task in self.tasks if isinstance(task.shard_part.data, Segment)]
-            if self.memoise:
-                tasks = MemoisedPartials(builder, self._cache()).lacking(tasks)
+            if self.window:
+                lacking = self._memoised(builder, self.window).lacking()
+                tasks = [*{id(one.task): one.task for one in lacking}.values()]
             found = [(task.shard_part.data, builder.missing_inputs(task)) for task in tasks]
         segments = [one for one, inputs in found if inputs and isinstance(one, Segment)]
         return MissingInputs(
@@ -129,20 +141,21 @@ class KernelJob:
     def is_worth_building(self, missing: MissingInputs) -> bool:
         """Notes a miss. True if all inputs were missed before, and the cache can hold them."""
         kernels = self.kernels
-        if not self.memoise and self._computes_inputs():
+        if not self.window and self._computes_inputs():
             return False
         names = [(self.tasks[0].shard_part.replica, name) for name in missing.inputs]
         misses = [kernels.misses.get(name) or 0 for name in names]
         for name, count in zip(names, misses, strict=True):
             kernels.misses.put(name, count + 1)
-        built = kernels.builds.get((self.name, missing.largest)) or 0
-        return all(misses) and self.fits(missing) and built < _BUILDS_MAX
+        built = kernels.builds.get((self._plan_key, missing.largest)) or 0
+        # A moving window needs each input only once, for the partial of its segment.
+        return all(misses) and (self.is_moving or self.fits(missing)) and built < _BUILDS_MAX
 
     def build(self) -> None:
         """Builds the missing inputs, and the partials if they are wanted, for later queries."""
         with suppress(Unsupported):  # The next query reports the reason.
             if (missing := self.missing()).rows:
-                key = self.name, missing.largest
+                key = self._plan_key, missing.largest
                 self.kernels.builds.put(key, 1 + (self.kernels.builds.get(key) or 0))
                 self.run()
 
@@ -160,24 +173,28 @@ class KernelJob:
 
     def _builder(self) -> PartialBuilder:
         shared = self.kernels.inputs
-        computed = shared if self.memoise else InputCaches(self.kernels.codes_bytes, 0)
+        computed = shared if self.window else InputCaches(self.kernels.codes_bytes, 0)
         return PartialBuilder(self.plan(), ColumnCodes(shared, self.reader, computed))
 
-    def _cache(self) -> FragmentCache:
-        return FragmentCache(self.kernels.partials, self.name, self.projected.needs.stored)
+    def _memoised(self, builder: PartialBuilder, window: Window) -> MemoisedPartials:
+        return MemoisedPartials(builder, self.kernels.partials, window)
+
+    @property
+    def _plan_key(self) -> Hashable:
+        return (self.window.name, True) if self.window else (self.name, False)
 
     @contextmanager
     def _remembering_refusal(self) -> Iterator[None]:
         try:
             yield
         except Unsupported as refusal:
-            self.kernels.plans.put((self.name, self.memoise), str(refusal))
+            self.kernels.plans.put(self._plan_key, str(refusal))
             raise
 
     def plan(self) -> KernelPlan:
         """The fragment, translated for the kernels."""
         plans, fragment, projected = self.kernels.plans, self.fragment, self.projected
-        known = plans.get((self.name, self.memoise))
+        known = plans.get(self._plan_key)
         if isinstance(known, str):
             raise Unsupported(known)
         if projected.needs.reads_lists:
@@ -190,5 +207,7 @@ class KernelJob:
                 nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
             )
             known = kernel_plan(fragment, result.schema, self.reader.keyed)
-            plans.put((self.name, self.memoise), known)
+            if self.window:
+                known = for_reuse(known, self.window.applied, self.reader.keyed)
+            plans.put(self._plan_key, known)
         return known

@@ -1,19 +1,21 @@
 """Partials of live tails: a query reuses that of the first rows, and adds the later ones.
 
 A tail only grows at its end, until a segment replaces its beginning. So the partial of its first
-rows stays right while all of them are alive. Once one is dead, the whole tail is grouped again.
+rows stays right while the same ones are selected. If not, the whole tail is grouped again.
 """
 
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
 import pyarrow as pa
+import xxhash
 
+from alder_common.arrays.buffers import integer_array
 from leaf.kernels.grouping import CodePartial
 from leaf.scan.row_values import ShardPart
 from leaf.snapshot.memtable import MemtableChunk
-from leaf.snapshot.selection import SelectedRows, stored_column
+from leaf.snapshot.selection import ColumnNeeds, SelectedRows, stored_column
 
 
 @dataclass(slots=True)
@@ -31,33 +33,62 @@ class ScanTask:
     cache_missed: bool = False
     pruned: bool = False
 
+    @classmethod
+    def of_copy(cls, table: pa.Table, origin: ShardPart) -> "ScanTask":
+        """The task for a copy of some rows of a shard, which only one query reads."""
+        chunk = MemtableChunk(0, table)
+        return cls(replace(origin, data=chunk, temporary=True), SelectedRows(chunk, None))
+
 
 @dataclass(frozen=True, slots=True)
 class TailPartial:
-    """The partial of the first ``rows`` rows of a live tail."""
+    """The partial of the first ``rows`` rows of a live tail.
+
+    ``gaps`` is a hash of those among them that were not selected. ``origin`` is for the caller to
+    tell one tail from the next.
+    """
 
     rows: int
     partial: CodePartial
+    gaps: bytes = b""
+    origin: Hashable = None
+
+    @classmethod
+    def of(cls, tasks: Sequence[ScanTask], partial: CodePartial, origin: Hashable) -> "TailPartial":
+        """For the partial of the selected rows of these chunks. It ends with the last of them."""
+        begin = rows = 0
+        for task in tasks:
+            selected, size = task.selected, task.shard_part.data.rows
+            if selected.rows_count:
+                rows = begin + (size if selected.rows is None else int(selected.rows[-1]) + 1)
+            begin += size
+        return cls(rows, partial, _gaps(tasks, rows) or b"", origin)
+
+    @property
+    def name(self) -> Hashable:
+        """Names its rows."""
+        return self.origin, self.rows, self.gaps
 
     def is_beginning_of(self, tasks: Sequence[ScanTask]) -> bool:
-        """True if these chunks of the tail, in order, begin with those rows, all of them alive."""
-        left = self.rows
-        for task in tasks:
-            here = min(left, task.shard_part.data.rows)
-            if not _begins_alive(task.selected, here):
-                return False
-            left -= here
-        return not left
+        """True if these chunks of the tail, in order, begin with the same selected rows."""
+        return _gaps(tasks, self.rows) == self.gaps
 
 
-def tails(tasks: Sequence[ScanTask]) -> Iterator[tuple[Hashable, list[ScanTask]]]:
-    """The chunks of each live tail in their order, and a key that lasts while the tail grows."""
+def tails(tasks: Sequence[ScanTask]) -> dict[int, list[ScanTask]]:
+    """The chunks of each replica's live tail, in their order."""
     by_replica: dict[int, list[ScanTask]] = {}
     for task in tasks:
         by_replica.setdefault(task.shard_part.replica, []).append(task)
-    for replica, own in by_replica.items():
-        first = own[0].shard_part.data
-        yield (replica, first.first_block if isinstance(first, MemtableChunk) else None), own
+    return by_replica
+
+
+def copied_rows(selected: SelectedRows, needs: ColumnNeeds) -> pa.Table:
+    """The needed stored columns of some rows, as a table for a chunk. Raises CORRUPT."""
+    columns = {name: stored_column(selected, name) for name in needs.stored}
+    if needs.row_ids:
+        columns["_birth"] = stored_column(selected, "_birth")
+    # A chunk must have row ids, even if nothing reads them.
+    return pa.table({"_birth": integer_array(bytes(8 * selected.rows_count))} | columns)
 
 
 def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()) -> list[ScanTask]:
@@ -83,13 +114,19 @@ def later_rows(tasks: Sequence[ScanTask], rows: int, columns: Sequence[str] = ()
     if not tables:
         return []
     table = tables[0] if len(tables) == 1 else pa.concat_tables(tables)
-    joined = MemtableChunk(0, table)
-    part = replace(tasks[0].shard_part, data=joined, temporary=True)
-    return [ScanTask(part, SelectedRows(joined, None))]
+    return [ScanTask.of_copy(table, tasks[0].shard_part)]
 
 
-def _begins_alive(selected: SelectedRows, rows: int) -> bool:
-    """True if the first ``rows`` rows of the part are all selected."""
-    if selected.rows is None or not rows:
-        return True
-    return len(selected.rows) >= rows and int(selected.rows[rows - 1]) == rows - 1
+def _gaps(tasks: Sequence[ScanTask], rows: int) -> bytes | None:
+    """A hash of the first ``rows`` rows that are not selected; None if there are fewer rows."""
+    gaps, begin = [], 0
+    for task in tasks:
+        here, selected = min(rows - begin, task.shard_part.data.rows), task.selected.rows
+        if selected is not None and (count := selected.searchsorted(here)) < here:
+            is_gap = np.ones(here, np.bool_)
+            is_gap[selected[:count]] = False
+            gaps.append(begin + np.flatnonzero(is_gap))
+        begin += here
+    if begin < rows:
+        return None
+    return xxhash.xxh3_128_digest(np.concatenate(gaps).tobytes()) if gaps else b""

@@ -12,8 +12,10 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
 from operator import attrgetter
+from typing import NamedTuple
 
 import pyarrow as pa
+from pyroaring import FrozenBitMap
 
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
@@ -38,15 +40,16 @@ from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import ValueReader
 from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.reader import Segment
-from leaf.snapshot.partial_cache import rows_key
+from leaf.snapshot.partial_cache import hidden_rows
 from leaf.snapshot.view import ShardView
+from leaf.windows.window import Piece, Window
 
 
 @dataclass(frozen=True, slots=True)
 class EngineScan:
     """A fragment, and how DuckDB is to run it.
 
-    ``name``: if not empty, the partials of segments are cached under this name. ``hands_over``: the
+    With a ``window``, the partials of its pieces are cached. ``hands_over``: the
     rows themselves may be the result. ``repeats``: if the query comes again, DuckDB runs it again,
     so a copy of a small collection may pay.
     """
@@ -57,7 +60,7 @@ class EngineScan:
     row_filter: RowFilter | None
     tools: FragmentTools
     cancellation: Cancellation
-    name: bytes = b""
+    window: Window | None = None
     hands_over: bool = False
     repeats: bool = True
 
@@ -107,13 +110,13 @@ def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> Fragment
     """
     for shard in shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
-    partials, rest = _partials_and_rest(shards, context)
-    hands_over = context.hands_over and not partials and not context.plan.watched
+    partials, rest, edges = _partials_and_rest(shards, context)
+    hands_over = context.hands_over and not (partials or edges or context.plan.watched)
     copies = hands_over and context.repeats
     if copies and handover.is_small(shards, context.plan.needs, context.fragment):
         with reading_whole(shards, context.plan.needs.stored):
             return handover.as_table(shards, context.plan, context.cancellation)
-    scan = context.scan(_candidates(rest, context))
+    scan = context.scan([*edges, *_candidates(rest, context)])
     if hands_over:
         return handover.as_stream(scan, context.with_ranges(scan), context.cancellation)
     if scan.rows_max or not partials:
@@ -121,46 +124,69 @@ def engine_result(shards: Sequence[ShardAtCut], context: EngineScan) -> Fragment
     return FragmentResult(pa.concat_tables(partials))
 
 
+class _Kept(NamedTuple):
+    """The partial of a piece without these rows; None if no row matched."""
+
+    hidden: FrozenBitMap
+    partial: pa.Table | None
+
+
 def _partials_and_rest(
     shards: Sequence[ShardAtCut], context: EngineScan
-) -> tuple[list[pa.Table], Iterable[tuple[ShardAtCut, ScanTask]]]:
-    """The partials of sealed segments, from the cache or newly computed, and all other tasks.
+) -> tuple[list[pa.Table], Iterable[tuple[ShardAtCut, ScanTask]], list[ScanPart]]:
+    """The partials of a window's pieces, cached or new; the other tasks; and the window's edges.
 
     If the first partial turns out to have too many groups to be cached, it is dropped. Aggregating
     all rows at once is then cheaper than aggregating the groups a second time. No partial is
     computed either if indexes leave few rows.
     """
-    cache = context.tools.partials
-    if not context.name:
-        return [], ((shard, task) for shard in shards for task in shard.each_task())
+    cache, window = context.tools.partials, context.window
+    if window is None or cache.is_refused(window.name):
+        return [], ((shard, task) for shard in shards for task in shard.each_task()), []
     tasks = [(shard, task) for shard in shards for task in shard.tasks]
+    shard_of = {shard.view.replica: shard for shard in shards}
     partials: list[pa.Table] = []
-    rest = []
+    rest = [one for one in tasks if not isinstance(one[1].shard_part.data, Segment)]
     ahead = _read_ahead(tasks, context) if shards[0].reading else None
-    for shard, task in tasks:
+    for piece in window.pieces:
         context.cancellation.check()
-        segment = task.shard_part.data
-        if not isinstance(segment, Segment) or cache.is_refused(context.name):
-            rest.append((shard, task))
+        task, key, hidden = piece.task, (_Kept, piece.key), hidden_rows(piece.task.selected)
+        shard, kept = shard_of[task.shard_part.replica], cache.get(key)
+        if isinstance(kept, _Kept) and kept.hidden == hidden:
+            task.cache_hit = kept.partial is not None and not task.cache_missed
+        elif cache.is_refused(window.name):
+            rest.append((shard, window.narrowed(task, piece.spans)))
             continue
-        key = (context.name, *rows_key(segment, task.selected))
-        partial = cache.get(key)
-        task.cache_hit = isinstance(partial, pa.Table)
-        if not isinstance(partial, pa.Table):
-            if not partials and is_selective(shards):
-                return [], tasks
-            parts = _candidates([(shard, task)], context)
+        elif not partials and is_selective(shards, window):
+            return [], tasks, []
+        else:
             with reading_for(shard.reading, ahead):
-                scan = context.scan(parts)
-            if not scan.rows_max:
-                continue
-            partial = context.run(scan)
-            task.cache_missed = cache.keep(context.name, key, partial, scan.rows_max, segment)
-            if not task.cache_missed and not partials:
+                kept, is_small = _computed(shard, piece, window, context, hidden)
+            if is_small:
+                size_bytes = hidden.__sizeof__() + (kept.partial.nbytes if kept.partial else 0)
+                owner = window.owner_of(piece.key, task.shard_part.data)
+                cache.put(key, kept, size_bytes, owner=owner)
+                task.cache_hit, task.cache_missed = False, kept.partial is not None
+            elif not partials:
                 shard.forget_scanned()
-                return [], tasks
-        partials.append(partial)
-    return partials, rest
+                return [], tasks, []
+        partials += [] if kept.partial is None else [kept.partial]
+    edges = [ScanPart(shard_of[one.shard_part.replica], one.selected) for one in window.edges]
+    return partials, rest, edges
+
+
+def _computed(
+    shard: ShardAtCut, piece: Piece, window: Window, context: EngineScan, hidden: FrozenBitMap
+) -> tuple[_Kept, bool]:
+    """The partial of a piece, and whether it is small enough to be cached."""
+    task = window.narrowed(piece.task, piece.spans)
+    scan = context.scan(_candidates([(shard, task)], context))
+    if not scan.rows_max:
+        return _Kept(hidden, None), True
+    partial = context.run(scan)
+    # The few rows of a short piece don't show whether the fragment's groups repeat.
+    rows = scan.rows_max + piece.task.selected.rows_count - task.selected.rows_count
+    return _Kept(hidden, partial), context.tools.partials.accepts(window.name, len(partial), rows)
 
 
 def _read_ahead(tasks: Sequence[tuple[ShardAtCut, ScanTask]], context: EngineScan) -> ReadAhead:

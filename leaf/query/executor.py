@@ -56,6 +56,8 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
+from leaf.windows.values import RangeValues
+from leaf.windows.window import Window
 
 _ACCESS_PATHS: Final = attrgetter("access_paths")
 _REMOTE_BYTES: Final = attrgetter("segments.remote_bytes")
@@ -163,6 +165,7 @@ class _Run:
     joined: EngineInput | None = None
     lookup: PointLookup | None = None
     """Set once the index search has found few rows."""
+    divided: Window | None = None
     choice: Choice = Choice.KERNELS
     notes: list[str] = field(default_factory=list)
 
@@ -203,8 +206,22 @@ class _Run:
             prepared.columns.projection,
             [task for shard in self.shards for task in shard.tasks],
             self.reader,
-            self.mode.memoise,
+            self.window() if self.mode.memoise else None,
         )
+
+    def window(self) -> Window:
+        """Divides the shards' rows for cached partials. Raises AlderError."""
+        if self.divided is None:
+            prepared, kernels = self.prepared, self.tools.kernels
+            self.divided = Window(
+                prepared.name,
+                prepared.ranges(self.reader),
+                [task for shard in self.shards for task in shard.tasks],
+                prepared.columns.projection.needs,
+                RangeValues(self.reader, kernels.inputs, kernels.partials),
+                kernels.motions,
+            )
+        return self.divided
 
 
 def _estimate(run: _Run, _: Step) -> FragmentResult:
@@ -254,7 +271,8 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
         scanned = [shard.rows_scanned for shard in run.shards]
         for shard in run.shards:
             shard.stored, shard.rows_scanned = None, 0
-        rest = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED).result().table
+        other = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED, divided=None)
+        rest = other.result().table
         for shard, rows in zip(run.shards, scanned, strict=True):
             shard.rows_scanned += rows
         # A group may be in both tables.
@@ -300,7 +318,12 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
 def _kernel_result(run: _Run, found: Aggregated) -> FragmentResult:
     for shard in run.shards:
         shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
-    return FragmentResult(found.table, omitted=found.omitted, sealed_groups=found.sealed_groups)
+    return FragmentResult(
+        found.table,
+        omitted=found.omitted,
+        sealed_groups=found.sealed_groups,
+        owner=run.divided and run.divided.motion,
+    )
 
 
 def _over_whole_columns(run: _Run) -> Aggregated:
@@ -347,7 +370,7 @@ def _engine(run: _Run, step: Step) -> FragmentResult:
         prepared.row_filter(run.reader),
         run.tools,
         run.reader.cancellation,
-        prepared.name if is_cached and not (run.joined or columns.watched) else b"",
+        run.window() if is_cached and not (run.joined or columns.watched) else None,
         hands_over=step.operator is Operator.HANDOVER,
         repeats=run.choice is Choice.KERNELS,
     )
@@ -376,7 +399,9 @@ _LONG: Final = Operator.ESTIMATE, Operator.STORED_PARTIALS
 
 def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:
     reader = replace(kernels.reader, cancellation=cancellation, builds=True)
-    replace(kernels, reader=reader, tasks=[replace(task) for task in kernels.tasks]).build()
+    tasks = [replace(task) for task in kernels.tasks]
+    window = kernels.window and kernels.window.for_reader(reader, tasks)
+    replace(kernels, reader=reader, tasks=tasks, window=window).build()
 
 
 def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:

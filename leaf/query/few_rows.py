@@ -157,7 +157,7 @@ def _job(
         part = ShardPart(chunk, view.streams, view.replica, temporary=True)
         tasks.append(ScanTask(part, SelectedRows(chunk, None)))
     projection = prepared.columns.projection
-    return KernelJob(tools.kernels, shape.fragment, shape.name, projection, tasks, reader, False)
+    return KernelJob(tools.kernels, shape.fragment, shape.name, projection, tasks, reader)
 
 
 def _shape_of(prepared: PreparedFragment, reader: ValueReader) -> _Shape:

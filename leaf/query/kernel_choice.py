@@ -20,6 +20,7 @@ from leaf.query.shard_read import ShardAtCut
 from leaf.scan.row_values import plain_column
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
+from leaf.windows.window import Window
 
 BUILT_ROWS_MAX: Final = 1 << 18
 """A query may always build the inputs for this many rows, such as those of new segments."""
@@ -58,6 +59,10 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
     if rows <= BUILT_ROWS_MAX or job.has_all_partials():
         return Choice.KERNELS
     job.reader.cancellation.may_take_long()
+    if job.window and job.is_moving:
+        rows = job.window.rows
+        if 0 < 2 * job.missing().rows <= rows:
+            return Choice.KERNELS  # Most partials are there, whereas DuckDB would read all rows.
     candidates = _candidates(shards) if has_words or rows > _PASS_ROWS_MAX else None
     few = max(_SEARCHED_ROWS_FEW, rows // _SEARCHED_SHARE)
     saves_strings = has_words and (candidates or 0) > few and _reads_narrow_columns(job)
@@ -81,9 +86,9 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
     return Choice.BUILD_INPUTS if job.is_worth_building(missing) else Choice.INPUTS_MISSING
 
 
-def is_selective(shards: Sequence[ShardAtCut]) -> bool:
+def is_selective(shards: Sequence[ShardAtCut], window: Window) -> bool:
     """True if there are many rows, and indexes leave so few that no cache would save much."""
-    rows = sum(shard.rows_total for shard in shards)
+    rows = window.rows if window.motion else sum(shard.rows_total for shard in shards)
     return rows > BUILT_ROWS_MAX and _candidates(shards) * SELECTIVE_SHARE <= rows
 
 

@@ -83,7 +83,8 @@ class FragmentResult:
     ``stream`` instead of the table; ``final_scans`` then gives the statistics after it was read.
     ``build`` fills the kernels' caches for the next such fragment; it should run in the background.
     ``zone`` is the fragment's time zone. ``stepped`` is the result of its local step, if that has
-    run; ``table`` then has only the rows that the step has not read.
+    run; ``table`` then has only the rows that the step has not read. If there is an ``owner``,
+    nobody will ask for the same result once that is gone.
     """
 
     table: pa.Table
@@ -98,6 +99,7 @@ class FragmentResult:
     final_scans: Callable[[], tuple[leaf_pb2.ShardScan, ...]] | None = None
     zone: str = ""
     stepped: pa.Table | None = None
+    owner: object = None
 
 
 @dataclass(frozen=True, slots=True)

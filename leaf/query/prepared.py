@@ -32,6 +32,7 @@ from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.partial_cache import fingerprint
+from leaf.windows.ranges import Ranges, find_ranges
 
 _CACHE_BYTES: Final = 16 << 20
 _ENTRY_BYTES: Final = 16 << 10
@@ -101,6 +102,7 @@ class PreparedFragment:
         self._keys = self._key_columns() if has_tables else []
         self.terms: Final = conditions(fragment, columns.comparable)
         self.runs = 0
+        self._ranges: list[Ranges | None] = []
         self.has_many_rows = False
         """True once the index search has left too many rows."""
         is_exact = fragment.terms_exact and len(self.terms) == len(fragment.terms)
@@ -131,6 +133,12 @@ class PreparedFragment:
     def name(self) -> bytes:
         """The name under which the fragment's partials are cached."""
         return fingerprint(self.fragment, self.columns.keyed)
+
+    def ranges(self, reader: ValueReader) -> Ranges | None:
+        """The ranges of times and integers among the conditions. Raises AlderError."""
+        if not self._ranges:
+            self._ranges = [find_ranges(self.fragment, reader)]
+        return self._ranges[0]
 
     def _terms_include_keys(self) -> bool:
         listed = {one.path: list(one.values) for one in self.terms if one.operator == "in"}

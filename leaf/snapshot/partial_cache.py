@@ -1,9 +1,9 @@
 """An in-memory cache of the partials computed from sealed segments, for queries that repeat.
 
-A segment never changes, so a fragment always gives the same partial for the same rows. The cache
-key covers everything that the partial depends on: the fragment (its SQL, input columns and
-conditions), the opened segment, and the set of visible rows. So entries never need to be
-invalidated. They are removed with their segment, or evicted as the least recently used.
+A segment never changes, so a fragment always gives the same partial for the same rows. An entry
+names everything that it depends on: the fragment (its SQL, input columns and conditions), the
+opened segment, and the visible rows. So entries never need to be invalidated. They are replaced,
+removed with their segment or their time window, or evicted as the least recently used.
 """
 
 import copy
@@ -12,12 +12,13 @@ from collections.abc import Hashable
 from typing import Final
 
 import numpy as np
-import pyarrow as pa
+from pyroaring import FrozenBitMap
 
 from alder.v1 import leaf_pb2
 from alder_common.lru import LruCache
 from alder_common.sql import alternatives
 from alder_common.telemetry.metrics import Cache
+from leaf.segment.dead_rows import NO_ROWS, DeadRows, bitmap_of, united
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
@@ -37,7 +38,7 @@ class PartialCache(PageCache):
 
     def __init__(self, bytes_max: int) -> None:
         super().__init__(bytes_max, Cache.PARTIALS)
-        self._refused: LruCache[bytes, bool] = LruCache(_REFUSED_MAX)
+        self._refused: LruCache[Hashable, bool] = LruCache(_REFUSED_MAX)
 
     def put(
         self,
@@ -51,19 +52,15 @@ class PartialCache(PageCache):
         """Stores a value whose data takes ``size`` bytes."""
         super().put(key, value, size + ENTRY_BYTES, replace=replace, owner=owner)
 
-    def is_refused(self, name: bytes) -> bool:
+    def is_refused(self, name: Hashable) -> bool:
         """True if this fragment's partials were found to be too large to be worth caching."""
         return self._refused.get(name) is not None
 
-    def keep(self, name: bytes, key: Hashable, partial: pa.Table, rows: int, owner: object) -> bool:
-        """Caches the partial that was computed from ``rows`` rows of the segment ``owner``.
-
-        Returns False, and caches nothing, if the partial is not much smaller than its input.
-        """
-        if partial.num_rows > max(_SMALL_ROWS, min(rows // 2, _GROUPS_MAX)):
+    def accepts(self, name: Hashable, groups: int, rows: int) -> bool:
+        """False, also for later partials of the fragment, if there are too many groups."""
+        if groups > max(_SMALL_ROWS, min(rows // 2, _GROUPS_MAX)):
             self._refused.put(name, True)
             return False
-        self.put(key, partial, partial.nbytes, replace=False, owner=owner)
         return True
 
 
@@ -100,13 +97,19 @@ def _with_new(fragment: leaf_pb2.Fragment) -> list[leaf_pb2.RowCondition]:
     return [one for one, term in listed if term.is_hint or term.operator == alternatives.ANY]
 
 
+def hidden_rows(selected: SelectedRows) -> FrozenBitMap:
+    """The rows of a segment that are not selected."""
+    if selected.dead is not None:
+        return selected.dead.bitmap
+    if selected.rows is None:
+        return NO_ROWS
+    is_hidden = np.ones(selected.part.rows, np.bool_)
+    is_hidden[selected.rows] = False
+    return united([bitmap_of(np.flatnonzero(is_hidden))])
+
+
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:
     """A cache key that identifies an opened segment and the selected rows in it."""
-    if selected.dead is not None:
-        return segment.scope, selected.dead.digest
-    if selected.rows is None:
+    if selected.is_whole:
         return segment.scope, b""
-    mask = np.zeros(segment.rows, dtype=bool)
-    mask[selected.rows] = True
-    packed = np.packbits(mask).tobytes()
-    return segment.scope, hashlib.blake2b(packed, digest_size=_DIGEST_BYTES).digest()
+    return segment.scope, (selected.dead or DeadRows(hidden_rows(selected))).digest

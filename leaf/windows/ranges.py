@@ -1,0 +1,188 @@
+"""Finds the conditions of a fragment that are ranges of a time or an integer.
+
+Fragments that differ only in the bounds of their ranges have the same name. They give the same
+partial for rows that lie within the ranges of both.
+"""
+
+import copy
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import reduce
+from typing import Final, NamedTuple
+
+import duckdb
+import pyarrow as pa
+
+from alder.catalog.field_types import quote
+from alder.errors import AlderError, Reason
+from alder.v1 import leaf_pb2
+from alder_common.fragments.derived_columns import derived_column
+from alder_common.fragments.merged_paths import merged_path
+from alder_common.syntax import nodes, tree
+from alder_common.syntax.parsing import parse_statement
+from alder_common.syntax.printing import to_sql
+from leaf.engine.projection import TABLE, reads_lists
+from leaf.scan.checks import Comparison
+from leaf.scan.row_filter import RowCondition
+from leaf.scan.row_values import RowValue, ValueReader
+from leaf.snapshot.partial_cache import fingerprint
+
+ENDLESS: Final = 1 << 64
+_MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
+_INTEGRAL: Final = "int:", "timestamp:", "date:", "_time"
+_NAIVE: Final = "TIMESTAMP"
+_ZONED: Final = "TIMESTAMP WITH TIME ZONE"
+_PARSED_CHARACTERS_MAX: Final = 1 << 12
+
+
+class Span(NamedTuple):
+    """The integers from ``low`` up to, but not including, ``high``. No span contains NULL."""
+
+    low: int = -ENDLESS
+    high: int = ENDLESS
+
+    @property
+    def is_empty(self) -> bool:
+        """True if it contains no integer."""
+        return self.low >= self.high
+
+    def within(self, other: "Span") -> "Span":
+        """The intersection."""
+        return Span(max(self.low, other.low), min(self.high, other.high))
+
+    def clipped(self, extent: "Span") -> "Span":
+        """The same without the bounds that all values in ``extent`` meet."""
+        return Span(
+            -ENDLESS if self.low <= extent.low else self.low,
+            ENDLESS if self.high >= extent.high else self.high,
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """What some conditions, whose SQL is ``texts``, together demand of one value."""
+
+    value: RowValue
+    span: Span
+    texts: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Ranges:
+    """The ranges of a fragment, and its fingerprint without their bounds."""
+
+    name: bytes
+    ranges: Sequence[Range]
+
+
+def conditions_of(fragment: leaf_pb2.Fragment) -> Sequence[leaf_pb2.RowCondition]:
+    """The conditions that a fragment lists one by one."""
+    return (
+        fragment.aggregation.conditions if fragment.HasField("aggregation") else fragment.conditions
+    )
+
+
+def find_ranges(fragment: leaf_pb2.Fragment, reader: ValueReader) -> Ranges | None:
+    """The ranges of a fragment; None if it has none. Raises AlderError."""
+    bindings = {one.name: one for one in fragment.columns}
+    found: dict[object, Range] = {}
+    for message in conditions_of(fragment):
+        text = message.value.sql
+        if not any(f" {operator} " in text for operator in (*_MIRRORED, "BETWEEN")):
+            continue
+        # The name must not confuse the condition with an equal text elsewhere in the statement.
+        own = _range_of(message, bindings, fragment, reader) if fragment.sql.count(text) == 1 else 0
+        if isinstance(own, Range):
+            if other := found.get(own.value.key):
+                own = Range(own.value, own.span.within(other.span), (*other.texts, text))
+            found[own.value.key] = own
+    if not found:
+        return None
+    return Ranges(_name(fragment, [*found.values()], reader.keyed), [*found.values()])
+
+
+def is_stored_number(value: RowValue) -> bool:
+    """True if segments store the value as integers, and know their bounds."""
+    path = value.bindings[0].path
+    is_stored = not (value.sql or derived_column(path) or merged_path(path))
+    return is_stored and (value.stored or "").startswith(_INTEGRAL)
+
+
+def _name(fragment: leaf_pb2.Fragment, ranges: Sequence[Range], keyed: bool) -> bytes:
+    base = copy.deepcopy(fragment)
+    base.ClearField("terms")  # They follow from the conditions.
+    marks = {text: f"\0{one.value.expression}\0" for one in ranges for text in one.texts}
+    for message in conditions_of(base):
+        if mark := marks.get(message.value.sql):
+            base.sql = base.sql.replace(message.value.sql, mark)
+            message.value.sql = mark
+            message.ClearField("terms")
+    return fingerprint(base, keyed)
+
+
+def _range_of(
+    message: leaf_pb2.RowCondition,
+    bindings: Mapping[str, leaf_pb2.ColumnBinding],
+    fragment: leaf_pb2.Fragment,
+    reader: ValueReader,
+) -> Range | None:
+    condition = RowCondition.of(message, bindings, fragment.time_zone, reader.keyed)
+    text, column = message.value.sql, condition.value.column
+    if any(map(reads_lists, column.bindings)):
+        return None
+    if condition.checks:
+        span = Span()
+        for check in condition.checks:
+            match check:
+                case Comparison(column.stored, operator, (int(bound),)) if operator in _MIRRORED:
+                    span = span.within(_span(operator, bound))
+                case _:
+                    break
+        else:
+            return Range(column, span, (text,)) if is_stored_number(column) else None
+    if _NAIVE not in text or len(text) > _PARSED_CHARACTERS_MAX:
+        return None
+    try:
+        return _range_of_computed_time(condition.value, reader)
+    except (RecursionError, duckdb.Error):
+        return None
+    except AlderError as error:
+        if error.reason is Reason.DEADLINE:
+            raise
+        return None  # If the condition is at fault, the fragment's SQL reports that.
+
+
+def _range_of_computed_time(condition: RowValue, reader: ValueReader) -> Range | None:
+    """The range of a comparison between any expression for a time and constant ones."""
+    query = parse_statement(f"SELECT {condition.sql}", verbatim=True).node
+    match query:
+        case nodes.Select([nodes.Comparison(operator, time, bound)]) if operator in _MIRRORED:
+            if not tree.last_names(time):
+                operator, time, bound = _MIRRORED[operator], bound, time
+            bounds = {operator: bound}
+        case nodes.Select([nodes.Between(time, low, high)]):
+            bounds = {">=": low, "<=": high}
+        case _:
+            return None
+    if tree.last_names(*bounds.values()):
+        return None
+    time_sql, texts = to_sql(time), [*map(to_sql, bounds.values())]
+    nulls = ", ".join(f"NULL::{one.sql_type} AS {quote(one.name)}" for one in condition.bindings)
+    typed = ", ".join(f"typeof({one})" for one in (time_sql, *texts))
+    items = f"[{typed}], [{', '.join(f'epoch_us({one})' for one in texts)}]"
+    sql = f"SELECT {items} FROM (SELECT {nulls})"
+    nothing, zone = pa.table({"nothing": [0]}), condition.zone
+    found = reader.engine.run(nothing, f"FROM {TABLE}", sql, reader.cancellation, zone=zone)
+    kinds, bounds_us = (column[0].as_py() for column in found.columns)
+    # Only in UTC does a time without a zone compare with an instant by their microseconds.
+    if None in bounds_us or not {*kinds} <= {_NAIVE, _ZONED} or (zone and len({*kinds}) > 1):
+        return None
+    is_column = isinstance(time, nodes.ColumnRef)
+    value = RowValue(condition.bindings, "" if is_column else time_sql, zone)
+    return Range(value, reduce(Span.within, map(_span, bounds, bounds_us)), (condition.sql,))
+
+
+def _span(operator: str, bound: int) -> Span:
+    if operator[0] == "<":
+        return Span(high=bound + (operator == "<="))
+    return Span(low=bound + (operator == ">"))

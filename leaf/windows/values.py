@@ -1,0 +1,133 @@
+"""Reads the values that ranges are about: their extent in a part, and the rows within a span."""
+
+from dataclasses import dataclass
+from typing import Final, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
+
+from alder_common.arrays.buffers import numbers_of, validity
+from leaf.kernels.column_codes import InputCaches
+from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
+from leaf.scan.unsupported import Unsupported
+from leaf.segment.page_cache import ENTRY_BYTES
+from leaf.segment.reader import Segment
+from leaf.snapshot.partial_cache import PartialCache
+from leaf.snapshot.selection import SelectedRows
+from leaf.windows.cutting import Spread, body_of
+from leaf.windows.ranges import Span, is_stored_number
+
+_NO_ROWS: Final = np.empty(0, np.intp)
+_NO_VALUES: Final = Span(0, 0)
+
+
+class Extent(NamedTuple):
+    """The span of all values of a part, which is empty if all are NULL."""
+
+    span: Span
+    has_nulls: bool
+
+
+@dataclass(frozen=True, slots=True)
+class RangeValues:
+    """Reads for one query. Methods raise Unsupported, and AlderError: CORRUPT, DEADLINE."""
+
+    reader: ValueReader
+    inputs: InputCaches
+    cache: PartialCache
+
+    def extent(self, part: ShardPart, value: RowValue) -> Extent:
+        """From the metadata of a stored value. A computed one is evaluated once for each part."""
+        data, name = part.data, str(value.stored)
+        if not is_stored_number(value):
+            cache = self.cache if isinstance(data, Segment) else self.inputs.of(data)
+            return cache.get_or_load(
+                (Extent, _scope(part), value.key),
+                lambda: _extent_of(self._column(part, value)),
+                lambda _: 0,
+                data,
+            )
+        if not data.has(name) or (zone := data.bounds(name)).empty:
+            return Extent(_NO_VALUES, True)
+        if not (isinstance(zone.low, int) and isinstance(zone.high, int)):
+            return Extent(Span(), bool(zone.nulls))
+        return Extent(Span(zone.low, zone.high + 1), bool(zone.nulls))
+
+    def spread(self, part: ShardPart, value: RowValue, extent: Span) -> Spread:
+        """The spread of a segment that has values. The first call reads all of them."""
+
+        def load() -> Spread:
+            values = _present(self._column(part, value))
+            return Spread(len(values), extent, body_of(values, extent))
+
+        key = Spread, _scope(part), value.key
+        return self.cache.get_or_load(key, load, lambda _: 0, part.data)
+
+    def narrowed(
+        self, part: ShardPart, selected: SelectedRows, value: RowValue, span: Span
+    ) -> SelectedRows:
+        """The selected rows whose value is in a span."""
+        extent = self.extent(part, value)
+        if span.clipped(extent.span) == Span() and not extent.has_nulls:
+            return selected
+        if span.within(extent.span).is_empty:
+            return SelectedRows(part.data, _NO_ROWS)
+        return selected.narrowed(self.rows(part, value, span))
+
+    def rows(self, part: ShardPart, value: RowValue, span: Span) -> Rows:
+        """All rows whose value is in a span, of a part that has values."""
+        segment, name, begin = part.data, str(value.stored), 0
+        if isinstance(segment, Segment) and is_stored_number(value):
+            self.reader.cancellation.may_take_long()
+            zones = segment.zones(name)
+            near = np.flatnonzero(
+                ~zones.known | ((zones.highs >= span.low) & (zones.lows < span.high))
+            )
+            if not len(near):
+                return _NO_ROWS
+            begin, end = (int(zones.sizes[:at].sum()) for at in (near[0], near[-1] + 1))
+            column = segment.compact(name, range(begin, end))
+        else:
+            column = self._column(part, value)
+        numbers = numbers_of(column)
+        inside = (numbers >= span.low) & (numbers < span.high)
+        rows = np.flatnonzero(inside & validity(column) if column.null_count else inside)
+        return rows + begin if begin else rows
+
+    def _column(self, part: ShardPart, value: RowValue) -> pa.Array:
+        data = part.data
+        if isinstance(data, Segment):
+            self.reader.cancellation.may_take_long()
+            if is_stored_number(value):
+                return data.compact(str(value.stored), range(data.rows))
+        if part.temporary or is_stored_number(value):
+            return self._checked(self.reader.column(part, value), value)
+        return self.inputs.of(data).get_or_load(
+            (RangeValues, _scope(part), value.key),
+            lambda: self._checked(self.reader.column(part, value), value),
+            lambda column: column.nbytes + ENTRY_BYTES * isinstance(data, Segment),
+            data,
+        )
+
+    @staticmethod
+    def _checked(column: pa.Array, value: RowValue) -> pa.Array:
+        is_time = pa.types.is_timestamp(column.type) and column.type.unit == "us"
+        if not (is_time or is_stored_number(value)):
+            raise Unsupported("a time is not in microseconds")
+        return column
+
+
+def _scope(part: ShardPart) -> int | None:
+    return part.data.scope if isinstance(part.data, Segment) else None
+
+
+def _present(column: pa.Array) -> NDArray[np.integer]:
+    numbers = numbers_of(column)
+    return numbers[validity(column)] if column.null_count else numbers
+
+
+def _extent_of(column: pa.Array) -> Extent:
+    values = _present(column)
+    span = Span(int(values.min()), int(values.max()) + 1) if len(values) else _NO_VALUES
+    return Extent(span, bool(column.null_count))
