@@ -29,7 +29,7 @@ from aggregator.gather.estimates import Estimates
 from aggregator.gather.preaggregated import Attempt, Preaggregator
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.some_groups import narrowed
-from aggregator.gather.stages import Call, Combine, StagedAnswers, gathered_in_stages
+from aggregator.gather.stages import StagedAnswers, gathered_in_stages
 from aggregator.gather.top_groups import first_groups
 from aggregator.planning.plan_cache import PLANS_MAX
 from aggregator.protection.gather_pool import Budget, GatherPool
@@ -72,7 +72,7 @@ class PlanRunner:
         self._sealed_values = SealedValuesCache(settings.known_values_bytes, Cache.DISTINCT_VALUES)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._estimates = Estimates()
-        self._preaggregator = Preaggregator()
+        self._preaggregator = Preaggregator(self._estimates)
         self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(
             PLANS_MAX, Cache.CONSTANT_RESULTS
         )
@@ -122,21 +122,27 @@ class PlanRunner:
         try:
             if any(map(attrgetter("any_groups"), plan.reads)):
                 plan = await self._with_some_groups(run, prepared, budget)
-            gathered = (
-                await self._preaggregate(run, prepared, call, combine_here)
-                if plan.preaggregation
-                else None
-            )
-            gathered = gathered or await gathered_in_stages(
+            stored, forced = prepared.at.rows_stored(), run.request.join_strategy
+            gather_usual = partial(
+                gathered_in_stages,
                 plan,
                 call,
                 combine_here,
                 self._estimates,
-                prepared.at.rows_stored(),
+                stored,
                 self._settings.joins,
-                run.request.join_strategy,
+                forced,
                 prepared.at.shares_memory,
             )
+            other = plan.preaggregation
+            # With the consistency `latest`, several fragments could each read other rows.
+            if other is None or (other.inputs[1:] and _reads_latest(run, other.sample)):
+                gathered = await gather_usual()
+            else:
+                attempt = Attempt(plan, other, call, combine_here, stored)
+                gathered = await self._preaggregator.gather(
+                    attempt, run.shape_id, forced, gather_usual
+                )
         except LeafError:
             raise
         except AlderError as error:
@@ -152,15 +158,6 @@ class PlanRunner:
         result = await self._finished(run, prepared, gathered.answers)
         run.finish_us += since_us(begin)
         return Answered(prepared, gathered.answers, result, gathered.notes)
-
-    async def _preaggregate(
-        self, run: Run, prepared: Prepared, call: Call, combine_here: Combine
-    ) -> StagedAnswers | None:
-        other = prepared.plan.preaggregation
-        if other is None or (len(other.inputs) > 1 and _reads_latest(run, other.sample)):
-            return None  # Each fragment could read other rows.
-        attempt = Attempt(prepared.plan, other, call, combine_here, prepared.at.rows_stored())
-        return await self._preaggregator.gather(attempt, run.shape_id, run.request.join_strategy)
 
     async def _with_some_groups(self, run: Run, prepared: Prepared, budget: Budget) -> Plan:
         stored = prepared.at.rows_stored()

@@ -1,14 +1,15 @@
 """Decides whether to aggregate a large table first, and gathers its partials if so.
 
 That pays if the table has far fewer groups than rows (:mod:`aggregator.planning.preaggregation`),
-unless a selective condition on another table lets leaves skip nearly all of them. A sample of the
-rows decides, once for each shape of a statement. A result with too many groups reverses the
+unless selective conditions let leaves skip nearly all of them. An estimate and a sample of the rows
+decide, once for each shape of a statement. A later query with many more rows or groups reverses the
 decision. A wrong decision makes a query slower, but never changes its result.
 """
 
 import asyncio
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from enum import Enum, auto
 from math import prod
 from typing import Final
 
@@ -19,19 +20,23 @@ from numpy.typing import NDArray
 
 from aggregator.engine.engine import Input
 from aggregator.gather.answers import Gathered
+from aggregator.gather.estimates import Estimates
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.stages import Call, Combine, StagedAnswers
+from aggregator.planning import preaggregation
 from aggregator.planning.join_strategy import AUTO, PREAGGREGATE
 from aggregator.reads import value_counts
-from aggregator.reads.plan import PartialsInput, Plan, Preaggregation
+from aggregator.reads.plan import PartialsInput, Plan, Preaggregation, Read
 from alder.errors import AlderError, Reason
 from alder_common.engine.spill_files import is_in_file
 from alder_common.lru import LruCache
 
 ROWS_PER_GROUP_MIN: Final = 16
 """A group costs the aggregator about as much as this many rows do."""
-_SORTED_FACTOR: Final = 4
-"""It costs this many times more if DuckDB must sort it for a quantile."""
+_ROWS_PER_COUNT_MIN: Final = 8
+"""The same for the count of a value, because the rows of a quantile cost more."""
+_ROWS_PER_JOINED_COUNT_MIN: Final = 32
+"""After a join, DuckDB must sort all counts."""
 GROUPS_FEW: Final = 1 << 16
 """So many groups take little time, even if a narrow time range leaves them few rows each."""
 SELECTIVE_SHARE: Final = 1 / 64
@@ -46,12 +51,22 @@ _FAILURES: Final = frozenset(
 """Leaves also evaluate expressions for rows that the join drops, which must not fail the query."""
 
 
+class _Verdict(Enum):
+    UNKNOWN = auto()
+    FEW_ROWS = auto()
+    """Indexes leave so few rows that the usual plan is faster. Other values may leave more."""
+    MANY_ROWS = auto()
+    """The usual plan has read many rows, but no sample was taken yet."""
+    MANY_GROUPS = auto()
+    PAYS = auto()
+
+
 @dataclass(slots=True)
 class _Decision:
-    """Whether pre-aggregation pays, as found when the collection had ``stored`` rows."""
+    """What was found for a shape when its large collection had ``stored`` rows."""
 
-    pays: bool
     stored: int
+    verdict: _Verdict = _Verdict.UNKNOWN
     uses: int = 0
 
     def is_current(self, stored: int) -> bool:
@@ -73,48 +88,97 @@ class Attempt:
         """The stored rows of the table that would be aggregated."""
         return self.stored[self.other.sample.collection]
 
+    @property
+    def small_reads(self) -> Sequence[Read]:
+        """The reads of the other tables."""
+        return self.other.reads[len(self.other.inputs) :]
+
 
 class Preaggregator:
     """Remembers for which statements pre-aggregation pays. Use from one event loop only."""
 
-    def __init__(self) -> None:
+    def __init__(self, estimates: Estimates) -> None:
+        self._estimates = estimates
         self._decisions: LruCache[Hashable, _Decision] = LruCache(_DECISIONS_MAX)
 
-    async def gather(self, attempt: Attempt, shape_id: int, forced: str) -> StagedAnswers | None:
-        """Gathers the pre-aggregated tables; None if the usual plan must run. Raises AlderError."""
-        if forced not in AUTO and forced != PREAGGREGATE:
-            return None
-        other, stored = attempt.other, attempt.large_rows
-        # A shape ignores literals, such as the width of a time bucket.
-        key = other.sample.collection, shape_id, forced, *(one.hashes_sql for one in other.inputs)
-        decision = self._decisions.get(key)
+    async def gather(
+        self,
+        attempt: Attempt,
+        shape_id: int,
+        forced: str,
+        gather_usual: Callable[[], Awaitable[StagedAnswers]],
+    ) -> StagedAnswers:
+        """Gathers the tables of the pre-aggregation, or else the usual ones. Raises AlderError."""
+        if forced in AUTO:
+            decision = self._find_decision(attempt, shape_id)
+        else:
+            verdict = _Verdict.PAYS if forced == PREAGGREGATE else _Verdict.MANY_GROUPS
+            decision = _Decision(attempt.large_rows, verdict)
         try:
-            if decision is None or not decision.is_current(stored):
-                decision = _Decision(False, stored)
-                decision.pays = forced == PREAGGREGATE or await _is_worthwhile(attempt)
-                self._decisions.put(key, decision)
-            decision.uses += 1
-            if not decision.pays:
-                return None
-            answers = await _gather_tables(attempt)
+            if decision.verdict is _Verdict.UNKNOWN and await self._leaves_few_rows(attempt):
+                decision.verdict = _Verdict.FEW_ROWS
+            if decision.verdict in {_Verdict.UNKNOWN, _Verdict.MANY_ROWS}:
+                pays = await _has_few_groups(attempt)
+                decision.verdict = _Verdict.PAYS if pays else _Verdict.MANY_GROUPS
+            if decision.verdict is _Verdict.PAYS:
+                return await _preaggregate(attempt, decision)
         except AlderError as error:
             if error.reason not in _FAILURES:
                 raise
-            if forced in AUTO:
-                self._decisions.put(key, _Decision(False, stored))
-            return None
-        for number, partials in enumerate(other.inputs):
-            if forced in AUTO and _has_too_many_groups(partials, answers[number].rows, stored):
-                decision.pays = False
-            answers[number] = await _shrink(partials, answers[number])
-        return StagedAnswers(attempt.plan.with_preaggregation(), tuple(answers))
+            decision.verdict = _Verdict.MANY_GROUPS
+        usual = await gather_usual()
+        if decision.verdict is _Verdict.FEW_ROWS:
+            tables = [read.table for read in usual.plan.reads]
+            scans = usual.answers[tables.index(attempt.other.sample.table)].scans
+            if sum(scan.rows_candidate for scan in scans) > _few_rows():
+                decision.verdict = _Verdict.MANY_ROWS
+        return usual
+
+    def _find_decision(self, attempt: Attempt, shape_id: int) -> _Decision:
+        other, stored = attempt.other, attempt.large_rows
+        # A shape ignores literals, such as the width of a time bucket.
+        key = other.sample.collection, shape_id, *(one.hashes_sql for one in other.inputs)
+        decision = self._decisions.get(key)
+        if decision is None or not decision.is_current(stored):
+            self._decisions.put(key, decision := _Decision(stored))
+        decision.uses += 1
+        return decision
+
+    async def _leaves_few_rows(self, attempt: Attempt) -> bool:
+        """True if the large table's own conditions, or the keys of small tables, are selective."""
+        large, call = attempt.other.sample, attempt.call
+        if large.count is not None:
+            stored = attempt.large_rows
+            estimate = await self._estimates.of(large, stored, lambda one: call(one, None, False))
+            if estimate.scanned <= _few_rows():
+                return True
+        sources = {one.source for one in attempt.plan.reductions if one.target == large.table}
+        shares = [
+            len((await call(one, None, False)).rows) / max(attempt.stored[one.collection], 1)
+            for one in attempt.small_reads
+            if one.table in sources and one.join.is_filtered
+        ]
+        return prod(shares) < SELECTIVE_SHARE
+
+
+def _few_rows() -> int:
+    return preaggregation.LARGE_ROWS // 2
+
+
+async def _preaggregate(attempt: Attempt, decision: _Decision) -> StagedAnswers:
+    answers = await _gather_tables(attempt)
+    for number, partials in enumerate(attempt.other.inputs):
+        if _has_too_many_groups(partials, answers[number].rows, attempt.large_rows):
+            decision.verdict = _Verdict.MANY_GROUPS
+        answers[number] = await _shrink(partials, answers[number])
+    return StagedAnswers(attempt.plan.with_preaggregation(), tuple(answers))
 
 
 async def _gather_tables(attempt: Attempt) -> list[Gathered]:
     """Gathers all tables. The first fragment of a collection may fix its cut, so others wait."""
     reads, count = attempt.other.reads, len(attempt.other.inputs)
     first, *small = await gather(
-        [attempt.call(one, None, False) for one in (reads[0], *reads[count:])]
+        [attempt.call(one, None, False) for one in (reads[0], *attempt.small_reads)]
     )
     later = await gather([attempt.call(one, None, False) for one in reads[1:count]])
     return [first, *later, *small]
@@ -133,8 +197,9 @@ async def _shrink(partials: PartialsInput, answer: Gathered) -> Gathered:
 
 
 def _rows_per_group_min(partials: PartialsInput) -> int:
-    is_sorted = partials.has_quantiles and partials.value_counts is None
-    return ROWS_PER_GROUP_MIN * (_SORTED_FACTOR if is_sorted else 1)
+    if not partials.has_quantiles:
+        return ROWS_PER_GROUP_MIN
+    return _ROWS_PER_COUNT_MIN if partials.value_counts else _ROWS_PER_JOINED_COUNT_MIN
 
 
 def _has_too_many_groups(partials: PartialsInput, groups: pa.Table, stored: int) -> bool:
@@ -144,18 +209,10 @@ def _has_too_many_groups(partials: PartialsInput, groups: pa.Table, stored: int)
     return bool(2 * rows < len(groups) * _rows_per_group_min(partials))
 
 
-async def _is_worthwhile(attempt: Attempt) -> bool:
+async def _has_few_groups(attempt: Attempt) -> bool:
     other, stored = attempt.other, attempt.large_rows
-    small = other.reads[len(other.inputs) :]
-    if any(attempt.stored[one.collection] * ROWS_PER_GROUP_MIN > stored for one in small):
-        return False
-    sources = {one.source for one in attempt.plan.reductions if one.target == other.sample.table}
-    filtered = [one for one in small if one.table in sources and one.join.is_filtered]
-    shares = [
-        len((await attempt.call(one, None, False)).rows) / max(attempt.stored[one.collection], 1)
-        for one in filtered
-    ]
-    if prod(shares) < SELECTIVE_SHARE:
+    small = (attempt.stored[one.collection] for one in attempt.small_reads)
+    if max(small, default=0) * ROWS_PER_GROUP_MIN > stored:
         return False
     answer = await attempt.call(other.sample, None, False)
     # The rows of one leaf are in the order of their arrival, on which the estimate depends.

@@ -22,6 +22,7 @@ Whether there are few enough groups shows only at run time (:mod:`aggregator.gat
 import re
 from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from typing import Final
 
 from aggregator.binding.binder import Bound
@@ -30,7 +31,7 @@ from aggregator.functions.allowed import CHANGING_ROWS, QUANTILES
 from aggregator.planning import aggregate_plan
 from aggregator.planning.aggregate_splitter import GROUPS, Aggregate, NoSplitError, Splitter
 from aggregator.planning.finishing_sql import TableShape, Types, build_partials_read
-from aggregator.planning.weighted_aggregates import WeightedAggregates
+from aggregator.planning.weighted_aggregates import WeightedAggregates, list_stored_shapes
 from aggregator.planning.weighted_rows import WeightedRows, list_joined
 from aggregator.predicates.where import analyze_where
 from aggregator.reads import fragments, pushdown
@@ -132,7 +133,10 @@ class _Planner:
         functions = Catalog.of_engine().aggregates
         collector = _Collector(aliases, functions, bindings.prefix, UNKNOWN, items, {})
         outer = aggregate_plan.collect_groups(node, collector)
-        groups = WeightedAggregates(node, self.large, collector, bindings, self.types)
+        ctes = node.ctes if node is rest else (*rest.ctes, *node.ctes)
+        # A SELECT inside a CTE can read only the earlier ones.
+        ctes = tuple(takewhile(lambda cte: not any(one is node for one in tree.walk(cte)), ctes))
+        groups = WeightedAggregates(node, self.large, collector, bindings, self.types, ctes)
         for call, column in collector.calls.items():
             groups.add(call, column)
         if not (groups.has_quantiles or groups.is_joined):
@@ -144,10 +148,7 @@ class _Planner:
         wanted = tree.last_names(final)
         reads = [read for read, _, _ in planned]
         reads += [self._read_rows(one, wanted) for one in bindings.references if one != self.large]
-        shapes = {
-            one.table: TableShape(tuple((name, own.sql_type) for own, name in one.columns.items()))
-            for one in bindings.references
-        }
+        shapes = list_stored_shapes(bindings)
         expected = self.types.columns_of(rest, shapes)
         shapes |= {read.table: shape for read, shape, _ in planned}
         if expected is None or self.types.columns_of(final, shapes) != expected:
@@ -227,10 +228,18 @@ class _Planner:
         return replace(read, join=replace(read.join, is_filtered=bool(conditions)))
 
     def _read_sample(self, inputs: Sequence[WeightedRows]) -> Read:
-        """Reads the keys of some rows. Conditions are left out, as they might need a full scan."""
+        """Reads the keys of some rows. Conditions are left out, as they might need a full scan.
+
+        But neither a sample nor an estimate may depend on rows that are hidden from the reader.
+        """
         bindings, large = self.bound.bindings, self.large
-        conditions = self.pushed.conditions[large.alias] if self.has_hidden_rows else []
-        where = analyze_where(conditions, bindings, large)
+        own = analyze_where(self.pushed.conditions[large.alias], bindings, large)
+        where = own if self.has_hidden_rows else analyze_where([], bindings, large)
         wanted = tree.last_names(*(key for rows in inputs for key in rows.keys))
         ending = Select([], limit=tree.limit(SAMPLE_ROWS))
-        return fragments.build_row_read(PlanClass.ROWS, bindings, large, where, ending, wanted)
+        read = fragments.build_row_read(PlanClass.ROWS, bindings, large, where, ending, wanted)
+        if self.has_hidden_rows or not own.terms:
+            return read
+        count = fragments.build_count(bindings, large, own)
+        count.estimate.SetInParent()
+        return replace(read, count=count)

@@ -11,7 +11,6 @@ from aggregator.planning.aggregate_splitter import NoSplitError, Splitter
 from aggregator.planning.finishing_sql import TableShape, Types, finalize_sql, sql_item
 from aggregator.planning.weighted_quantiles import Quantile, RankedValues
 from aggregator.planning.weighted_rows import WeightedRows, is_strict
-from aggregator.reads import pushdown
 from aggregator.reads.distribution import INTEGERS
 from aggregator.reads.plan import ValueCounts
 from aggregator.statement.scope import Bindings, Reference
@@ -19,6 +18,7 @@ from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     BaseTable,
     ColumnRef,
+    Cte,
     Expression,
     Function,
     Query,
@@ -51,6 +51,8 @@ class WeightedAggregates:
     groups: Splitter
     bindings: Bindings
     types: Types
+    ctes: tuple[Cte, ...]
+    """The CTEs that ``node`` may read."""
     _inputs: dict[Expression | None, WeightedRows] = field(default_factory=dict)
     _finals: list[Expression] = field(default_factory=list)
     _states: list[tuple[str, str, Expression | None]] = field(default_factory=list)
@@ -126,24 +128,18 @@ class WeightedAggregates:
         value = _filtered(call.arguments[0], call.filter)
         sql_type = self._type_of(value)
         if sql_type in INTEGERS:
-            sql_type, wide = "BIGINT", "HUGEINT"
+            wide = "HUGEINT"
         elif sql_type in {"FLOAT", "DOUBLE"}:
-            sql_type = wide = "DOUBLE"
+            wide = "DOUBLE"
         elif decimal := _DECIMAL.fullmatch(sql_type):
-            sql_type = wide = f"DECIMAL(38,{decimal[1]})"
+            wide = f"DECIMAL(38,{decimal[1]})"
         else:
             raise NoSplitError
         own, times = self._select(rows, rows.over_keys(value)), self._select(rows, weight)
         total = f"sum({own}::{wide} * {times})"
         if call.name == "sum":
             return total
-        if wide.startswith("DECIMAL"):
-            total = f"replace({total}::VARCHAR, '.', '')::HUGEINT"  # The state is unscaled.
-        # DuckDB divides with more precision than SQL can.
-        count = f"sum({times}) FILTER (WHERE {own} IS NOT NULL)"
-        state = f"{{'count': ({count})::UBIGINT, 'value': {total}}}"
-        result = f"finalize(to_aggregate_state({state}, 'avg', ['{sql_type}']))"
-        return f"CASE WHEN {count} > 0 THEN {result} END"
+        return f"{total}::DOUBLE / sum({times}) FILTER (WHERE {own} IS NOT NULL)"
 
     def _add_quantile(self, call: Function, column: str) -> None:
         if self.groups.sets:
@@ -161,12 +157,8 @@ class WeightedAggregates:
     def _type_of(self, value: Expression) -> str:
         if found := self.bindings.field_at(value):
             return found[1].sql_type
-        references = self.bindings.references
-        stored = tuple(
-            (name, own.sql_type) for one in references for own, name in one.columns.items()
-        )
-        query = tree.select([pushdown.over_rows(value)], tree.table(self.large.table))
-        columns = self.types.columns_of(query, {self.large.table: TableShape(stored)})
+        query = tree.select([value], self.node.source).replace(ctes=self.ctes)
+        columns = self.types.columns_of(query, list_stored_shapes(self.bindings))
         if columns is None:
             raise NoSplitError
         return columns[0][1]
@@ -210,6 +202,14 @@ class WeightedAggregates:
         sent = tree.column(self.large.alias, aggregate.shared or state)
         own = replace(aggregate, column=self._select(rows, _filtered(sent, only)), shared="")
         return sql_item(finalize_sql(own, rows.argument_types), column)
+
+
+def list_stored_shapes(bindings: Bindings) -> dict[str, TableShape]:
+    """The columns of each table of a statement, as rows."""
+    return {
+        one.table: TableShape(tuple((name, own.sql_type) for own, name in one.columns.items()))
+        for one in bindings.references
+    }
 
 
 def _filtered(value: Expression, only: Expression | None) -> Expression:

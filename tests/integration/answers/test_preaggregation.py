@@ -132,7 +132,13 @@ def test_sketches_of_segments_are_reused(admin: Connection, call: str, source: s
 )
 def test_unique_keys_and_selective_conditions_keep_the_usual_plan(admin, sql):
     assert "pre-aggregate facts" in str(admin.execute(f"EXPLAIN {sql}").fetchall())
-    assert "pre-aggregated" not in analyzed(admin, sql)
+    assert "pre-aggregated" not in str(admin.execute(f"EXPLAIN ANALYZE {sql}").fetchall())
+
+
+def test_few_rows_keep_the_usual_plan_until_other_values_select_many(admin: Connection) -> None:
+    sql = "EXPLAIN ANALYZE SELECT word, median(g) FROM facts WHERE n > {} GROUP BY 1"
+    reports = [admin.execute(sql.format(low)).fetchall() for low in (68, 67, 5, 6, 68)]
+    assert ["pre-aggregated" in str(one) for one in reports] == [False, False, False, True, True]
 
 
 def test_too_many_groups_reverse_the_decision(admin, monkeypatch):

@@ -85,13 +85,15 @@ class Statements:
             "ON coalesce(a.k, 5) = b.k",
         )
         kind = self._pick("", "", "", "LEFT", "LEFT", "RIGHT", "FULL", "SEMI", "ANTI")
+        if self._random.random() < 0.08:
+            return "joined a", False
         if kind in {"SEMI", "ANTI"}:
             return f"{large} {kind} JOIN {small} {on}", False
         left, right = self._random.sample([large, small], 2)
         source = f"{left} {kind} JOIN {right} {on}"
         if self._random.random() < 0.3:
             source += f" {self._pick('', 'LEFT', 'RIGHT')} JOIN words d ON d.word = a.word"
-        return self._pick(*[source] * 9, "joined a"), "joined" not in source
+        return source, True
 
     def _aggregate(self, has_kinds: bool) -> str:
         calls = ["count(*)", "count(a.n)", "sum(a.n)", "sum(a.f)", "sum(a.price)", "avg(a.n)"]
@@ -105,7 +107,9 @@ class Statements:
             filters += ["b.w > 2", "b.w > a.g"]
             if self._random.random() < 0.15:
                 return self._pick(self._quantile(), "median(b.w)", "quantile_disc(a.g + b.w, 0.3)")
-        return self._pick(*calls) + self._filter(*filters)
+        call = self._pick(*calls) + self._filter(*filters)
+        # DuckDB itself divides in several ways.
+        return f"({call})::FLOAT" if call.startswith("avg") else call
 
     def _filter(self, *conditions: str) -> str:
         return self._pick("", "", "", f" FILTER (WHERE {self._pick(*conditions)})")
@@ -126,8 +130,6 @@ class Statements:
         ) + self._filter("a.g = 1", "a.n > 60", "a.id < 0")
 
     def _select(self, source: str, keys: list[str], conditions: list[str], calls: list[str]) -> str:
-        if source == "joined a":
-            source = "joined a JOIN kinds b ON a.w = b.id"
         keys = [*dict.fromkeys(self._random.sample(keys, self._random.choice([0, 1, 1, 1, 2])))]
         items = [f"{one} AS c{number}" for number, one in enumerate([*keys, *calls])]
         sql = f"SELECT {', '.join(items)} FROM {source}"
