@@ -164,7 +164,9 @@ def _root(plan: Plan) -> Branch:
 def _add_preaggregation(root: Branch, plan: Plan) -> None:
     names = _Names(plan)
     partials = [read for read in plan.reads if read.read_class is PlanClass.PARTIALS]
-    branch = root.add(f"pre-aggregate {partials[0].name} instead, if it has few groups")
+    branch = root.add(
+        f"pre-aggregate {partials[0].name} instead, if the query repeats and has few groups"
+    )
     for read in partials:
         branch.add(f"fragment: {names.fragment(read, read.name)[0]}")
     branch.add(f"finish: {names.finish_sql()}")

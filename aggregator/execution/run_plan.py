@@ -24,7 +24,7 @@ from aggregator.execution.model import (
 from aggregator.execution.unread_results import moved_to_file
 from aggregator.gather.answers import Gathered
 from aggregator.gather.coverage import LeafError
-from aggregator.gather.distinct_count import SealedValuesCache, count_distinct
+from aggregator.gather.distinct_count import SealedValuesCache, count_distinct, key_of
 from aggregator.gather.estimates import Estimates
 from aggregator.gather.preaggregated import Attempt, Preaggregator
 from aggregator.gather.scatter import Scatter
@@ -72,7 +72,7 @@ class PlanRunner:
         self._sealed_values = SealedValuesCache(settings.known_values_bytes, Cache.DISTINCT_VALUES)
         self._pool = GatherPool(settings.gathered_total_bytes_max)
         self._estimates = Estimates()
-        self._preaggregator = Preaggregator(self._estimates)
+        self._preaggregator = Preaggregator()
         self._constants: LruCache[tuple[str, str], pa.Table] = LruCache(
             PLANS_MAX, Cache.CONSTANT_RESULTS
         )
@@ -255,12 +255,11 @@ class PlanRunner:
             )
 
         if read.distinct_column:
-            fragment = request.fragment.SerializeToString(deterministic=True)
             keeps = not run.request.no_memoised_partials
             return await count_distinct(
                 lambda groups: call(groups, None),
                 read.distinct_column,
-                (collection.collection_id, fragment),
+                key_of(collection.collection_id, request.fragment),
                 self._sealed_values,
                 keeps,
                 partial(self._count_in_file, read),

@@ -10,8 +10,10 @@ hashed are compared directly.
 """
 
 import asyncio
+import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from typing import Final
 
 import pyarrow as pa
 
@@ -31,7 +33,9 @@ from alder_common.lru import LruCache
 Call = Callable[[leaf_pb2.WantedGroups], Awaitable[Gathered]]
 """A function that fetches the specified values from all leaves."""
 Key = tuple[int, bytes]
-"""A cache key: the collection id and the serialized fragment."""
+_RANGES_MAX: Final = 4
+"""The values of so many ranges are kept for one key, such as a day, a week and a month."""
+_ORDERS: Final = re.compile(r" ([<>]=?|BETWEEN) ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,8 +55,21 @@ class SealedValues:
         return self.union.size_bytes + sum(one.size_bytes for one in self.sets.values())
 
 
-SealedValuesCache = LruCache[Key, SealedValues]
-"""A size-limited LRU cache of the distinct values in sealed segments, by fragment."""
+SealedValuesCache = LruCache[Key, Sequence[SealedValues]]
+"""A size-limited LRU cache of the distinct values in sealed segments, the latest first."""
+
+
+def key_of(collection_id: int, fragment: leaf_pb2.Fragment) -> Key:
+    """The cache key of a fragment. It leaves out the bounds of ranges, which move with time.
+
+    Fragments may share a key, because the leaves decide whether they have sent their values before.
+    """
+    shared = leaf_pb2.Fragment(columns=fragment.columns, aggregation=fragment.aggregation)
+    for condition in shared.aggregation.conditions:
+        if _ORDERS.search(condition.value.sql):
+            condition.value.ClearField("sql")
+            condition.ClearField("terms")
+    return collection_id, shared.SerializeToString(deterministic=True)
 
 
 async def count_distinct(
@@ -68,9 +85,11 @@ async def count_distinct(
     If ``keeps`` is true, the values of sealed segments are cached, so that leaves need not send
     them again. ``count_in_file`` counts values that did not fit into memory. Raises AlderError.
     """
-    before = (values.get(key) if keeps else None) or SealedValues()
-    answers = await call(leaf_pb2.WantedGroups(apart=keeps, known=sorted(before.sets)))
+    kept = (values.get(key) if keeps else None) or ()
+    sets = {name: one for entry in kept for name, one in entry.sets.items()}
+    answers = await call(leaf_pb2.WantedGroups(apart=keeps, known=sorted(sets)))
     known = [leaf.sealed_name for leaf in answers.leaves if leaf.sealed_known]
+    before = next((one for one in kept if not one.sets.keys().isdisjoint(known)), SealedValues())
     try:
         if is_in_file(answers.rows):
             raise NotHashableError  # Their hashes would not fit either.
@@ -79,7 +98,7 @@ async def count_distinct(
         number, after = await asyncio.to_thread(
             _together,
             {part.name: one for part, one in zip(parts, found, strict=True) if part.name}
-            | {name: before.sets[name] for name in known},
+            | {name: sets[name] for name in known},
             [one for part, one in zip(parts, found, strict=True) if not part.name],
             before,
         )
@@ -92,10 +111,15 @@ async def count_distinct(
         else:
             number = await asyncio.to_thread(_compared, whole, column)
         after = SealedValues()
-    if keeps and after.sets:
-        values.put(key, after, after.size_bytes)
-    elif keeps:
-        values.remove(key)
+    if keeps:
+        others = [one for one in values.peek(key) or () if one is not before]
+        latest = [one for one in (after, *others) if one.sets][:_RANGES_MAX]
+        while latest and sum(one.size_bytes for one in latest) > values.size_max:
+            latest.pop()
+        if latest:
+            values.put(key, latest, sum(one.size_bytes for one in latest))
+        else:
+            values.remove(key)
     notes = f"values of sealed segments are known, of {len(known)} of {len(answers.leaves)} leaves"
     return replace(
         answers,

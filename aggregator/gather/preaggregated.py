@@ -1,16 +1,16 @@
 """Decides whether to aggregate a large table first, and gathers its partials if so.
 
 That pays if the table has far fewer groups than rows (:mod:`aggregator.planning.preaggregation`),
-unless selective conditions let leaves skip nearly all of them. An estimate and a sample of the rows
-decide, once for each shape of a statement. A later query with many more rows or groups reverses the
-decision. A wrong decision makes a query slower, but never changes its result.
+and mostly when the statement comes again and finds its partials cached. So each statement shape
+starts with the usual plan. Once that has read many rows, a sample of the rows decides. A result
+with too many groups reverses the decision. A wrong decision makes a query slower, but never changes
+its result.
 """
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, auto
-from math import prod
 from typing import Final
 
 import numpy as np
@@ -20,13 +20,12 @@ from numpy.typing import NDArray
 
 from aggregator.engine.engine import Input
 from aggregator.gather.answers import Gathered
-from aggregator.gather.estimates import Estimates
 from aggregator.gather.leaf_calls import gather
 from aggregator.gather.stages import Call, Combine, StagedAnswers
 from aggregator.planning import preaggregation
 from aggregator.planning.join_strategy import AUTO, PREAGGREGATE
 from aggregator.reads import value_counts
-from aggregator.reads.plan import PartialsInput, Plan, Preaggregation, Read
+from aggregator.reads.plan import PartialsInput, Plan, Preaggregation
 from alder.errors import AlderError, Reason
 from alder_common.engine.spill_files import is_in_file
 from alder_common.lru import LruCache
@@ -43,7 +42,7 @@ SELECTIVE_SHARE: Final = 1 / 64
 """Keys that leave a smaller share of the rows are better looked up in an index."""
 _DOMINANT_SHARE: Final = 3 / 4
 _DECISIONS_MAX: Final = 1024
-_USES_MAX: Final = 1000
+_USES_MAX: Final = 256
 _HASH_FACTOR: Final = np.uint64(0x9E3779B97F4A7C15)
 _FAILURES: Final = frozenset(
     {Reason.INVALID_ARGUMENT, Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.LIMIT}
@@ -52,25 +51,19 @@ _FAILURES: Final = frozenset(
 
 
 class _Verdict(Enum):
-    UNKNOWN = auto()
     FEW_ROWS = auto()
-    """Indexes leave so few rows that the usual plan is faster. Other values may leave more."""
-    MANY_ROWS = auto()
-    """The usual plan has read many rows, but no sample was taken yet."""
-    MANY_GROUPS = auto()
+    """The usual plan has not read many rows so far."""
+    NEEDS_SAMPLE = auto()
     PAYS = auto()
+    LOSES = auto()
 
 
 @dataclass(slots=True)
 class _Decision:
-    """What was found for a shape when its large collection had ``stored`` rows."""
+    """What is known about one shape of a statement. ``uses`` counts the runs since its sample."""
 
-    stored: int
-    verdict: _Verdict = _Verdict.UNKNOWN
+    verdict: _Verdict = _Verdict.FEW_ROWS
     uses: int = 0
-
-    def is_current(self, stored: int) -> bool:
-        return self.uses < _USES_MAX and stored / 2 <= self.stored <= stored * 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,17 +81,11 @@ class Attempt:
         """The stored rows of the table that would be aggregated."""
         return self.stored[self.other.sample.collection]
 
-    @property
-    def small_reads(self) -> Sequence[Read]:
-        """The reads of the other tables."""
-        return self.other.reads[len(self.other.inputs) :]
-
 
 class Preaggregator:
     """Remembers for which statements pre-aggregation pays. Use from one event loop only."""
 
-    def __init__(self, estimates: Estimates) -> None:
-        self._estimates = estimates
+    def __init__(self) -> None:
         self._decisions: LruCache[Hashable, _Decision] = LruCache(_DECISIONS_MAX)
 
     async def gather(
@@ -110,66 +97,54 @@ class Preaggregator:
     ) -> StagedAnswers:
         """Gathers the tables of the pre-aggregation, or else the usual ones. Raises AlderError."""
         if forced in AUTO:
-            decision = self._find_decision(attempt, shape_id)
+            decision = self._find_decision(attempt.other, shape_id)
         else:
-            verdict = _Verdict.PAYS if forced == PREAGGREGATE else _Verdict.MANY_GROUPS
-            decision = _Decision(attempt.large_rows, verdict)
+            decision = _Decision(_Verdict.PAYS if forced == PREAGGREGATE else _Verdict.LOSES)
         try:
-            if decision.verdict is _Verdict.UNKNOWN and await self._leaves_few_rows(attempt):
-                decision.verdict = _Verdict.FEW_ROWS
-            if decision.verdict in {_Verdict.UNKNOWN, _Verdict.MANY_ROWS}:
+            if decision.verdict is _Verdict.NEEDS_SAMPLE:
                 pays = await _has_few_groups(attempt)
-                decision.verdict = _Verdict.PAYS if pays else _Verdict.MANY_GROUPS
+                decision.verdict, decision.uses = _Verdict.PAYS if pays else _Verdict.LOSES, 0
             if decision.verdict is _Verdict.PAYS:
                 return await _preaggregate(attempt, decision)
         except AlderError as error:
             if error.reason not in _FAILURES:
                 raise
-            decision.verdict = _Verdict.MANY_GROUPS
+            decision.verdict, decision.uses = _Verdict.LOSES, 0
         usual = await gather_usual()
-        if decision.verdict is _Verdict.FEW_ROWS:
-            tables = [read.table for read in usual.plan.reads]
-            scans = usual.answers[tables.index(attempt.other.sample.table)].scans
-            if sum(scan.rows_candidate for scan in scans) > _few_rows():
-                decision.verdict = _Verdict.MANY_ROWS
+        if decision.verdict is _Verdict.FEW_ROWS and _has_read_many_rows(attempt, usual):
+            decision.verdict = _Verdict.NEEDS_SAMPLE
         return usual
 
-    def _find_decision(self, attempt: Attempt, shape_id: int) -> _Decision:
-        other, stored = attempt.other, attempt.large_rows
+    def _find_decision(self, other: Preaggregation, shape_id: int) -> _Decision:
         # A shape ignores literals, such as the width of a time bucket.
         key = other.sample.collection, shape_id, *(one.hashes_sql for one in other.inputs)
-        decision = self._decisions.get(key)
-        if decision is None or not decision.is_current(stored):
-            self._decisions.put(key, decision := _Decision(stored))
+        if (decision := self._decisions.get(key)) is None:
+            self._decisions.put(key, decision := _Decision())
         decision.uses += 1
+        if decision.verdict is _Verdict.LOSES and decision.uses > _USES_MAX:
+            decision.verdict = _Verdict.FEW_ROWS  # The data may have changed.
         return decision
 
-    async def _leaves_few_rows(self, attempt: Attempt) -> bool:
-        """True if the large table's own conditions, or the keys of small tables, are selective."""
-        large, call = attempt.other.sample, attempt.call
-        if large.count is not None:
-            stored = attempt.large_rows
-            estimate = await self._estimates.of(large, stored, lambda one: call(one, None, False))
-            if estimate.scanned <= _few_rows():
-                return True
-        sources = {one.source for one in attempt.plan.reductions if one.target == large.table}
-        shares = [
-            len((await call(one, None, False)).rows) / max(attempt.stored[one.collection], 1)
-            for one in attempt.small_reads
-            if one.table in sources and one.join.is_filtered
-        ]
-        return prod(shares) < SELECTIVE_SHARE
 
-
-def _few_rows() -> int:
-    return preaggregation.LARGE_ROWS // 2
+def _has_read_many_rows(attempt: Attempt, usual: StagedAnswers) -> bool:
+    """False if indexes left few rows of the large table, perhaps with the keys of other tables."""
+    table, other = attempt.other.sample.table, attempt.other
+    scans = usual.answers[[read.table for read in usual.plan.reads].index(table)].scans
+    filtered = {read.table for read in other.reads if read.join.is_filtered}
+    rows_min: float = preaggregation.LARGE_ROWS // 2
+    if any(one.target == table and one.source in filtered for one in attempt.plan.reductions):
+        rows_min = max(rows_min, attempt.large_rows * SELECTIVE_SHARE)
+    # The rows of a cached partial are not counted.
+    return (
+        sum(one.rows_total if one.partials_hits else one.rows_candidate for one in scans) > rows_min
+    )
 
 
 async def _preaggregate(attempt: Attempt, decision: _Decision) -> StagedAnswers:
     answers = await _gather_tables(attempt)
     for number, partials in enumerate(attempt.other.inputs):
         if _has_too_many_groups(partials, answers[number].rows, attempt.large_rows):
-            decision.verdict = _Verdict.MANY_GROUPS
+            decision.verdict = _Verdict.LOSES
         answers[number] = await _shrink(partials, answers[number])
     return StagedAnswers(attempt.plan.with_preaggregation(), tuple(answers))
 
@@ -178,7 +153,7 @@ async def _gather_tables(attempt: Attempt) -> list[Gathered]:
     """Gathers all tables. The first fragment of a collection may fix its cut, so others wait."""
     reads, count = attempt.other.reads, len(attempt.other.inputs)
     first, *small = await gather(
-        [attempt.call(one, None, False) for one in (reads[0], *attempt.small_reads)]
+        [attempt.call(one, None, False) for one in (reads[0], *reads[count:])]
     )
     later = await gather([attempt.call(one, None, False) for one in reads[1:count]])
     return [first, *later, *small]
@@ -211,9 +186,6 @@ def _has_too_many_groups(partials: PartialsInput, groups: pa.Table, stored: int)
 
 async def _has_few_groups(attempt: Attempt) -> bool:
     other, stored = attempt.other, attempt.large_rows
-    small = (attempt.stored[one.collection] for one in attempt.small_reads)
-    if max(small, default=0) * ROWS_PER_GROUP_MIN > stored:
-        return False
     answer = await attempt.call(other.sample, None, False)
     # The rows of one leaf are in the order of their arrival, on which the estimate depends.
     sizes = [leaf.rows for leaf in answer.leaves]

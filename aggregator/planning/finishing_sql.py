@@ -45,6 +45,10 @@ from alder_common.syntax.nodes import (
 from alder_common.syntax.printing import to_sql
 
 _ARRIVES_CHANGED = re.compile(r"\b(BIT|UNION|GEOMETRY|TIME WITH TIME ZONE)\b")
+_MAKES_HOURS: Final = re.compile(
+    r"[*/]|\b(to_(hours|minutes|\w*seconds)|multiply|divide|INTERVAL)\b", re.IGNORECASE
+)
+"""Finds what may give an interval any number of hours. A difference of times has fewer than 24."""
 _PLAIN_TYPES: Final = EQUAL_BY_BYTES | {"DOUBLE"}
 _GATHERED: Final = "gathered"
 
@@ -224,7 +228,7 @@ def _finish_split(
         types = dict(zip(types, map(str, probed.types), strict=True))
     if any(_ARRIVES_CHANGED.search(sql_type) for sql_type in types.values()):
         return None
-    if not is_local_part and any(_sums_intervals(one, types) for one in split.aggregates):
+    if not is_local_part and _may_send_long_intervals(split, types):
         return None
     keys = [*split.keys, *split.distinct_keys]
     if any("BIGNUM" in types[key] for key in keys):
@@ -287,10 +291,15 @@ def _finish_split(
     )
 
 
-def _sums_intervals(aggregate: Aggregate, types: Mapping[str, str]) -> bool:
-    """True if the state has a sum of intervals, which Arrow wraps around at 292 years of hours."""
-    is_average = aggregate.is_sent and aggregate.function in {"avg", "mean"}
-    return is_average and any(types[probe] == "INTERVAL" for probe in aggregate.types_of)
+def _may_send_long_intervals(split: Split, types: Mapping[str, str]) -> bool:
+    """True if a key or state may have over 292 years of hours, at which Arrow wraps around."""
+    averages = (one for one in split.aggregates if one.is_sent and one.function in {"avg", "mean"})
+    summed = {probe for one in averages for probe in one.types_of}
+    return any(
+        probe.alias in summed or _MAKES_HOURS.search(to_sql(probe))
+        for probe in split.probes
+        if "INTERVAL" in types[probe.alias]
+    )
 
 
 def _distinct_column(split: Split, types: Mapping[str, str]) -> str:

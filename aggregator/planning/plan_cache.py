@@ -1,8 +1,8 @@
 """Plans parsed statements, and caches the plans.
 
 A plan is cached by the shape of its statement (:mod:`aggregator.planning.shapes`) and by
-everything else that it depends on: the schemas, the spellings of strings, the distribution of
-collections over leaves, and the requested plan class.
+everything else that it depends on: the schemas, the spellings of strings, the rough sizes of
+collections and their distribution over leaves, and the requested plan class.
 """
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -105,9 +105,8 @@ class _PlanRequest:
             for name, one in self.collections.items()
         }
         is_forced = self.always_preaggregates
-        rows_min = max(rows.values(), default=0) if is_forced else preaggregation.LARGE_ROWS
-        large = {name for name in rows if rows[name] >= rows_min and not _reads_changes(name)}
-        if self.incremental or not large:
+        large = preaggregation.choose_large(rows, is_forced)
+        if self.incremental or not large or any(map(_reads_changes, large)):
             return None
         return preaggregation.Candidates(large, is_forced, bool(self.parsed.barriers))
 
@@ -460,6 +459,8 @@ def _reads_changes(name: str) -> bool:
     return as_of is not None and as_of.except_at is not None
 
 
-def _versions(state: State) -> tuple[int, int | None, bool]:
+def _versions(state: State) -> tuple[int, int | None, int]:
+    """The last is a size class, which changes each time a large collection doubles."""
     spellings = None if state.spellings is None else state.spellings.version
-    return state.schema.version, spellings, state.rows_stored >= preaggregation.LARGE_ROWS
+    size_class = (state.rows_stored // preaggregation.LARGE_ROWS).bit_length()
+    return state.schema.version, spellings, size_class

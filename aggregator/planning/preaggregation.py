@@ -20,7 +20,7 @@ Whether there are few enough groups shows only at run time (:mod:`aggregator.gat
 """
 
 import re
-from collections.abc import Container, Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from typing import Final
@@ -59,6 +59,8 @@ from alder_common.syntax.printing import to_sql
 
 LARGE_ROWS: Final = 1 << 18
 """A smaller collection is joined or sorted in about the time that planning this rewrite takes."""
+_SMALL_SHARE: Final = 16
+"""A table is small beside one with this many times its rows."""
 SAMPLE_ROWS: Final = 1 << 16
 _KEY_TYPE: Final = re.compile(
     r"U?(TINY|SMALL|BIG)INT|U?INTEGER|HUGEINT|FLOAT|DOUBLE|DECIMAL\(\d+,\d+\)|BOOLEAN|VARCHAR|UUID"
@@ -77,6 +79,14 @@ class Candidates:
     collections: Container[str] = ()
     is_forced: bool = False
     has_hidden_rows: bool = False
+
+
+def choose_large(rows: Mapping[str, int], is_forced: bool) -> set[str]:
+    """The collections of a statement that are not small, by their stored rows."""
+    most = max(rows.values(), default=0)
+    rows_min = most if is_forced else min(LARGE_ROWS, most // _SMALL_SHARE)
+    has_large = is_forced or most >= LARGE_ROWS
+    return {name for name in rows if has_large and rows[name] >= rows_min}
 
 
 def plan_preaggregation(bound: Bound, large: Candidates, types: Types) -> Preaggregation | None:
@@ -230,16 +240,11 @@ class _Planner:
     def _read_sample(self, inputs: Sequence[WeightedRows]) -> Read:
         """Reads the keys of some rows. Conditions are left out, as they might need a full scan.
 
-        But neither a sample nor an estimate may depend on rows that are hidden from the reader.
+        But the choice of a plan must not reveal anything about rows that a view hides.
         """
         bindings, large = self.bound.bindings, self.large
-        own = analyze_where(self.pushed.conditions[large.alias], bindings, large)
-        where = own if self.has_hidden_rows else analyze_where([], bindings, large)
+        conditions = self.pushed.conditions[large.alias] if self.has_hidden_rows else []
+        where = analyze_where(conditions, bindings, large)
         wanted = tree.last_names(*(key for rows in inputs for key in rows.keys))
         ending = Select([], limit=tree.limit(SAMPLE_ROWS))
-        read = fragments.build_row_read(PlanClass.ROWS, bindings, large, where, ending, wanted)
-        if self.has_hidden_rows or not own.terms:
-            return read
-        count = fragments.build_count(bindings, large, own)
-        count.estimate.SetInParent()
-        return replace(read, count=count)
+        return fragments.build_row_read(PlanClass.ROWS, bindings, large, where, ending, wanted)

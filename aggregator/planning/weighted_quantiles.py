@@ -7,7 +7,7 @@ itself interpolates between two values, because its rounding depends on how it w
 
 import math
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Final
@@ -20,10 +20,10 @@ from alder_common.syntax.nodes import Expression, Function, Join, Select, Star
 _NUMBER: Final = re.compile(
     r"U?(TINY|SMALL|BIG)INT|U?INTEGER|HUGEINT|(?P<kept>FLOAT|DOUBLE|DECIMAL\(\d+,\d+\))"
 )
-_INTERPOLATED_MAX: Final = 16
-"""Each interpolation sorts the groups once more."""
-_STEP: Final = "step"
-_STEPS: Final = f"SELECT * FROM (VALUES (0), (1), (2)) AS steps({_STEP})"
+_INTERPOLATIONS_MAX: Final = 16
+"""The work for each group grows with the square of their number."""
+_WINDOW: Final = "(...)"
+"""Stands for the window that all interpolations share."""
 _SNAP: Final = 4 * 2.0**-52
 """DuckDB takes a rank for an integer if it is off by at most this share of the rows."""
 
@@ -124,12 +124,9 @@ class RankedValues:
         return self._value_at(f"greatest({rank}, 1)", descending)
 
     def build_continuous(
-        self, fraction: Decimal | float, descending: bool, name: str, keys: Sequence[str]
+        self, fraction: Decimal | float, descending: bool, name: str
     ) -> tuple[list[Expression], str]:
-        """The aggregates that a continuous quantile needs, and the SQL of its result.
-
-        The result is a window function that fills the second of three copies of the group.
-        """
+        """The aggregates that a continuous quantile needs, and the SQL that interpolates them."""
         number = _NUMBER.fullmatch(self.sql_type)
         sql_type = self.sql_type if number and number["kept"] else "DOUBLE"
         rank = f"({self._total} - 1) * {_double(fraction)}"
@@ -139,9 +136,7 @@ class RankedValues:
             sql_item(f"({self._value_at(f'ceil({rank}) + 1', descending)})::{sql_type}", high),
             sql_item(f"max({rank} - floor({rank}))", share),
         ]
-        ends = f"CASE {_STEP} WHEN 0 THEN {low} WHEN 2 THEN {high} END"
-        order = f"CASE {_STEP} WHEN 0 THEN 0 WHEN 1 THEN {share} ELSE 1 END"
-        filled = f"fill({ends} ORDER BY {order}) OVER ({_partition_by(keys)})"
+        filled = f"fill(CASE step WHEN 0 THEN {low} WHEN 2 THEN {high} END) OVER {_WINDOW}"
         unfilled = {
             "DOUBLE": f"{low} * (1 - {share}) + {high} * {share}",
             "FLOAT": f"({low} + ({high}::DOUBLE - {low}) * {share})::FLOAT",
@@ -153,8 +148,9 @@ class RankedValues:
 
 def add_quantiles(groups: Select, keys: Sequence[str], ranked: Sequence[RankedValues]) -> Select:
     """Adds the column of each quantile to a SELECT that groups ranked values by ``keys``."""
-    items, interpolated = [*groups.items], list[Expression]()
-    count = 0
+    items, helpers = [*groups.items], list[Expression]()
+    interpolations: dict[str, str] = {}
+    continuous: list[Expression] = []
     for values, one in _each_quantile(ranked):
         if one.function == "median":
             items.append(sql_item(values.build_median(), one.column))
@@ -165,20 +161,35 @@ def add_quantiles(groups: Select, keys: Sequence[str], ranked: Sequence[RankedVa
             results = []
             for number, fraction in enumerate(one.fractions):
                 name = f"{one.column}_{number}"
-                aggregates, result = values.build_continuous(fraction, one.descending, name, keys)
-                items += aggregates
-                results.append(result)
-            count += len(results)
-            sql = _join_results(results, one, f"{one.column}_0_share")
-            interpolated.append(sql_item(sql, one.column))
-    groups = groups.replace(items=items)
-    if not interpolated:
-        return groups
-    if count > _INTERPOLATED_MAX:
+                results.append(f"any_value({name}) FILTER (WHERE part = {len(interpolations)})")
+                needed, interpolations[name] = values.build_continuous(
+                    fraction, one.descending, name
+                )
+                helpers += needed
+            continuous.append(sql_item(_join_results(results, one, results[0]), one.column))
+    if not continuous:
+        return groups.replace(items=items)
+    copies = _interpolate(groups.replace(items=[*items, *helpers]), keys, interpolations)
+    columns = [*map(tree.column, keys)]
+    others = [sql_item(f"any_value({one.alias})", one.alias) for one in items[len(keys) :]]
+    return tree.select([*columns, *others, *continuous], tree.subquery_table(copies), None, columns)
+
+
+def _interpolate(groups: Select, keys: Sequence[str], interpolations: Mapping[str, str]) -> Select:
+    """Returns one row for each group and interpolation, whose number is in the column `part`.
+
+    Only the window function `fill` interpolates as quantiles do, at a point that is not constant.
+    It gets three rows: the lower value at 0, a gap at the share, and the higher value at 1.
+    """
+    if len(interpolations) > _INTERPOLATIONS_MAX:
         raise NoSplitError
-    steps = tree.subquery_table(QueryText(_STEPS))
-    copies = Join(tree.subquery_table(groups), steps, "INNER", "CROSS")
-    return Select([Star(), *interpolated], copies, qualify=sql_item(f"{_STEP} = 1", ""))
+    shares = ", ".join(f"{name}_share" for name in interpolations)
+    order = f"CASE step WHEN 0 THEN 0 WHEN 1 THEN [{shares}][part + 1] ELSE 1 END"
+    window = f"({_partition_by([*keys, 'part'])} ORDER BY {order})"
+    filled = [sql_item(sql.replace(_WINDOW, window), name) for name, sql in interpolations.items()]
+    steps = QueryText(f"SELECT i // 3 AS part, i % 3 AS step FROM range({3 * len(filled)}) r(i)")
+    copies = Join(tree.subquery_table(groups), tree.subquery_table(steps), "INNER", "CROSS")
+    return Select([Star(), *filled], copies, qualify=sql_item("step = 1", ""))
 
 
 def _each_quantile(ranked: Sequence[RankedValues]) -> Iterator[tuple[RankedValues, Quantile]]:

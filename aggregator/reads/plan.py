@@ -153,7 +153,7 @@ class Preaggregation:
     """A plan that aggregates a large table first (:mod:`aggregator.planning.preaggregation`).
 
     ``inputs`` describes the first of ``reads``, which are those of the large table. ``sample``
-    reads some of its rows, and has the fragment that estimates how many meet the conditions.
+    reads some of its rows.
     """
 
     reads: tuple[Read, ...]

@@ -86,6 +86,17 @@ def test_queries_agree_with_duckdb_also_after_sealing_and_a_restart(tmp_path):
         assert {row[4] for row in connection.execute("CHECK INDEX t")} == {"equal"}
 
 
+@pytest.mark.parametrize("call", ["min({})", "max({})", "arg_max({}, id)"])
+def test_computed_intervals_of_many_hours_survive_an_aggregate(connection, call):
+    hours = call.format("to_hours((id + 1) * 9000000)")
+    sql = f"SELECT g, {hours}::VARCHAR FROM t GROUP BY g ORDER BY g"
+    assert (
+        connection.execute(sql).fetchall()
+        == connection.execute(sql, plan_class="gather").fetchall()
+    )
+    assert "class gather" in connection.execute(f"EXPLAIN {sql}").fetchall()[0][0]
+
+
 def test_intervals_among_other_types_compare_by_length(connection):
     def ids(clause):
         return [one for (one,) in connection.execute(f"SELECT id FROM t {clause}")]

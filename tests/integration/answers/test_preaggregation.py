@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 
 import duckdb
 import pytest
@@ -11,13 +12,13 @@ from listening_server import ListeningServer, listening
 from waiting import eventually
 
 from aggregator.gather import preaggregated
-from aggregator.planning import preaggregation
+from aggregator.planning import join_order, preaggregation
 from alder.client import Connection
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.settings import LeafSettings
 
 SEAL_ROWS = 5_000
-ROWS = {"facts": 24_000, "kinds": 20, "words": 8}
+ROWS = {"facts": 36_000, "kinds": 20, "words": 8}
 TABLES = {name: rows_sql(name, 0, rows) for name, rows in ROWS.items()} | {
     "users": "SELECT i AS k, 'user ' || i AS name FROM range(200) r(i)"
 }
@@ -74,7 +75,8 @@ def bag(rows: list[tuple[object, ...]]) -> list[str]:
 def analyzed(admin: Connection, sql: str) -> str:
     """The report of EXPLAIN ANALYZE, after checking the result."""
     expected = admin.execute(sql, plan_class="gather").fetchall()
-    assert bag(admin.execute(sql).fetchall()) == bag(expected)
+    for _ in range(2):
+        assert bag(admin.execute(sql).fetchall()) == bag(expected)
     return "\n".join(line for (line,) in admin.execute(f"EXPLAIN ANALYZE {sql}").fetchall())
 
 
@@ -94,6 +96,7 @@ def test_partials_are_reused_when_the_small_table_changes(admin: Connection) -> 
     admin.execute("CREATE TABLE owners AS SELECT k, team FROM kinds")
     sql = BY_TEAM.format("owners")
     before = admin.execute(sql).fetchall()
+    analyzed(admin, sql)
     admin.execute("INSERT INTO owners VALUES (1, 'new'), (1, 'new')")
     report = "\n".join(line for (line,) in admin.execute(f"EXPLAIN ANALYZE {sql}").fetchall())
     assert "pre-aggregated: 13 partials" in report
@@ -116,10 +119,17 @@ def test_each_argument_of_quantiles_has_its_own_cached_counts(admin: Connection)
 def test_sketches_of_segments_are_reused(admin: Connection, call: str, source: str) -> None:
     sql = f"SELECT g, {call} FROM {source} GROUP BY 1 ORDER BY 1"
     expected = admin.execute(sql, plan_class="gather").fetchall()
+    admin.execute("SET join_strategy = 'preaggregate'")
     for (_, found), (_, value) in zip(admin.execute(sql).fetchall(), expected, strict=True):
         assert found == pytest.approx(value, abs=2 if "quantile" in call else 1e-9)
     report = str(admin.execute(f"EXPLAIN ANALYZE {sql}").fetchall())
     assert re.search(r"partials of [1-9]\d* from memory, 0 computed", report)
+
+
+def list_choices(connection: Connection, statements: list[str]) -> list[bool]:
+    """Runs each statement, and returns whether it was pre-aggregated."""
+    reports = (connection.execute(f"EXPLAIN ANALYZE {sql}").fetchall() for sql in statements)
+    return ["pre-aggregated" in str(report) for report in reports]
 
 
 @pytest.mark.parametrize(
@@ -130,23 +140,24 @@ def test_sketches_of_segments_are_reused(admin: Connection, call: str, source: s
         "SELECT count(*), sum(n) FROM facts JOIN users USING (k) WHERE name = 'user 3'",
     ],
 )
-def test_unique_keys_and_selective_conditions_keep_the_usual_plan(admin, sql):
+def test_unique_keys_and_selective_conditions_keep_the_usual_plan(admin, sql, monkeypatch):
+    costs = replace(join_order.SHARED_MEMORY, stage_rows=500)
+    monkeypatch.setattr(join_order, "SHARED_MEMORY", costs)
     assert "pre-aggregate facts" in str(admin.execute(f"EXPLAIN {sql}").fetchall())
-    assert "pre-aggregated" not in str(admin.execute(f"EXPLAIN ANALYZE {sql}").fetchall())
+    assert list_choices(admin, [sql] * 3) == [False] * 3
 
 
-def test_few_rows_keep_the_usual_plan_until_other_values_select_many(admin: Connection) -> None:
-    sql = "EXPLAIN ANALYZE SELECT word, median(g) FROM facts WHERE n > {} GROUP BY 1"
-    reports = [admin.execute(sql.format(low)).fetchall() for low in (68, 67, 5, 6, 68)]
-    assert ["pre-aggregated" in str(one) for one in reports] == [False, False, False, True, True]
+def test_the_usual_plan_runs_until_it_has_read_many_rows(admin: Connection) -> None:
+    sql = "SELECT word, median(g) FROM facts WHERE n > {} GROUP BY 1"
+    statements = [sql.format(low) for low in (68, 67, 5, 6, 68)]
+    assert list_choices(admin, statements) == [False, False, False, True, True]
 
 
 def test_too_many_groups_reverse_the_decision(admin, monkeypatch):
     monkeypatch.setattr(preaggregation, "SAMPLE_ROWS", 1000)
     monkeypatch.setattr(preaggregated, "GROUPS_FEW", 1000)
-    sql = "EXPLAIN ANALYZE SELECT median(CASE WHEN id < 2000 THEN g ELSE id END) FROM facts"
-    runs = ["pre-aggregated" in str(admin.execute(sql).fetchall()) for _ in range(2)]
-    assert runs == [True, False]
+    sql = "SELECT median(CASE WHEN id < 2000 THEN g ELSE id END) FROM facts"
+    assert list_choices(admin, [sql] * 3) == [False, True, False]
 
 
 def test_an_expression_may_fail_for_rows_that_the_join_drops(admin: Connection) -> None:

@@ -117,7 +117,7 @@ def check(cursor: Cursor, expected: duckdb.DuckDBPyRelation) -> None:
     assert same_rows(rows, wanted, ordered=True), (rows[:3], wanted[:3])
 
 
-@pytest.mark.parametrize("strategy", ["gather", "reduce", "broadcast", "colocated"])
+@pytest.mark.parametrize("strategy", ["gather", "reduce", "broadcast", "colocated", "preaggregate"])
 def test_all_queries_equal_duckdb_with_every_join_strategy(
     loaded: Connection, truth: duckdb.DuckDBPyConnection, strategy: str
 ) -> None:

@@ -12,7 +12,7 @@ from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size, may_
 from aggregator.service import AggregatorSettings
 from alder.errors import AlderError, Reason
 
-STRATEGIES = ("gather", "reduce", "broadcast", "colocated", "")
+STRATEGIES = ("gather", "reduce", "broadcast", "colocated", "preaggregate", "")
 
 ROWS = """
 select o.n, p.name from o join p on o.who = p.id
