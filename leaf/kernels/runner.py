@@ -106,11 +106,13 @@ class KernelJob:
             return Aggregation(builder, requested).run(self.tasks, memoised)
 
     def has_all_partials(self) -> bool:
-        """True if the partials of all sealed segments are cached."""
+        """True if the partials of all sealed segments are cached, but those beside an edge."""
         plan = self.kernels.plans.get(self._plan_key)
         with suppress(Unsupported):
             if self.window and isinstance(plan, KernelPlan):
-                return not self._memoised(self._builder(), self.window).lacking()
+                lacking = self._memoised(self._builder(), self.window).lacking()
+                rows = {id(one.task): one.task.selected.rows_count for one in lacking}.values()
+                return all(one.is_brief for one in lacking) and 2 * sum(rows) <= self.window.rows
         return False
 
     def missing(self) -> MissingInputs:

@@ -30,7 +30,12 @@ from leaf.kernels.aggregation import Aggregated
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.tail_partials import ScanTask, later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
-from leaf.query.engine_scan import EngineScan, check_overflow, engine_result, joined_rows
+from leaf.query.engine_scan import (
+    EngineScan,
+    check_overflow,
+    engine_result,
+    joined_rows,
+)
 from leaf.query.estimate import estimated
 from leaf.query.few_rows import (
     engine_over_few_rows,
@@ -44,6 +49,7 @@ from leaf.query.point_lookup import PointLookup
 from leaf.query.prepared import PreparedFragment
 from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
 from leaf.query.rollup_read import RollupRead
+from leaf.query.rollup_window import from_rollup
 from leaf.query.shard_filter import Filtering
 from leaf.query.shard_read import ShardAtCut, reading_whole
 from leaf.query.top_n import keep_first_rows
@@ -261,7 +267,7 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
     kernels = run.kernel_job()
     if run.mode.kernels and kernels.has_all_partials():
         raise Unsupported("all partials are in memory")
-    table, was_cached = _from_rollup(run)
+    table, was_cached = from_rollup(run.shards, run.prepared, run.reader, run.tools, run.window())
     # With many groups, a repeated query is faster on the kernels, which keep their groups merged.
     builds = was_cached and len(table) > GROUPS_FEW and run.prepared.fragment.aggregation.keys
     if any(task.selected.rows_count for shard in run.shards for task in shard.tasks):
@@ -279,24 +285,13 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
         table = pa.concat_tables([rest, table.cast(rest.schema)])
     if builds and run.mode.kernels:
         with suppress(Unsupported):
-            if kernels.is_worth_building(kernels.missing()):
+            if kernels.fits(missing := kernels.missing()) and kernels.is_worth_building(missing):
                 return FragmentResult(table, build=partial(_build_inputs, kernels))
     return FragmentResult(table)
 
 
-def _from_rollup(run: _Run) -> tuple[pa.Table, bool]:
-    """The result of the best rollup, and whether it was cached. Raises Unsupported."""
-    reasons: list[str] = []
-    context = run.shards, run.prepared, run.reader, run.tools
-    for choice in rollup_choices(*context, reasons):
-        with noting_refusal(reasons):
-            read = RollupRead(choice, *context)
-            return read.result(), read.was_cached
-    raise Unsupported("; ".join(dict.fromkeys(reasons)))
-
-
 def _name_rollup(run: _Run) -> None:
-    """Notes in the shards which view :func:`_from_rollup` would read."""
+    """Notes in the shards which view :func:`from_rollup` would read."""
     context = run.shards, run.prepared, run.reader, run.tools
     for choice in rollup_choices(*context, []):
         with noting_refusal([]):

@@ -6,7 +6,7 @@ rows of a time bucket that the query splits, such as the one in which its time r
 the groups of that bucket.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 from typing import Final
@@ -88,10 +88,10 @@ class RollupRead:
         if self._choice.query is not None and self._read:
             self._split_buckets(self._choice.query)
 
-    def result(self) -> pa.Table:
+    def result(self, owner_of: Callable[[Hashable, object], object]) -> pa.Table:
         """The partials of the chosen segments; for a final result, that of all rows of the shards.
 
-        The tasks that it covers move to the shards' ``kept``.
+        The tasks that it covers move to the shards' ``kept``. ``owner_of`` is that of the window.
         """
         segments, is_partial = self._choice.segments, self._prepared.fragment.partial_aggregate
         served = {id(one.task) for one in segments}
@@ -104,7 +104,7 @@ class RollupRead:
                 key,
                 lambda: self._computed([]),
                 pa.Table.get_total_buffer_size,
-                segments[-1].segment,
+                owner_of(key, segments[-1].segment),
             )
         else:
             pairs = zip(self._shards, rest, strict=True)

@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import numpy as np
 from numpy.typing import NDArray
 
-from leaf.windows.ranges import ENDLESS, Span
+from leaf.windows.ranges import ENDLESS, Span, hull
 
 CELL_ROWS: Final = 1 << 15
 """A cell has between half as many and this many rows, if they are spread evenly."""
@@ -88,11 +88,28 @@ def cut(window: Span, spread: Spread, low_length: int, high_length: int) -> Cut:
         coarse.add(body.high)
         high = cells[-1].low
     if low > high:
-        return Cut([Span(min(cells).low, max(one.high for one in cells))], (), ())
+        return Cut([hull(cells)], (), ())
     points = sorted({low, high, *(one for one in fine | coarse if low < one < high)})
     spans = [one for one in map(Span._make, pairwise(points)) if _overlap(one, spread.extent)]
     brief = [one for one in spans if not fine.isdisjoint(one)]
     return Cut(cells, brief, [one for one in spans if fine.isdisjoint(one)])
+
+
+def core_of(
+    window: Span, filled: Span, spreads: Sequence[Spread]
+) -> tuple[Span, list[Span]] | None:
+    """One span for all segments, whose values are in ``filled``, and the cells beside it.
+
+    None if the window is within its cells. The span always has a lower bound.
+    """
+    (low, high), cells = window.clipped(filled), []
+    if low > -ENDLESS:
+        cells.append(_cell(low, cell_length(low, spreads), Span()))
+    low = cells[0].high if cells else filled.low
+    if high < ENDLESS:
+        cells.append(_cell(high - 1, cell_length(high, spreads), Span()))
+        high = cells[-1].low
+    return (Span(low, high), cells) if low < high else None
 
 
 def _overlap(one: Span, other: Span) -> bool:

@@ -5,7 +5,7 @@ partial for rows that lie within the ranges of both.
 """
 
 import copy
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import reduce
 from typing import Final, NamedTuple
@@ -56,6 +56,12 @@ class Span(NamedTuple):
             -ENDLESS if self.low <= extent.low else self.low,
             ENDLESS if self.high >= extent.high else self.high,
         )
+
+
+def hull(spans: Iterable[Span]) -> Span:
+    """The shortest span that contains all these."""
+    filled = [one for one in spans if not one.is_empty]
+    return Span(min(filled).low, max(one.high for one in filled)) if filled else Span(0, 0)
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
-from itertools import groupby
+from itertools import groupby, product
 from typing import Final, NamedTuple, cast
 
 from leaf.kernels.tail_partials import ScanTask
@@ -21,10 +21,10 @@ from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import ColumnNeeds
-from leaf.windows.cutting import Cut, Spread, cell_length, cut
+from leaf.windows.cutting import Cut, Spread, cell_length, core_of, cut
 from leaf.windows.edges import CellCopy, Edges
 from leaf.windows.motion import Motion, Motions
-from leaf.windows.ranges import ENDLESS, Range, Ranges, Span, is_stored_number
+from leaf.windows.ranges import ENDLESS, Range, Ranges, Span, hull, is_stored_number
 from leaf.windows.values import RangeValues
 
 _UNBOUNDED: Final = Span()
@@ -113,14 +113,35 @@ class Window:
     @cached_property
     def edges(self) -> list[ScanTask]:
         """For each shard that has any, the rows in the window that are in no piece."""
-        by_shard = groupby(self._divided[1], lambda one: one[0].shard_part.replica)
-        edges = [self.narrowed(self._edges().joined([*own])) for _, own in by_shard]
-        return [one for one in edges if one.selected.rows_count]
+        return self._joined(self._divided[1])
 
     @property
     def tail(self) -> list[ScanTask]:
         """The chunks of the live tails, narrowed."""
         return [*map(self.narrowed, self._tail)]
+
+    def core(self) -> tuple[Span, list[Span]] | None:
+        """The moving range without the cells of its ends, the same for all segments; and the cells.
+
+        None unless exactly one range moves.
+        """
+        if not (moving := self.moving_range) or len(self._moving) > 1:
+            return None
+        filled = hull(self._extents_of(self._moving[0])[: len(self._sealed)])
+        return core_of(moving.span, filled, [*self._spreads(moving).values()])
+
+    def in_cells(self, tasks: Sequence[ScanTask], cells: Sequence[Span]) -> list[ScanTask]:
+        """The rows of some segments that are in the window and in these cells."""
+        copies, others, value = [], [], self._edges().value
+        for task, cell in product(tasks, cells):
+            if cell.within(self._values.extent(task.shard_part, value).span).is_empty:
+                continue
+            if (found := self._edges().copy_of(task, cell)).table is None:
+                spans = [one.span.within(cell) for one in self._ranges]
+                others.append(self.narrowed(task, spans))
+            elif len(found.rows):
+                copies.append((task, found))
+        return [*self._joined(copies), *others]
 
     def owner_of(self, key: Hashable, segment: object = None) -> object:
         """The owner for a cache entry: the window while it needs the key, or else the segment."""
@@ -145,11 +166,7 @@ class Window:
         return task if selected is task.selected else replace(task, selected=selected)
 
     def _length(self, at: int) -> int:
-        extents = [one for one in self._extents_of(at) if not one.is_empty]
-        if not extents:
-            return 0
-        filled = Span(min(extents).low, max(one.high for one in extents))
-        span = self._ranges[at].span
+        filled, span = hull(self._extents_of(at)), self._ranges[at].span
         # An end that is given counts even without rows, since a window may be longer than the data.
         low = filled.low if span.low == -ENDLESS else span.low
         return (filled.high if span.high == ENDLESS else span.high) - low
@@ -160,6 +177,11 @@ class Window:
             value, tasks = self._ranges[at].value, (*self._sealed, *self._tail)
             self._extents[at] = [self._values.extent(one.shard_part, value).span for one in tasks]
         return self._extents[at]
+
+    def _joined(self, copies: Sequence[tuple[ScanTask, CellCopy]]) -> list[ScanTask]:
+        by_shard = groupby(copies, lambda one: one[0].shard_part.replica)
+        edges = [self.narrowed(self._edges().joined([*own])) for _, own in by_shard]
+        return [one for one in edges if one.selected.rows_count]
 
     def _edges(self) -> Edges:
         value = cast(Range, self.moving_range).value
@@ -205,13 +227,17 @@ class Window:
         """The cuts of the segments that an end of the moving range divides, by their places."""
         if not (moving := self.moving_range):
             return {}
-        span, spreads = moving.span, dict[int, Spread]()
-        extents = self._extents_of(self._moving[0])
-        for place, (task, extent) in enumerate(zip(self._sealed, extents, strict=False)):
-            if span.clipped(extent) != _UNBOUNDED and not span.within(extent).is_empty:
-                spreads[place] = self._values.spread(task.shard_part, moving.value, extent)
-        low_length, high_length = (cell_length(end, spreads.values()) for end in span)
-        return {place: cut(span, one, low_length, high_length) for place, one in spreads.items()}
+        spreads = self._spreads(moving)
+        lengths = [cell_length(end, spreads.values()) for end in moving.span]
+        return {place: cut(moving.span, one, *lengths) for place, one in spreads.items()}
+
+    def _spreads(self, moving: Range) -> dict[int, Spread]:
+        span, extents = moving.span, self._extents_of(self._moving[0])
+        return {
+            place: self._values.spread(task.shard_part, moving.value, extent)
+            for place, (task, extent) in enumerate(zip(self._sealed, extents, strict=False))
+            if span.clipped(extent) != _UNBOUNDED and not span.within(extent).is_empty
+        }
 
 
 def _apart(tasks: Sequence[ScanTask]) -> tuple[list[ScanTask], list[ScanTask]]:

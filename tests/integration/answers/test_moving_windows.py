@@ -1,0 +1,195 @@
+"""Windows that move over awkward data give the same results as with the reuse of partials off."""
+
+import random
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+import pytest
+import volume
+from listening_server import listening
+from reference import same_rows
+from waiting import eventually
+
+from aggregator.planning import preaggregation
+from alder.catalog.model import CollectionSettings
+from alder_server.serve.standalone import StandaloneSettings
+from leaf.kernels import aggregation
+from leaf.query import executor
+from leaf.settings import LeafSettings
+from leaf.windows import cutting
+
+EVENTS, CELL_ROWS = 2400, 16
+NUMBERS = count()
+ZONES = ("UTC", "Europe/Berlin", "Asia/Kolkata")
+ROLLUP = "SELECT date_trunc('minute', _time) AS m, kind, sum(n) AS s FROM {} GROUP BY ALL"
+PANELS = (
+    "SELECT kind, count(*), sum(n) FROM {} WHERE {window} GROUP BY kind",
+    "SELECT date_trunc('hour', _time), avg(n), min(f), max(n) FROM {} WHERE {window} GROUP BY 1",
+    "SELECT count(DISTINCT word) FROM {} WHERE {window}",
+    "SELECT kind, count(DISTINCT word), sum(f) FROM {} WHERE {window} AND n > 0 GROUP BY kind",
+    "SELECT word, count(*) AS c FROM {} WHERE {window} GROUP BY word ORDER BY c DESC, word LIMIT 3",
+    "SELECT kind, median(n), quantile_disc(n, 0.9) FROM {} WHERE {window} GROUP BY kind",
+    "SELECT team, sum(n), count(*) FROM (SELECT kind, n FROM {} WHERE {window}) "
+    "LEFT JOIN teams USING (kind) GROUP BY team",
+    "SELECT kind, max(word), sum(f::DECIMAL(9, 3)), approx_count_distinct(word) FROM {} "
+    "WHERE {window} GROUP BY kind",
+    "SELECT tag, count(*) FROM {}, unnest(tags) u(tag) WHERE {window} GROUP BY tag",
+    "SELECT count(*) FILTER (_partition = 0), max(_offset) FROM {} "
+    "WHERE {window} AND word LIKE '%1%'",
+)
+WINDOWS = (
+    "_time > TIMESTAMPTZ '{low}'",
+    "_time BETWEEN '{low}' AND '{high}'",
+    "text >= TIMESTAMPTZ '{low}' AND text < TIMESTAMPTZ '{high}'",
+    "text::TIMESTAMP > TIMESTAMP '{low:%F %T}' - INTERVAL 1 MINUTE",
+    "epoch >= {low_s} AND epoch <= {high_s}",
+    "to_timestamp(epoch) > TIMESTAMPTZ '{high}' - INTERVAL 20 MINUTES",
+    "_time >= '{low}' AND epoch < {high_s}",
+)
+
+
+class Events:
+    """A keyed collection with an event for each second. Its oldest rows expire meanwhile."""
+
+    def __init__(self, admin, seed, shards=1, odd=0.02, retention_s=None):
+        self.admin, self.name, self.odd = admin, f"w{next(NUMBERS)}", odd
+        self.chance, self.last = random.Random(seed), 0
+        self.begin = datetime.now(UTC).replace(microsecond=0) - timedelta(seconds=EVENTS)
+        settings = CollectionSettings(retain_us=(retention_s or 0) * 10**6)
+        admin.create_collection(
+            self.name, key_path="id", time_path="t", shards=shards, settings=settings
+        )
+        for _ in range(4):
+            self.add(EVENTS // 4)
+            eventually(lambda: not any(one.tail_rows for one in self.shards()), "a seal")
+
+    def shards(self):
+        return self.admin.status().shards(self.name)
+
+    def event(self, key):
+        chance, second = self.chance, key
+
+        def some(value):
+            return None if chance.random() < self.odd else value
+
+        if chance.random() < self.odd:
+            second += chance.randint(-3000, 600)
+        moment = self.begin + timedelta(seconds=second)
+        return {
+            "id": key,
+            "t": moment.isoformat(),
+            "text": some(f"{moment:%FT%T}Z"),
+            "epoch": some(int(moment.timestamp())),
+            "kind": some(chance.choice("abc")),
+            "word": some(f"w{chance.randrange(300)}"),
+            "n": some(chance.randrange(-3, 9)),
+            "f": some(chance.randrange(4000) / 8 + 0.125),
+            "tags": chance.sample("xyz", chance.randrange(1, 3)),
+        }
+
+    def write(self, keys):
+        positions = self.admin.append(self.name, [*map(self.event, keys)])
+        self.run("SELECT count(*) FROM {}", min_positions=positions)
+
+    def add(self, events):
+        self.write(range(self.last, self.last + events))
+        self.last += events
+
+    def window(self, form, length_s):
+        high = self.begin + timedelta(seconds=self.last - 3)
+        low = high - timedelta(seconds=length_s)
+        seconds = {"low_s": int(low.timestamp()), "high_s": int(high.timestamp())}
+        return form.format(low=low, high=high, **seconds)
+
+    def run(self, sql, **options):
+        return self.admin.execute(sql.replace("{}", self.name), **options)
+
+    def check(self, sql):
+        """Returns the statistics of the run with reuse."""
+        cursor = self.run(sql)
+        found, statistics = cursor.fetchall(), cursor.trailer.collections[0]
+        self.run("SET memoise_partials = false")
+        expected = self.run(sql).fetchall()
+        self.run("SET memoise_partials = true")
+        assert same_rows(found, expected, ordered=False), (sql, found, expected)
+        return statistics
+
+    def accelerate(self):
+        self.run(f"CREATE VIEW {{}}_minutes AS {ROLLUP}")
+        self.run("ALTER VIEW {}_minutes SET (accelerate = true)")
+        eventually(lambda: all(row[4] == row[5] for row in self.run("SHOW VIEWS")), "rollups")
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    leaf = LeafSettings(seal_rows=200, merge_factor=3, accelerate_every_s=0.2)
+    root, settings = tmp_path_factory.mktemp("windows"), StandaloneSettings(leaf=leaf)
+    with listening(root, postgres=False, http=False, leaves=2, settings=settings) as one:
+        with one.connect() as admin:
+            admin.execute(
+                "CREATE TABLE teams AS FROM (VALUES ('a', 1), ('a', 2), ('b', 1)) t(kind, team)"
+            )
+        yield one
+
+
+@pytest.fixture
+def admin(server, monkeypatch):
+    monkeypatch.setattr(cutting, "CELL_ROWS", CELL_ROWS)
+    monkeypatch.setattr(preaggregation, "LARGE_ROWS", 100)
+    monkeypatch.setattr(aggregation, "_SEPARATE_MIN", 8)
+    monkeypatch.setattr(aggregation, "_RANKED_MIN", 8)
+    with server.connect() as connection:
+        yield connection
+
+
+@pytest.mark.parametrize("seed", range(volume.size(2, 12)))
+def test_generated_windows_give_the_results_without_reuse(admin, seed):
+    retention_s = EVENTS - 2 if seed % 4 in {1, 2} else None
+    events = Events(admin, seed, 1 + seed % 2, [0.02, 0.02, 0.3][seed % 3], retention_s)
+    chance, hits = events.chance, 0
+    if seed % 4 < 2:
+        events.accelerate()
+    panels = [
+        (
+            sql,
+            WINDOWS[(at + seed) % len(WINDOWS)],
+            chance.choice([60, 900, 2420]),
+            chance.choice(ZONES),
+        )
+        for at, sql in enumerate(PANELS)
+    ]
+    for _ in range(volume.size(9, 30)):
+        events.add(chance.choice([1, 4, 12, 12, 220]))
+        if chance.random() < 0.5:
+            events.write(chance.sample(range(events.last), 12))
+        if chance.random() < 0.3:
+            events.run(f"DELETE FROM {{}} WHERE id % 211 = {chance.randrange(211)}")
+        for sql, form, length_s, zone in panels:
+            admin.execute(f"SET TimeZone = '{zone}'")
+            hits += events.check(
+                sql.replace("{window}", events.window(form, length_s))
+            ).partials_hits
+    assert hits > len(panels)
+
+
+@pytest.mark.parametrize("form", WINDOWS[:6])
+def test_a_refresh_reads_few_rows_whatever_the_form_of_its_window(admin, form):
+    events, read = Events(admin, 0, odd=0.005), []
+    admin.execute("SET TimeZone = 'Europe/Berlin'" if "::" not in form else "SELECT 1")
+    for _ in range(9):  # The first runs read all rows, and so do those after a merge.
+        events.add(1)
+        panels = (PANELS[at].replace("{window}", events.window(form, 2000)) for at in (0, 5, 6))
+        read.append(max(events.check(sql).rows_scanned for sql in panels))
+    assert sorted(read)[2] < 4 * CELL_ROWS, read
+
+
+def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
+    monkeypatch.setattr(executor, "GROUPS_FEW", 1 << 30)
+    events = Events(admin, 0)
+    events.accelerate()
+    runs = []
+    for _ in range(9):
+        events.add(1)
+        runs.append(events.check(PANELS[0].replace("{window}", events.window(WINDOWS[1], 2000))))
+    assert all("stored" in one.engines for one in runs)
+    assert sum(one.partials_hits > 0 and one.rows_scanned < 4 * CELL_ROWS for one in runs) >= 5
