@@ -71,9 +71,9 @@ class Predicate:
         """By path: the clauses that hold where the condition is true."""
         return {}
 
-    def has_phrase(self) -> bool:
-        """True if a part of the condition tests for words."""
-        return any(part.has_phrase() for part in self.parts)
+    def has_search(self) -> bool:
+        """True if a part of the condition tests for words or for a pattern."""
+        return any(part.has_search() for part in self.parts)
 
 
 @dataclass
@@ -115,7 +115,7 @@ class Phrase(Predicate):
     def clauses(self) -> Mapping[str, list[Clause]]:
         return {} if self.is_joined else {self.paths[0]: [(self.words,)]}
 
-    def has_phrase(self) -> bool:
+    def has_search(self) -> bool:
         return True
 
     def _branches(self) -> list[list[Term]]:

@@ -116,11 +116,11 @@ def analyze(node: Expression, columns: Columns) -> Predicate:
 def build_row_test(predicate: Predicate) -> list[Term]:
     """Terms that leaves can test for each row in place of a condition's SQL; else []."""
     match predicate:
-        case Lookup():
+        case Lookup() if not predicate.has_search():
             return predicate.equivalent(True)
         case Negation([OrFalse([Lookup([_])])]):  # `-field:=value` in a search
             return any_of([predicate.equivalent(True)])
-    return any_of([predicate.equivalent(True)]) if predicate.has_phrase() else []
+    return any_of([predicate.equivalent(True)]) if predicate.has_search() else []
 
 
 def _analyze_words(test: WordTest, columns: Columns) -> Predicate:

@@ -6,6 +6,7 @@ No other folder imports rocksdict. These rules avoid the pitfalls:
 - Column families are fixed when a store is opened, and their handles never leave the store.
 - Scans compare each key with the end of the range themselves. rocksdict's own iterator bounds stop
   working once Python has freed the bytes of the bounds.
+- A read of several keys ignores the options of the call, and uses those of the family's object.
 - Writes are synced by a separate ``flush_wal``. A write with ``sync`` would hold the GIL during the
   fsync.
 """
@@ -46,7 +47,6 @@ from alder_common.store.sizes import directory_bytes
 from alder_common.store.suspension import Suspension
 
 _DEFAULT: Final = "default"
-_UNVERIFIED: Final = read_options(verify=False)
 _BLOB_GC: Final = "enable_blob_garbage_collection"
 
 
@@ -148,6 +148,9 @@ class Store:
         with unchanged_on_failure(self.path):
             self._db = self._open_database()
         self._families = {name: self._db.get_column_family(name) for name in self._names}
+        self._unverified = {name: self._db.get_column_family(name) for name in self._names}
+        for family in self._unverified.values():
+            family.set_read_options(read_options(verify=False))
         self._handles = {name: self._db.get_column_family_handle(name) for name in self._names}
 
     def _reopen(self) -> None:
@@ -319,7 +322,7 @@ class Store:
         self._check_open()
         self._suspension.begin_use(self._reopen)
         try:
-            found = self._families[family].get(list(keys), None, None if verify else _UNVERIFIED)
+            found = (self._families if verify else self._unverified)[family].get(list(keys))
         except Exception as error:
             raise store_failure(self.path, "read", error) from error
         finally:
@@ -413,7 +416,8 @@ class Store:
 
     def _release(self) -> None:
         self._handles.clear()
-        families, self._families = list(self._families.values()), {}
+        families = [*self._families.values(), *self._unverified.values()]
+        self._families, self._unverified = {}, {}
         # Close all families even if one can't write its last rows. Otherwise the store would stay
         # locked.
         with self._failing("written"), ExitStack() as closing:

@@ -13,13 +13,13 @@ import llvmlite.binding as llvm
 import numba
 from numba.extending import register_jitable
 
-from leaf.compiled import index_source, library, page_source, source
+from leaf.compiled import library, page_source, source
 
 
 def object_code() -> bytes:
     """The machine code of all loops, for this machine's processor."""
     module, machine = llvm.parse_assembly(""), library.target_machine()
-    for helper in (*page_source.HELPERS, *index_source.HELPERS):
+    for helper in source.HELPERS:
         register_jitable(error_model="numpy")(helper)
     elements = vars(numba) | {page_source.PAGES: numba.types.CPointer(numba.uint8)}
     for loop, signatures in source.POINTER_TYPES.items():

@@ -95,8 +95,8 @@ LIBRARY: Final = Library()
 def cache_path() -> Path:
     """The path of the object file, in a directory that only this user can write. Raises OSError."""
     llvm = _llvm()
-    names = "source.py", "page_source.py", "index_source.py", "compiler.py"
-    texts = [Path(__file__).with_name(name).read_bytes() for name in names]
+    own = Path(__file__).parent
+    texts = [path.read_bytes() for path in (*sorted(own.glob("*source.py")), own / "compiler.py")]
     target = llvm.llvm_version_info, llvm.get_process_triple(), _processor()
     name = f"loops-{hashlib.sha256(repr((texts, target)).encode()).hexdigest()[:24]}.o"
     home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")

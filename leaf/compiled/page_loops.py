@@ -7,6 +7,8 @@ from itertools import repeat
 from operator import add
 from typing import Any, Final
 
+from numpy import ndarray
+
 from leaf.compiled.library import LIBRARY
 
 _OFFSETS: Final = repeat(bytes.__basicsize__ - 1)  # From an object's id to its data, in CPython.
@@ -36,8 +38,8 @@ def zeros(count: int) -> "array[int]":
 def run(loop: Callable[..., int], *arguments: Any) -> int:
     """Runs a loop without the interpreter's lock. Raises Malformed.
 
-    Arrays must be writable, contiguous, of the loop's types and not empty. A list of blocks is
-    passed as ``pages`` and ``sizes``.
+    Arrays must be contiguous and of the loop's types, and those other than numpy's must not be
+    empty. A list of blocks is passed as ``pages`` and ``sizes``.
     """
     kept = []
     passed: list[object] = []
@@ -47,6 +49,8 @@ def run(loop: Callable[..., int], *arguments: Any) -> int:
             passed += both.buffer_info()[0], both.buffer_info()[0] + 8 * len(one)
         elif type(one) is array:
             passed.append(one.buffer_info()[0])
+        elif type(one) is ndarray and not (one.size and one.flags.writeable):
+            passed.append(one.ctypes.data)
         else:
             passed.append(one if type(one) is int else addressof(c_char.from_buffer(one)))
     if (result := LIBRARY.functions[loop,](*passed)) < 0:

@@ -389,12 +389,19 @@ def _from_planes(
     count: Number,
     width: Number,
 ) -> None:
-    for index in range(count):
-        numbers[first + index] = base
-    for plane in range(width):
-        begin, shift = at + plane * count, 8 * plane
+    if width:
         for index in range(count):
-            numbers[first + index] += np.int64(data[begin + index]) << shift
+            numbers[first + index] = base + np.int64(data[at + index])
+    else:
+        for index in range(count):
+            numbers[first + index] = base
+    for plane in range(1, width, 2):
+        low, shift = at + plane * count, 8 * plane
+        # The last plane may have no partner.
+        high, factor = (low + count, 256) if plane + 1 < width else (low, 0)
+        for index in range(count):
+            pair = np.int64(data[low + index]) | np.int64(data[high + index]) * factor
+            numbers[first + index] += pair << shift
 
 
 def decode_numbers(

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import numpy as np
 
-from leaf.compiled import index_source, page_source
+from leaf.compiled import frame_source, index_source, page_source, string_source
 
 Pointer = Any
 PREFIX: Final = "alder"
@@ -270,7 +270,10 @@ _REDUCED: Final = [
     for index in _INDEXES[1:]
     for value in _VALUES
 ]
-PAGE_LOOPS: Final = {**page_source.POINTER_TYPES, **index_source.POINTER_TYPES}
+_MODULES: Final = frame_source, index_source, page_source, string_source
+HELPERS: Final = [helper for module in _MODULES for helper in module.HELPERS]
+"""The functions that loops call."""
+PAGE_LOOPS: Final = {loop: types for one in _MODULES for loop, types in one.POINTER_TYPES.items()}
 """The loops over stored blocks, each of which is compiled for one set of types."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     count: [("int64", index) for index in _INDEXES],

@@ -11,6 +11,7 @@ a reader that checks both does not need RocksDB's checksums, which take longer t
 import struct
 from collections.abc import Mapping, Sequence
 from functools import cached_property
+from operator import itemgetter
 from typing import Final, cast
 
 import numpy as np
@@ -86,4 +87,7 @@ class Directory:
         places = self._keys.searchsorted(np.frombuffer(wanted, _SUFFIX_TYPE))
         if places.max() >= len(self._keys) or self._keys[places].tobytes() != wanted:
             return False
-        return self._entries[places].tobytes() == b"".join(map(entry_of, blocks))
+        entries = self._entries[places].view(">u4")
+        if entries[::2].tolist() != list(map(len, blocks)):
+            return False
+        return entries[1::2].tobytes() == b"".join(map(itemgetter(CHECKSUM), blocks))

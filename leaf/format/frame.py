@@ -9,14 +9,20 @@ decompressing a small page.
 import struct
 import threading
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import accumulate, pairwise
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 import zstandard
+from numpy.typing import NDArray
 from zlib_ng.zlib_ng import crc32
 
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
+from leaf.compiled.frame_source import crc_product, open_frames
+from leaf.compiled.page_loops import Malformed, are_loaded, integers, run
 
 FRAME_FORMAT: Final = 8
 """The newest frame version, for the metadata of a segment that has a directory of its blocks.
@@ -45,6 +51,43 @@ class _Contexts(threading.local):
 
 _CONTEXTS: Final = _Contexts()
 _ZSTD: Final = pa.Codec("zstd")
+_ONE_BYTE: Final = 1 << 23
+"""The polynomial x**8, by which a CRC-32 is multiplied when a byte is appended."""
+_POWERS: Final = integers(accumulate(range(31), lambda x, _: crc_product(x, x), initial=_ONE_BYTE))
+_TOGETHER_MIN: Final = 4
+
+
+class Frames:
+    """Blocks that are verified and decompressed together. It needs the compiled loops.
+
+    Checking a block by itself takes about as long as decompressing it, because each call hands the
+    interpreter lock to another thread. None stands for an empty content. Methods raise Malformed,
+    after which :func:`unframed` reads the blocks or reports their damage.
+    """
+
+    def __init__(self, blocks: Sequence[bytes | None]) -> None:
+        if b"" in blocks:
+            raise Malformed
+        stored = [one or b"" for one in blocks]
+        self._data = bytearray().join(stored)
+        self.ends: Final = integers(accumulate(map(len, stored)))
+        """Where the content of each block ends."""
+        if self._data:
+            found, versions = crc32(self._data), (BASE_VERSION, FRAME_FORMAT)
+            if found != run(open_frames, self._data, self.ends, _POWERS, len(stored), *versions):
+                raise Malformed
+        self.size_bytes: Final = self.ends[-1]
+
+    def contents(self) -> NDArray[np.uint8]:
+        """The contents of all blocks, one after the other."""
+        if not self.size_bytes:
+            return np.empty(0, np.uint8)
+        try:
+            return np.frombuffer(_ZSTD.decompress(self._data, self.size_bytes), np.uint8)
+        except MemoryError:
+            raise  # It may be an ArrowException too, but is no sign of damage.
+        except (pa.ArrowException, OSError):
+            raise Malformed from None
 
 
 def framed(payload: bytes, version: int = BASE_VERSION) -> bytes:
@@ -79,6 +122,11 @@ def unframed(data: bytes, what: str) -> bytes:
 
 def all_unframed(blocks: Sequence[bytes], what: str) -> list[memoryview]:
     """Like :func:`unframed` for each block, but one call decompresses them all."""
+    if len(blocks) >= _TOGETHER_MIN and are_loaded():
+        with suppress(Malformed):
+            together = Frames(blocks)
+            contents = together.contents().data
+            return [contents[begin:end] for begin, end in pairwise([0, *together.ends])]
     bodies, sizes = [memoryview(data)[_HEADER.size :] for data in blocks], []
     try:
         for data, body in zip(blocks, bodies, strict=True):

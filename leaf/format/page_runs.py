@@ -2,13 +2,13 @@
 
 A page decodes in a few microseconds, which is no more than a call to numpy costs, and every call
 hands the interpreter lock to another thread. So many pages are decompressed by one call. A compiled
-loop decodes numbers; without it, neighbouring pages with one layout are the rows of a matrix.
+loop decodes them; without it, neighbouring pages with one layout are the rows of a matrix.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import accumulate, groupby
+from itertools import groupby, pairwise
 from typing import Final
 
 import numpy as np
@@ -20,7 +20,7 @@ from leaf.compiled import page_loops
 from leaf.compiled.page_loops import Malformed, integers, run
 from leaf.compiled.page_source import FLOATS, INTEGERS, decode_numbers
 from leaf.format.floats import FLOAT_BYTES, scale_of
-from leaf.format.frame import all_unframed
+from leaf.format.frame import Frames, all_unframed
 from leaf.format.integers import HEADER as INTEGER_HEADER
 from leaf.format.integers import integer_header
 from leaf.format.pages import (
@@ -32,9 +32,11 @@ from leaf.format.pages import (
     is_text,
     presence_of,
 )
+from leaf.format.string_runs import Strings, copied
 from leaf.format.strings import decode_parts
 
-_PAGES_AT_ONCE: Final = 16
+_PAGES_AT_ONCE: Final = 32
+"""So many pages stay in the processor's cache between decompressing and decoding them."""
 _DECIMAL_BYTES: Final = 16
 _IPC_END_BYTES: Final = 8
 _ALL_BITS: Final = (1 << 64) - 1
@@ -62,7 +64,12 @@ def decode_pages(
     """
     if is_compiled(kind) and not any(count & 7 for count in rows[:-1]):
         with suppress(Malformed), decoding(what):
-            return _numbers(pages, rows, kind, what)
+            return _numbers(pages, rows, kind)
+    if is_text(kind) and page_loops.are_loaded():
+        with suppress(Malformed), decoding(what):
+            runs = list(_runs(pages, rows))
+            size_bytes = sum(frames.size_bytes for frames, _ in runs)
+            return copied((_located(*one, kind) for one in runs), sum(rows), size_bytes, kind)
     payloads = _payloads(pages, what)
     with decoding(what):
         return _decoded(payloads, rows, kind)
@@ -73,25 +80,44 @@ def is_compiled(kind: pa.DataType) -> bool:
     return page_loops.are_loaded() and (is_integral(kind) or pa.types.is_float64(kind))
 
 
+def locate_pages(pages: Sequence[bytes | None], rows: Sequence[int], what: str) -> Strings:
+    """Like :func:`decode_pages` for text, but builds no array. It needs the compiled loops."""
+    with suppress(Malformed), decoding(what):
+        return _located(Frames(pages), rows, pa.string())
+    return Strings.of_array(decode_pages(pages, rows, pa.string(), what))
+
+
+def _located(frames: Frames, rows: Sequence[int], kind: pa.DataType) -> Strings:
+    """The strings of some pages. Those that share bytes are put together by numpy."""
+    data = frames.contents()
+    with suppress(Malformed):
+        return Strings.of_pages(data, frames.ends, rows)
+    payloads = [data.data[begin:end] or None for begin, end in pairwise([0, *frames.ends])]
+    return Strings.of_array(_decoded(payloads, rows, kind))
+
+
+def _runs(
+    pages: Sequence[bytes | None], rows: Sequence[int]
+) -> Iterator[tuple[Frames, Sequence[int]]]:
+    """Yields a few verified pages at a time, with their row counts. Raises Malformed."""
+    for at in range(0, len(pages), _PAGES_AT_ONCE):
+        yield Frames(pages[at : at + _PAGES_AT_ONCE]), rows[at : at + _PAGES_AT_ONCE]
+
+
 def _payloads(pages: Sequence[bytes | None], what: str) -> list[memoryview | None]:
     stored = iter(all_unframed([page for page in pages if page is not None], what))
     return [None if page is None else next(stored) for page in pages]
 
 
-def _numbers(
-    pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataType, what: str
-) -> pa.Array:
-    """Decodes a few pages at a time, while they are in the processor's cache. Raises Malformed."""
+def _numbers(pages: Sequence[bytes | None], rows: Sequence[int], kind: pa.DataType) -> pa.Array:
+    """Decodes numbers by the compiled loop. Raises Malformed."""
     total, form = sum(rows), INTEGERS if is_integral(kind) else FLOATS
     values, bitmap = np.empty(total * kind.byte_width, np.uint8), np.empty(total + 7 >> 3, np.uint8)
     spare, first, nulls = np.empty(max(rows) + 1, np.int64), 0, 0
-    for begin in range(0, len(pages), _PAGES_AT_ONCE):
-        payloads = [one or b"" for one in _payloads(pages[begin : begin + _PAGES_AT_ONCE], what)]
-        data = bytearray().join([*payloads, b"\0"])
-        ends = integers(accumulate(map(len, payloads)))
-        counts = integers(rows[begin : begin + _PAGES_AT_ONCE])
-        arrays = *[values] * 4, bitmap, spare, spare, data, ends, counts
-        nulls += run(decode_numbers, *arrays, len(ends), first, form, kind.byte_width)
+    for frames, counts in _runs(pages, rows):
+        stored = frames.contents(), frames.ends, integers(counts)
+        arrays = *[values] * 4, bitmap, spare, spare, *stored
+        nulls += run(decode_numbers, *arrays, len(counts), first, form, kind.byte_width)
         first += sum(counts)
     buffers = [pa.py_buffer(bitmap) if nulls else None, pa.py_buffer(values)]
     found = pa.Array.from_buffers(kind, total, buffers, nulls)

@@ -3,11 +3,13 @@
 A column that is stored as terms and codes is cheap: an expression over it runs once per term and
 not once per row, and codes of the segment are mapped to codes of the shared dictionary. Any other
 column is read whole, once (:mod:`leaf.scan.row_values`).
+
+The first query that needs only a few rows of a segment's column reads these and caches nothing.
 """
 
 import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter, call
 from typing import Final, TypeVar, cast
@@ -26,6 +28,8 @@ from leaf.kernels.grouping import Codes, Mask
 from leaf.kernels.numbering import TERMS_FEW, counts_of, numbered_values, used_terms
 from leaf.kernels.states import Values, values_of
 from leaf.scan.batches import Batch, Part
+from leaf.scan.checks import joined_masks
+from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
@@ -34,9 +38,9 @@ from leaf.snapshot.memtable import MemtableChunk
 
 T = TypeVar("T")
 _FEW_ROWS_SHARE: Final = 4
-"""If a query needs at most 1/N of a part's rows, only their values are encoded."""
+"""If a query needs at most 1/N of a part's rows, only their values are read."""
 _PARTLY_READ_MAX: Final = 4096
-"""This many such columns are remembered. The second query on one encodes all its rows."""
+"""This many such columns are remembered. The second query on one reads all its rows."""
 NUMBERS: Final = "numbers"
 FLAGS: Final = "flags"
 PRESENCE: Final = "presence"
@@ -93,6 +97,7 @@ class ColumnCodes:
     caches: InputCaches
     reader: ValueReader
     computed: InputCaches
+    _partly_read: set[Hashable] = field(default_factory=set)
 
     def batch(self, part: ShardPart) -> Batch:
         """All rows of a part, for the row filter."""
@@ -128,7 +133,7 @@ class ColumnCodes:
             cache, key = self._cache(part, value), self._key(part, value, dictionary.scope)
             entries.append((cache, key, found := cache.get(key)))
             if found is None:
-                loads.append(partial(self._local_codes, key, part, rows, value))
+                loads.append(partial(self._local_codes, part, rows, value, dictionary.scope))
         missing = self.reader.map(call, loads, sum(one.data.rows for one, _ in wanted))
         if any(local.terms.type != dictionary.kind for local in missing):
             raise Unsupported
@@ -143,17 +148,49 @@ class ColumnCodes:
         self.caches.dictionaries.trim()
         return result
 
-    def numbers(self, part: ShardPart, value: RowValue) -> Values:
-        """The value of each row as a number."""
-        if part.temporary:
-            return values_of(self.reader.column(part, value))
-        return self._cached(
+    def numbers(self, part: ShardPart, value: RowValue, rows: Rows | None = None) -> Values:
+        """The value of each of some rows (None: all) as a number."""
+        if part.temporary or self.reads_partly(part, value, NUMBERS, rows):
+            return values_of(self.reader.column(part, value, rows))
+        found = self._cached(
             part, value, NUMBERS, lambda: values_of(self._compact(part, value)).narrowed()
         )
+        return found if rows is None else found.taken(rows)
 
-    def flags(self, part: ShardPart, value: RowValue) -> Mask:
+    def flags(self, part: ShardPart, condition: RowCondition) -> Mask:
         """True for the rows that meet a condition."""
-        return self._cached(part, value, FLAGS, lambda: _true(self.reader.column(part, value)))
+        return self._cached(part, condition.value, FLAGS, partial(self.tested, part, condition))
+
+    def tested(self, part: ShardPart, condition: RowCondition, rows: Rows | None = None) -> Mask:
+        """True for those of at least one row (None: all) that meet a condition. Not cached."""
+        reader, value, own = self.reader, condition.value, Part(part.data, part.streams)
+
+        def test(some: Rows | range) -> Mask | None:
+            reader.cancellation.check()
+            return condition.mask(Batch(own, some), reader)
+
+        if condition.checks:
+            batch = Batch(own, range(part.data.rows) if rows is None else rows)
+            names = reader.projection(value.bindings).needs.stored
+            if (found := joined_masks(reader.map_shared(test, batch.split(names)))) is not None:
+                return found
+        return _true(reader.column(part, value, rows))
+
+    def reads_partly(
+        self, part: ShardPart, value: RowValue, form: Hashable, rows: Rows | None
+    ) -> bool:
+        """True if some rows are few, and no earlier query has needed a value of their part."""
+        total = part.data.rows
+        if rows is None or total <= TERMS_FEW or len(rows) * _FEW_ROWS_SHARE > total:
+            return False
+        key = self._key(part, value, form)
+        if self.reader.builds or key in self._cache(part, value):
+            return False
+        earlier = (self.computed if value.sql else self.caches).partly_read
+        if not earlier.get(key):
+            self._partly_read.add(key)
+            earlier.put(key, True)
+        return key in self._partly_read
 
     def presence(self, part: ShardPart, value: RowValue) -> Mask | None:
         """True for the rows whose value is not NULL; None if that holds for all."""
@@ -201,19 +238,16 @@ class ColumnCodes:
         return self.reader.column(part, value)
 
     def _local_codes(
-        self, key: Hashable, part: ShardPart, rows: Rows | None, value: RowValue
+        self, part: ShardPart, rows: Rows | None, value: RowValue, scope: int
     ) -> _LocalCodes:
         """Encodes all rows of a part, or only ``rows`` if that is cheaper."""
-        coded, total = self.reader.stored_codes(part, value), part.data.rows
+        coded = self.reader.stored_codes(part, value)
         if coded is not None and value.sql:
             results, of_term = numbered_values(self.reader.of_terms(value, coded[0]))
             return _LocalCodes(results, loops.take(of_term, coded[1]))
-        is_cheap = (total if coded is None else len(coded[0])) <= TERMS_FEW
-        partly_read = (self.computed if value.sql else self.caches).partly_read
-        is_reused = self.reader.builds or partly_read.get(key)
-        if rows is None or is_cheap or is_reused or len(rows) * _FEW_ROWS_SHARE > total:
+        is_cheap = coded is not None and len(coded[0]) <= TERMS_FEW
+        if is_cheap or not self.reads_partly(part, value, scope, rows):
             return _LocalCodes(*coded or numbered_values(self.reader.column(part, value)))
-        partly_read.put(key, True)
         if coded is None:
             return _LocalCodes(*numbered_values(self.reader.column(part, value, rows)), False)
         return _LocalCodes(*used_terms(coded[0], coded[1][rows]), False)

@@ -1,7 +1,8 @@
 """Applies an aggregation's conditions to a whole segment, or to a chunk of the live tail.
 
 Conditions on columns of numbers or dictionary codes go through the row filter, as do those on
-words. DuckDB evaluates all others, and its result is cached as one flag per row.
+words. The result of any other is cached as one flag per row. Once few rows are left, a condition
+whose input is not cached reads only these.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -47,7 +48,7 @@ def matching_rows(
     for condition in conditions if part.data.rows else ():
         if _holds_for_all(part, condition):
             continue
-        found = _with_words_among(part, condition, columns, mask)
+        found = _among_few(part, condition, columns, mask)
         found = mask_of(part, condition, columns) if found is None else found
         mask = found if mask is None else mask & found
         if not mask.any():
@@ -70,7 +71,7 @@ def mask_of(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> M
     is_direct = _is_search(condition, columns.reader)
     if is_direct or not isinstance(part.data, Segment) or _checked_column(part.data, condition):
         found = condition.mask(columns.batch(part), columns.reader)
-    return columns.flags(part, condition.value) if found is None else found
+    return columns.flags(part, condition) if found is None else found
 
 
 def is_cached(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> bool:
@@ -96,19 +97,27 @@ def _is_search(condition: RowCondition, reader: ValueReader) -> bool:
     return condition.words is not None and reader.finds_words
 
 
-def _with_words_among(
+def _among_few(
     part: ShardPart, condition: RowCondition, columns: ColumnCodes, left: Mask | None
 ) -> Mask | None:
-    """Searches only the rows that are left; None if they are many, or for another condition."""
-    if left is None or not _is_search(condition, columns.reader):
+    """Tests only the rows that are left; None if they are many, or a test of all costs little."""
+    is_search = _is_search(condition, columns.reader)
+    if left is None or not (is_search or _must_read(part, condition, columns)):
         return None
     if np.count_nonzero(left) >= _SHARE_MASKED_MIN * len(left):
         return None
     batch, found = columns.batch(part).narrowed(left), np.zeros_like(left)
-    if (own := condition.mask(batch, columns.reader)) is None:
+    own = condition.mask(batch, columns.reader) if is_search else None
+    if not is_search and columns.reads_partly(part, condition.value, FLAGS, batch.numbers()):
+        own = columns.tested(part, condition, batch.numbers())
+    if own is None:
         return None
     found[batch.numbers()] = own
     return found
+
+
+def _must_read(part: ShardPart, condition: RowCondition, columns: ColumnCodes) -> bool:
+    return isinstance(part.data, Segment) and not is_cached(part, condition, columns)
 
 
 def _holds_for_all(part: ShardPart, condition: RowCondition) -> bool:

@@ -127,24 +127,24 @@ class PartialBuilder:
         codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
         counts = [_considered(*one) for one in chosen]
         if len(runs := _runs(counts, BATCH_ROWS)) == 1:
-            self._read_arguments([part for part, _ in chosen if isinstance(part.data, Segment)])
+            self._read_arguments([one for one in chosen if isinstance(one[0].data, Segment)])
         return partials + reader.map(
             lambda run: self._grouped(chosen[run], [own[run] for own in codes], distinct),
             runs,
             sum(counts),
         )
 
-    def _read_arguments(self, parts: Sequence[ShardPart]) -> None:
+    def _read_arguments(self, chosen: Sequence[Chosen]) -> None:
         """Caches stored numbers on all cores, if a single thread is going to group them."""
         columns = self._columns
         missing = {
-            (id(part), value.key): (part, value)
-            for part in parts
+            (id(part), value.key): (part, value, matches.rows)
+            for part, matches in chosen
             for call in self.plan.states
             if (value := call.argument) and call.state.function != "count" and not value.sql
             if not columns.has(part, value, NUMBERS)
         }.values()
-        rows = sum(part.data.rows for part, _ in missing)
+        rows = sum(part.data.rows for part, _, _ in missing)
         # Each value takes 8 bytes, and all of them must fit into half of the cache.
         if len(missing) > 1 and 16 * rows <= columns.caches.segments.size_max:
             self.reader.map(lambda one: columns.numbers(*one), list(missing), rows)
@@ -271,8 +271,7 @@ class PartialBuilder:
             valid = self._columns.presence(part, argument)
             valid = valid if rows is None or valid is None else valid[rows]
             return call.state.slots(None, both(valid, only))
-        values = self._columns.numbers(part, argument)
-        values = values if rows is None else values.taken(rows)
+        values = self._columns.numbers(part, argument, rows)
         return call.state.slots(values, both(values.valid, only))
 
     def _grouped(

@@ -27,8 +27,9 @@ from alder_common.arrays.buffers import (
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import derived_column
 from alder_common.records.row_layout import LAYOUTS
-from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS
+from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, decoding
 from leaf.format.shredding import member_type
+from leaf.format.string_runs import Strings
 from leaf.indexes.row_sets import RowSet
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
@@ -152,6 +153,7 @@ class Batch:
         self.part: Final = part
         self.rows: Final = rows
         self._columns: dict[str, pa.Array] = {}
+        self._strings: dict[str, Strings] = {}
         self._wider: tuple[Batch, Rows] | None = None
 
     def __len__(self) -> int:
@@ -169,6 +171,11 @@ class Batch:
         batch._wider = self, places
         return batch
 
+    def split(self, columns: Sequence[str]) -> list[Rows | range]:
+        """Divides the rows into those of batches whose stored columns take little memory."""
+        rows = None if len(self) == self.part.data.rows else self.numbers()
+        return [one.rows for one in self.part.batches(rows, row_bytes(columns, self.part.data))]
+
     def elements(self, path: str) -> tuple["Batch", Rows]:
         """The elements of the rows' lists at a path, perhaps none, and how many each row has."""
         offsets, rows = self.part.offsets(path), self.rows
@@ -185,12 +192,25 @@ class Batch:
             data = self.part.data
             if own := self.part.members(name):
                 found = own.compact(name, self.rows)
+            elif isinstance(data, Segment) and (strings := self._known_strings(name)):
+                with decoding(data.blocks.what(f"column {name!r}")):
+                    found = strings.array()
             elif isinstance(data, Segment) and name != DOCUMENTS and data.has(name):
                 is_whole = self.part.cache is not None and len(self) == data.rows
                 found = data.whole(name) if is_whole else data.compact(name, self.rows)
             else:
                 found = single_array(stored_column(self.selected(), name))
             self._columns[name] = found
+        return found
+
+    def strings(self, name: str) -> Strings:
+        """A column of strings for the compiled loops, in its pages unless it is decoded already."""
+        data, found = self.part.data, self._known_strings(name)
+        if found is None and isinstance(data, Segment) and self._known(name) is None:
+            found = data.strings(name, self.rows)
+        if found is None:
+            return Strings.of_array(self.column(name, pa.string()))
+        self._strings[name] = found
         return found
 
     def column(self, name: str, kind: pa.DataType) -> pa.Array:
@@ -232,6 +252,13 @@ class Batch:
             if known is not None:
                 found = self._columns[name] = taken(known, places)
         return found
+
+    def _known_strings(self, name: str) -> Strings | None:
+        if name in self._strings or self._wider is None:
+            return self._strings.get(name)
+        wider, places = self._wider
+        known = wider._known_strings(name)
+        return known and known.taken(places)
 
     def selected(self) -> SelectedRows:
         """The rows as a selection from their part."""

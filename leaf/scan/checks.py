@@ -154,6 +154,12 @@ class TermMatches:
         return _without_nulls(met, codes)
 
 
+def joined_masks(masks: Sequence[Mask | None]) -> Mask | None:
+    """The mask of several batches together; None if a check can't tell for one of them."""
+    known = [one for one in masks if one is not None]
+    return np.concatenate(known) if len(known) == len(masks) else None
+
+
 def mask_by_terms(
     batch: Batch, column: str, key: Hashable, decide: Callable[[pa.Array], TermMatches | None]
 ) -> Mask | None:

@@ -3,7 +3,7 @@
 Each condition is evaluated in the cheapest way that the batch allows:
 
 1. Comparisons with constants, and join keys, are checked directly (:mod:`leaf.scan.checks`).
-   So are conditions on words (:mod:`leaf.scan.word_conditions`).
+   So are patterns, and conditions on words (:mod:`leaf.scan.word_conditions`).
 2. Any other condition on a dictionary-encoded column is evaluated once for each term.
 3. The rest are evaluated by DuckDB in one call, if that saves reading other columns.
 
@@ -64,7 +64,7 @@ class RowCondition:
             raise invalid("a condition of the fragment reads a column that the fragment lacks")
         value = RowValue(tuple(bindings[name] for name in names), message.value.sql, zone)
         if search := of_terms(message.terms, value.bindings, keyed):
-            if isinstance(search, WordCondition):
+            if isinstance(search, WordCondition) and search.has_phrase:
                 return cls(value, (), words=search)
             return cls(value, [search])
         terms = conditions(leaf_pb2.Fragment(columns=value.bindings, terms=message.terms))

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import cached_property, partial, reduce
+from itertools import chain
 from operator import or_
 from typing import Final, TypeVar
 
@@ -108,6 +109,12 @@ class ValueReader:
         if self.threads is None or self.builds or rows < PARALLEL_ROWS_MIN:
             return list(map(call, items))
         return list(self.threads.in_order(partial(copy_context().run, call, one) for one in items))
+
+    def map_shared(self, call: Callable[[T], R], items: Sequence[T]) -> list[R]:
+        """Like :meth:`map` for at least one costly item. It may be called by a job of that."""
+        if self.threads is None or self.builds:
+            return list(map(call, items))
+        return list(chain(*self.threads.shared(lambda some: [*map(call, some)], items, 1)))
 
     def load(self, load: Load, keys: Sequence[int]) -> Blocks:
         """Loads blocks on all cores, because reading and decompressing them needs no GIL."""

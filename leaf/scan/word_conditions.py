@@ -2,7 +2,7 @@
 
 The aggregator describes such a condition by equivalent terms
 (:mod:`alder_common.sql.alternatives`). With a text index or a cached result, no string is read to
-evaluate it.
+evaluate it. Conditions with patterns (:mod:`leaf.scan.patterns`) are described in the same way.
 """
 
 from collections.abc import Sequence
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
+import orjson
 
 from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.common_errors import invalid
@@ -19,10 +20,11 @@ from leaf.engine.projection import reads_lists
 from leaf.format.segment_meta import Index
 from leaf.indexes.elements import ElementIndex
 from leaf.indexes.words import holds
+from leaf.scan import patterns
 from leaf.scan.batches import Batch
 from leaf.scan.checks import Check, Exclusion, Mask, TermChecks
 from leaf.scan.conditions import conditions
-from leaf.scan.row_values import ValueReader
+from leaf.scan.row_values import ValueReader, plain_column
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.phrase_rows import PhraseRows
@@ -39,8 +41,10 @@ class _Phrase:
     column: str
     phrase: str
 
-    def mask(self, batch: Batch, reader: ValueReader) -> Mask:
+    def mask(self, batch: Batch, reader: ValueReader | None) -> Mask | None:
         data = batch.part.data
+        if reader is None:
+            return None
         if not data.has(self.column):
             return np.zeros(len(batch), np.bool_)
         if not isinstance(data, Segment):
@@ -54,7 +58,7 @@ class _Phrase:
 class _Comparison:
     check: Check
 
-    def mask(self, batch: Batch, _: ValueReader) -> Mask | None:
+    def mask(self, batch: Batch, _: ValueReader | None) -> Mask | None:
         return self.check.mask(batch)
 
 
@@ -65,8 +69,11 @@ class WordCondition:
     branches: "Sequence[Sequence[WordCondition | _Phrase | _Comparison]]"
     negated: bool
 
-    def mask(self, batch: Batch, reader: ValueReader) -> Mask | None:
-        """True for the rows that match; None if DuckDB must decide. Raises CORRUPT, DEADLINE."""
+    def mask(self, batch: Batch, reader: ValueReader | None = None) -> Mask | None:
+        """True for the rows that match; None if DuckDB must decide. Raises CORRUPT, DEADLINE.
+
+        Only phrases need a reader. A condition that has none is a Check.
+        """
         found = np.zeros(len(batch), np.bool_)
         for branch in self.branches:
             met: Mask | None = None
@@ -77,10 +84,17 @@ class WordCondition:
             found |= True if met is None else met
         return ~found if self.negated else found
 
+    @property
+    def has_phrase(self) -> bool:
+        """True if any test is for words."""
+        tests = (test for branch in self.branches for test in branch)
+        return any(
+            one.has_phrase if isinstance(one, WordCondition) else isinstance(one, _Phrase)
+            for one in tests
+        )
 
-def of_terms(
-    terms: Sequence[leaf_pb2.Term], bindings: Bindings, keyed: bool
-) -> WordCondition | Exclusion | None:
+
+def of_terms(terms: Sequence[leaf_pb2.Term], bindings: Bindings, keyed: bool) -> Check | None:
     """The search that terms describe, if any. One that only excludes a value is a plain check.
 
     Raises AlderError(INVALID_ARGUMENT).
@@ -96,12 +110,22 @@ def of_terms(
     match found.branches:
         case [[WordCondition([[_Comparison(check)]], negated=True)]]:
             return Exclusion(check)
+        case [[_Comparison(check)]]:
+            return check
     return found
 
 
 def _with_branches(term: leaf_pb2.Term, bindings: Bindings, keyed: bool) -> WordCondition:
     branches = [[_test(one, bindings, keyed) for one in own] for own in alternatives.branches(term)]
     return WordCondition(branches, term.operator == alternatives.NONE)
+
+
+def _pattern_check(term: leaf_pb2.Term, bindings: Bindings) -> Check:
+    column = plain_column(bindings[0]) if len(bindings) == 1 else None
+    match [*map(orjson.loads, term.values_json)]:
+        case [str(text)] if column == column_name("string", term.path):
+            return patterns.PatternCheck.of(column, term.operator, text)
+    raise Unsupported
 
 
 def _test(
@@ -111,6 +135,8 @@ def _test(
         return _with_branches(term, bindings, keyed)
     # A field of mixed types may have several bindings, and a term does not say which one it means.
     own = [one for one in bindings if one.path == term.path]
+    if term.operator in patterns.OPERATORS:
+        return _Comparison(_pattern_check(term, own))
     parsed = conditions(leaf_pb2.Fragment(columns=own, terms=[term]))
     if len(own) != 1 or not parsed:
         raise Unsupported

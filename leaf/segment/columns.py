@@ -6,6 +6,9 @@ decimals in the narrowest type that fits the segment. A point lookup reads only 
 stored pages (:mod:`leaf.segment.page_reader`). Without the compiled loops, and for types that they
 lack, it decodes and caches single pages.
 
+Strings without a dictionary cost much memory. So the first search of a span, or the first read of a
+few of its rows, works in the decompressed pages. Only a span that is needed again is cached.
+
 For aggregations and for scattered rows, a column of numbers or codes is cached as one array.
 """
 
@@ -24,10 +27,11 @@ from alder_common.arrays.buffers import converted, numbers_of, short_decimal, ta
 from leaf.compiled import page_loops
 from leaf.compiled.library import LIBRARY
 from leaf.compiled.page_loops import Malformed
-from leaf.format.page_runs import decode_pages, is_compiled
+from leaf.format.page_runs import decode_pages, is_compiled, locate_pages
 from leaf.format.pages import decoding, is_integral, undecodable
 from leaf.format.segment_meta import PAGE, ColumnMeta, suffix
 from leaf.format.shredding import value_type
+from leaf.format.string_runs import Strings
 from leaf.indexes.paged import by_page
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_reader import read_values
@@ -44,6 +48,9 @@ TOUCHED_SHARE: Final = 4
 """If at least 1/N of a span's pages are needed, all of them are decoded and cached."""
 _DENSE_SHARE: Final = 32
 """If at least 1/N of the rows of some pages are needed, these pages are decoded and cached."""
+_PICKED_SHARE: Final = 8
+"""Up to 1/N of a span's strings are picked from its pages, the first time that any is needed."""
+_NOTE_BYTES: Final = 300
 _CODE_BYTES: Final = 2
 """The usual size of a code. The real one is known only after reading the dictionary."""
 _INTEGER_TYPES: Final = (pa.int8(), pa.int16(), pa.int32())
@@ -93,6 +100,39 @@ class ColumnPages:
             parts = np.split(rows, rows.searchsorted(begins[1:]))
         spans = zip(begins, parts, strict=True)
         return [self._of_span(name, begin, part) for begin, part in spans if len(part)]
+
+    def strings(self, name: str, rows: Rows | range) -> Strings | None:
+        """The strings of some rows where they lie in their pages, for a search.
+
+        Returns None if :meth:`compact` is better, or should cache them.
+        """
+        meta = self._columns[name]
+        first, end, size = int(rows[0]), int(rows[-1]) + 1, span_rows(meta)
+        begin, pages = first // size * size, _pages_between(meta, first, end)
+        if end > begin + size or len(rows) * _DENSE_SHARE < len(pages) * meta.page_rows:
+            return None
+        keys = _span_key(meta, pages), _span_key(meta, _pages_between(meta, begin, begin + size))
+        if self.has_whole(name) or any(map(self._blocks.is_cached, keys)):
+            return None
+        return self._located(name, pages, rows) if self._is_first_read(name, pages) else None
+
+    def _is_first_read(self, name: str, pages: range) -> bool:
+        """Notes a read of strings that have no dictionary. False for other columns."""
+        meta = self._columns[name]
+        if meta.coded or not name.startswith("string:") or not page_loops.are_loaded():
+            return False
+        key = b"read " + _span_key(meta, pages)
+        if self._blocks.is_cached(key):
+            return not may_evict()
+        self._blocks.keep(key, True, _NOTE_BYTES)
+        return True
+
+    def _located(self, name: str, pages: Sequence[int], rows: Rows | range) -> Strings:
+        """Finds rows in ascending pages, which must have all of them."""
+        found = locate_pages(*self._fetched(name, pages), self._what(name))
+        if len(rows) == len(found.valid):
+            return found
+        return found.taken(self._places(name, np.asarray(pages), np.asarray(rows)))
 
     def request(self, names: Iterable[str], rows: Rows | range) -> None:
         """Requests the pages of some rows from object storage, for reading column by column."""
@@ -182,6 +222,10 @@ class ColumnPages:
                 touched = pages.start + np.flatnonzero(np.diff(rows.searchsorted(starts)))
                 if len(touched) * TOUCHED_SHARE >= len(whole):
                     pages = whole
+                    is_few = len(rows) * _PICKED_SHARE <= len(whole) * meta.page_rows
+                    if is_few and self._is_first_read(name, whole):
+                        with decoding(self._what(name)):
+                            return self._located(name, touched.tolist(), rows).array()
                 elif len(rows) * _DENSE_SHARE < len(touched) * meta.page_rows:
                     return self._compact_rows(name, rows)
                 elif len(pages) > 2 * len(touched):
@@ -199,25 +243,32 @@ class ColumnPages:
 
     def _of_pages(self, name: str, pages: Rows, rows: Rows) -> pa.Array:
         """Reads many rows of a few pages that lie far apart, bypassing the cache."""
+        return taken(self._decoded(name, pages.tolist()), self._places(name, pages, rows))
+
+    def _places(self, name: str, pages: Rows, rows: Rows) -> Rows:
+        """The index of each row among those of some pages."""
         page_rows = self._columns[name].page_rows
         numbers, within = np.divmod(rows, page_rows)
-        places = pages.searchsorted(numbers) * page_rows + within
-        return taken(self._decoded(name, pages.tolist()), places)
+        return pages.searchsorted(numbers) * page_rows + within
 
     def _decoded(self, name: str, pages: Sequence[int]) -> pa.Array:
         """The values of ascending pages. Subclasses make some columns from others."""
         return self._stored(name, pages)
 
     def _stored(self, name: str, pages: Sequence[int]) -> pa.Array:
-        """Reads and decodes ascending pages. Pages that have only nulls are not stored."""
+        """Reads and decodes ascending pages."""
+        what = self._what(name, pages[0] if len(pages) == 1 else None)
+        values = decode_pages(*self._fetched(name, pages), self._compact_type(name), what)
+        return self._checked(name, values)
+
+    def _fetched(self, name: str, pages: Sequence[int]) -> tuple[list[bytes | None], list[int]]:
+        """Reads ascending pages, with their row counts. Those with only nulls are not stored."""
         meta = self._columns[name]
         stored = [*filter(meta.is_stored, pages)] if meta.gaps else pages
         keys = [suffix(meta.number, PAGE, page) for page in stored]
         blocks = dict(zip(stored, self._blocks.columns(keys), strict=True))
         rows = [meta.page_rows] * (len(pages) - 1) + [meta.rows_of_page(pages[-1])]
-        what = self._what(name, pages[0] if len(pages) == 1 else None)
-        values = decode_pages([*map(blocks.get, pages)], rows, self._compact_type(name), what)
-        return self._checked(name, values)
+        return [*map(blocks.get, pages)], rows
 
     def _checked(self, name: str, compact: pa.Array) -> pa.Array:
         """Verifies codes once, so that their readers need no bounds checks."""

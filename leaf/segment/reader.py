@@ -23,6 +23,7 @@ from leaf.format.document_templates import Template
 from leaf.format.frame import payload_bytes
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import TEMPLATES, Index, SegmentMeta
+from leaf.format.string_runs import Strings
 from leaf.format.zonemap import Zone, Zones
 from leaf.indexes.base import ColumnIndex
 from leaf.indexes.sparse import SparseIndex
@@ -327,6 +328,11 @@ class Segment(SegmentSummary):
         """
         parts = self._opened.pages.compact(name, rows)
         return parts[0] if len(parts) == 1 else pa.concat_arrays(parts)
+
+    def strings(self, name: str, rows: Rows | range) -> Strings | None:
+        """Strings in their pages, unless :meth:`compact` is better. Raises AlderError(CORRUPT)."""
+        is_stored = name in self._opened.stored.columns
+        return self._opened.pages.strings(name, rows) if is_stored else None
 
     def whole(self, name: str) -> pa.Array:
         """Like :meth:`compact` for all rows, and cached as one array. Use it for narrow columns."""

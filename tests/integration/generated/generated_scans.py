@@ -34,6 +34,8 @@ _LITERALS = {
     "place.floor": [0, 11],
 }
 _STRINGS = ["kind", "page", "note", "drifting", "place.city"]
+_PIECES = ["7", "E", "x1", "e", "59", "ab", "ö", "Ö", "/", "00", "note c", "_", "%", "\\", "get"]
+_PATTERNS = ["%{}%", "%{}%", "%{}", "{}%", "%{}%{}%", "{}%{}", "%{}_{}%", "_{}%", "%{}__", "{}"]
 _NUMBERS = ["id", "small", "gaps", "price", "cents", "place.floor"]
 _KEYS = ["kind", "day", "small", "flag", "place.city", "hour(seen)", "gaps % 7", "upper(kind)"]
 
@@ -67,12 +69,21 @@ class Scans:
                 f"length({text}) IN (0, 3, 7, 9, 10, 37)",
                 f"{name} BETWEEN {one} AND {other}",
                 f"{name} IS {pick(['', 'NOT '])}NULL",
-                f"{text} {pick(['LIKE', 'ILIKE', 'NOT LIKE'])} '{pick(['%7', '%E%', 'x1%'])}'",
+                self.pattern_test(text),
                 f"coalesce({text}, 'get') = 'get'",
                 f"length({text}) % 2 = 0",
                 pick(["flag", "NOT flag", "list_contains(tags, 'b')", "small < gaps"]),
             ]
         )
+
+    def pattern_test(self, text):
+        pick = self._pick
+        piece, pattern = pick(_PIECES), pick(_PATTERNS).format(pick(_PIECES), pick(_PIECES))
+        like = pick(["LIKE", "LIKE", "ILIKE", "NOT LIKE", "NOT ILIKE"])
+        text = pick([text, text, text, f"lower({text})"])
+        escape = pick(["", "", " ESCAPE '\\'"]) * ("\\" not in pattern)
+        function = pick(["contains", "NOT contains", "ends_with", "NOT starts_with"])
+        return pick([*[f"{text} {like} '{pattern}'{escape}"] * 3, f"{function}({text}, '{piece}')"])
 
     def _aggregates(self):
         def one():

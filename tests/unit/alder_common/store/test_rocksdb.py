@@ -178,6 +178,14 @@ def test_damage_is_an_error_in_every_kind_of_read(tmp_path: Path) -> None:
     store.close()
 
 
+def test_an_unverified_read_skips_the_checksums_only_for_itself(tmp_path: Path) -> None:
+    store = damaged(tmp_path)
+    assert store.get_many("a", [b"k001"], verify=False) == [b"v" * 100]
+    with pytest.raises(AlderError):
+        store.get_many("a", [b"k001"])
+    store.close()
+
+
 @pytest.mark.parametrize("strict", [False, True])
 def test_a_damaged_write_ahead_log(tmp_path: Path, strict: bool) -> None:
     store = Store(tmp_path / "s", FAMILIES)
