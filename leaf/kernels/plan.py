@@ -15,7 +15,7 @@ from leaf.indexes import ngrams
 from leaf.kernels.grouping import Reducer
 from leaf.kernels.states import State, state_of
 from leaf.scan.row_filter import RowCondition
-from leaf.scan.row_values import RowValue
+from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
 
 _AGGREGATES_MAX: Final = 8
@@ -93,6 +93,25 @@ def for_reuse(plan: KernelPlan, applied: Set[str], keyed: bool) -> KernelPlan:
         conditions=tuple(one for one in plan.conditions if one.value.sql not in applied),
         extra=(Call(state_of("count_star", pa.int64()), None),) if counts else (),
     )
+
+
+def with_decimals_as_integers(plan: KernelPlan, reader: ValueReader) -> KernelPlan:
+    """The plan with sums of decimals as those of their digits, which DuckDB's states hold too.
+
+    DuckDB sums decimals faster, but only the kernels can subtract updated rows. Raises Unsupported.
+    """
+
+    def translated(call: Call | None) -> Call | None:
+        if not (call and (value := call.argument) and call.state.function in {"sum", "avg"}):
+            return call
+        if not pa.types.is_decimal(kind := reader.kind(value)):
+            return call
+        sql = f"CAST(({value.expression}) * {10**kind.scale} AS BIGINT)"
+        return replace(call, argument=RowValue(value.bindings, sql, value.zone))
+
+    calls = tuple(map(translated, plan.calls))
+    # An expression that orders the groups would misread such states.
+    return plan if calls == plan.calls else replace(plan, calls=calls, top=None)
 
 
 def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema, keyed: bool) -> KernelPlan:

@@ -19,7 +19,13 @@ from leaf.kernels.column_codes import ColumnCodes, InputCaches
 from leaf.kernels.filters import needs_flags
 from leaf.kernels.memoised import MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
-from leaf.kernels.plan import KernelPlan, for_reuse, is_too_wide, kernel_plan
+from leaf.kernels.plan import (
+    KernelPlan,
+    for_reuse,
+    is_too_wide,
+    kernel_plan,
+    with_decimals_as_integers,
+)
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
@@ -209,6 +215,8 @@ class KernelJob:
                 nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
             )
             known = kernel_plan(fragment, result.schema, self.reader.keyed)
+            if self.window and self.reader.keyed:
+                known = with_decimals_as_integers(known, self.reader)
             if self.window:
                 known = for_reuse(known, self.window.applied, self.reader.keyed)
             plans.put(self._plan_key, known)

@@ -26,6 +26,7 @@ from leaf.scan.checks import Comparison
 from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.snapshot.partial_cache import fingerprint
+from leaf.windows import text_times
 
 ENDLESS: Final = 1 << 64
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
@@ -66,11 +67,21 @@ def hull(spans: Iterable[Span]) -> Span:
 
 @dataclass(frozen=True, slots=True)
 class Range:
-    """What some conditions, whose SQL is ``texts``, together demand of one value."""
+    """What some conditions, whose SQL is ``texts``, together demand of one value.
+
+    For strings, the span is that of their numbers (:mod:`leaf.windows.text_times`). Strings with
+    its first or last number must also pass the ``checks``.
+    """
 
     value: RowValue
     span: Span
     texts: tuple[str, ...]
+    checks: tuple[Comparison, ...] = ()
+
+    def needs_checks(self, span: Span) -> bool:
+        """True if a part of its span may have strings that don't meet the conditions."""
+        ends = zip(span, self.span, strict=True)
+        return bool(self.checks) and any(one == own and abs(own) < ENDLESS for one, own in ends)
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +111,8 @@ def find_ranges(fragment: leaf_pb2.Fragment, reader: ValueReader) -> Ranges | No
         own = _range_of(message, bindings, fragment, reader) if fragment.sql.count(text) == 1 else 0
         if isinstance(own, Range):
             if other := found.get(own.value.key):
-                own = Range(own.value, own.span.within(other.span), (*other.texts, text))
+                span, checks = own.span.within(other.span), other.checks + own.checks
+                own = Range(own.value, span, (*other.texts, text), checks)
             found[own.value.key] = own
     if not found:
         return None
@@ -109,9 +121,17 @@ def find_ranges(fragment: leaf_pb2.Fragment, reader: ValueReader) -> Ranges | No
 
 def is_stored_number(value: RowValue) -> bool:
     """True if segments store the value as integers, and know their bounds."""
+    return _stored(value).startswith(_INTEGRAL)
+
+
+def is_stored_string(value: RowValue) -> bool:
+    """True if segments store the value as strings."""
+    return _stored(value).startswith("string:")
+
+
+def _stored(value: RowValue) -> str:
     path = value.bindings[0].path
-    is_stored = not (value.sql or derived_column(path) or merged_path(path))
-    return is_stored and (value.stored or "").startswith(_INTEGRAL)
+    return "" if value.sql or derived_column(path) or merged_path(path) else value.stored or ""
 
 
 def _name(fragment: leaf_pb2.Fragment, ranges: Sequence[Range], keyed: bool) -> bytes:
@@ -136,16 +156,8 @@ def _range_of(
     text, column = message.value.sql, condition.value.column
     if any(map(reads_lists, column.bindings)):
         return None
-    if condition.checks:
-        span = Span()
-        for check in condition.checks:
-            match check:
-                case Comparison(column.stored, operator, (int(bound),)) if operator in _MIRRORED:
-                    span = span.within(_span(operator, bound))
-                case _:
-                    break
-        else:
-            return Range(column, span, (text,)) if is_stored_number(column) else None
+    if found := _range_of_checks(condition, column):
+        return found
     if _NAIVE not in text or len(text) > _PARSED_CHARACTERS_MAX:
         return None
     try:
@@ -156,6 +168,25 @@ def _range_of(
         if error.reason is Reason.DEADLINE:
             raise
         return None  # If the condition is at fault, the fragment's SQL reports that.
+
+
+def _range_of_checks(condition: RowCondition, column: RowValue) -> Range | None:
+    """The range of comparisons between a stored column and constants."""
+    span, inexact = Span(), []
+    for check in condition.checks:
+        if not isinstance(check, Comparison) or check.column != column.stored:
+            return None
+        if (operator := check.operator) not in _MIRRORED:
+            return None
+        (bound,) = check.values
+        if isinstance(bound, str) and is_stored_string(column) and text_times.is_like_time(bound):
+            span = span.within(_span(operator[0] + "=", text_times.number_of(bound)))
+            inexact.append(check)
+        elif isinstance(bound, int) and is_stored_number(column):
+            span = span.within(_span(operator, bound))
+        else:
+            return None
+    return Range(column, span, (condition.value.sql,), (*inexact,)) if condition.checks else None
 
 
 def _range_of_computed_time(condition: RowValue, reader: ValueReader) -> Range | None:

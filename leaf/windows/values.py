@@ -16,7 +16,8 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.selection import SelectedRows
 from leaf.windows.cutting import Spread, body_of
-from leaf.windows.ranges import Span, is_stored_number
+from leaf.windows.ranges import Range, Span, is_stored_number, is_stored_string
+from leaf.windows.text_times import numbers_of_texts
 
 _NO_ROWS: Final = np.empty(0, np.intp)
 _NO_VALUES: Final = Span(0, 0)
@@ -44,7 +45,7 @@ class RangeValues:
             cache = self.cache if isinstance(data, Segment) else self.inputs.of(data)
             return cache.get_or_load(
                 (Extent, _scope(part), value.key),
-                lambda: _extent_of(self._column(part, value)),
+                lambda: _extent_of(self._column(part, value), is_stored_string(value)),
                 lambda _: 0,
                 data,
             )
@@ -65,15 +66,19 @@ class RangeValues:
         return self.cache.get_or_load(key, load, lambda _: 0, part.data)
 
     def narrowed(
-        self, part: ShardPart, selected: SelectedRows, value: RowValue, span: Span
+        self, part: ShardPart, selected: SelectedRows, wanted: Range, span: Span
     ) -> SelectedRows:
-        """The selected rows whose value is in a span."""
-        extent = self.extent(part, value)
+        """The selected rows that are in a range, and in a part of its span."""
+        extent = self.extent(part, value := wanted.value)
         if span.clipped(extent.span) == Span() and not extent.has_nulls:
             return selected
         if span.within(extent.span).is_empty:
             return SelectedRows(part.data, _NO_ROWS)
-        return selected.narrowed(self.rows(part, value, span))
+        rows = self.rows(part, value, span)
+        if wanted.needs_checks(span) and len(rows):
+            texts = self.reader.column(part, value, rows)
+            rows = rows[np.logical_and.reduce([one.of(texts) for one in wanted.checks])]
+        return selected.narrowed(rows)
 
     def rows(self, part: ShardPart, value: RowValue, span: Span) -> Rows:
         """All rows whose value is in a span, of a part that has values."""
@@ -112,6 +117,8 @@ class RangeValues:
 
     @staticmethod
     def _checked(column: pa.Array, value: RowValue) -> pa.Array:
+        if is_stored_string(value):
+            return numbers_of_texts(column)
         is_time = pa.types.is_timestamp(column.type) and column.type.unit == "us"
         if not (is_time or is_stored_number(value)):
             raise Unsupported("a time is not in microseconds")
@@ -127,7 +134,9 @@ def _present(column: pa.Array) -> NDArray[np.integer]:
     return numbers[validity(column)] if column.null_count else numbers
 
 
-def _extent_of(column: pa.Array) -> Extent:
-    values = _present(column)
-    span = Span(int(values.min()), int(values.max()) + 1) if len(values) else _NO_VALUES
+def _extent_of(column: pa.Array, is_inexact: bool) -> Extent:
+    """With inexact numbers it is wider, so that it is within no range that some string may fail."""
+    values, span = _present(column), _NO_VALUES
+    if len(values):
+        span = Span(int(values.min()) - is_inexact, int(values.max()) + 1 + is_inexact)
     return Extent(span, bool(column.null_count))

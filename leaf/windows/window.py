@@ -82,8 +82,8 @@ class Window:
         self.name: Hashable = name
         self.key: Hashable = name, replicas
         if self.motion:
-            spans_left = [None if at in self._moving else one for at, one in enumerate(spans)]
-            self.name = self._base, *spans_left
+            fixed = (one.texts for at, one in enumerate(self._ranges) if at not in self._moving)
+            self.name = self._base, self._moving, *fixed
             self.key = self.name, self.motion.number
 
     def for_reader(self, reader: ValueReader, tasks: Sequence[ScanTask]) -> "Window":
@@ -160,9 +160,7 @@ class Window:
         selected = task.selected
         for at in self._moving:
             span = spans[at] if spans else self._ranges[at].span
-            selected = self._values.narrowed(
-                task.shard_part, selected, self._ranges[at].value, span
-            )
+            selected = self._values.narrowed(task.shard_part, selected, self._ranges[at], span)
         return task if selected is task.selected else replace(task, selected=selected)
 
     def _length(self, at: int) -> int:
@@ -191,11 +189,10 @@ class Window:
     def _divided(self) -> tuple[list[Piece], list[tuple[ScanTask, CellCopy]]]:
         pieces, copies, cuts = list[Piece](), list[tuple[ScanTask, CellCopy]](), self._cuts()
         for place, (task, spans) in enumerate(zip(self._sealed, self._clipped(), strict=True)):
-            scope = cast(Segment, task.shard_part.data).scope
             if spans is None:
                 continue
             if (own := cuts.get(place)) is None:
-                pieces.append(Piece((self._base, scope, spans), task, spans))
+                pieces.append(self._piece(task, spans))
                 continue
             at, brief = self._moving[0], [*own.brief]
             for cell in own.cells:
@@ -205,11 +202,17 @@ class Window:
                     copies.append((task, found))
             for span in (*own.lasting, *brief):
                 clipped = *spans[:at], span.clipped(self._extents[at][place]), *spans[at + 1 :]
-                pieces.append(Piece((self._base, scope, clipped), task, clipped, span in brief))
+                pieces.append(self._piece(task, clipped, span in brief))
         for piece in pieces if self.motion else ():
             self.owner_of(piece.key)
         self.owner_of(self.key)
         return pieces, copies
+
+    def _piece(self, task: ScanTask, spans: tuple[Span, ...], is_brief: bool = False) -> Piece:
+        pairs = zip(self._ranges, spans, strict=True)
+        bounds = [one.texts for one, span in pairs if one.needs_checks(span)]
+        key = self._base, cast(Segment, task.shard_part.data).scope, spans, *bounds
+        return Piece(key, task, spans, is_brief)
 
     def _clipped(self) -> Iterator[tuple[Span, ...] | None]:
         """For each segment, the spans without the bounds that it meets; None if it has no row."""

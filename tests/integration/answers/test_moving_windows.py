@@ -33,6 +33,8 @@ PANELS = (
     "LEFT JOIN teams USING (kind) GROUP BY team",
     "SELECT kind, max(word), sum(f::DECIMAL(9, 3)), approx_count_distinct(word) FROM {} "
     "WHERE {window} GROUP BY kind",
+    "SELECT word, sum(f::DECIMAL(9, 3)) AS s, avg(n * 0.25) FROM {} WHERE {window} GROUP BY word "
+    "ORDER BY s + count(*) DESC, word LIMIT 4",
     "SELECT tag, count(*) FROM {}, unnest(tags) u(tag) WHERE {window} GROUP BY tag",
     "SELECT count(*) FILTER (_partition = 0), max(_offset) FROM {} "
     "WHERE {window} AND word LIKE '%1%'",
@@ -44,6 +46,7 @@ WINDOWS = (
     "text::TIMESTAMP > TIMESTAMP '{low:%F %T}' - INTERVAL 1 MINUTE",
     "epoch >= {low_s} AND epoch <= {high_s}",
     "to_timestamp(epoch) > TIMESTAMPTZ '{high}' - INTERVAL 20 MINUTES",
+    "text > '{low:%FT%T}Z' AND text <= '{high:%FT%T}.5'",
     "_time >= '{low}' AND epoch < {high_s}",
 )
 
@@ -78,7 +81,7 @@ class Events:
         return {
             "id": key,
             "t": moment.isoformat(),
-            "text": some(f"{moment:%FT%T}Z"),
+            "text": some(f"{moment:%FT%T}{chance.choice(['', '.25', '.75'])}Z"),
             "epoch": some(int(moment.timestamp())),
             "kind": some(chance.choice("abc")),
             "word": some(f"w{chance.randrange(300)}"),
@@ -172,7 +175,7 @@ def test_generated_windows_give_the_results_without_reuse(admin, seed):
     assert hits > len(panels)
 
 
-@pytest.mark.parametrize("form", WINDOWS[:6])
+@pytest.mark.parametrize("form", WINDOWS[:-1])
 def test_a_refresh_reads_few_rows_whatever_the_form_of_its_window(admin, form):
     events, read = Events(admin, 0, odd=0.005), []
     admin.execute("SET TimeZone = 'Europe/Berlin'" if "::" not in form else "SELECT 1")

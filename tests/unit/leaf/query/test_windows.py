@@ -7,6 +7,7 @@ import statistics
 from contextlib import closing
 from datetime import datetime, timedelta
 
+import pyarrow as pa
 import pytest
 from asked_shard import AskedShard, asked_shard, calls_of, fragment_of
 from shard_model import archive_now, merge_now, put, seal_now
@@ -18,6 +19,7 @@ from leaf.snapshot.partial_cache import PartialCache
 from leaf.windows import cutting
 from leaf.windows.cutting import Spread, cut
 from leaf.windows.ranges import ENDLESS, Span
+from leaf.windows.text_times import number_of, numbers_of_texts
 
 CELL_ROWS = 16
 START = datetime(2026, 3, 1)
@@ -30,6 +32,7 @@ PANELS = [
     "select kind, count(distinct word) from c where {} group by kind",
     "select distinct few, upper(kind) from c where {}",
     "select kind, min(word), count(*) from c where {} group by kind",
+    "select kind, sum(few * 1.25), avg(few::decimal(9, 2)) from c where {} group by kind",
 ]
 
 
@@ -175,6 +178,33 @@ def test_cells_and_pieces_have_each_value_of_the_window_once():
             assert sorted(values) == [*range(*window.within(spread.extent))], (window, spread)
 
 
+def test_a_larger_string_never_has_a_smaller_number():
+    rng, texts = random.Random(1), ["", "~", "é"]
+    for _ in range(5000):
+        text = list(rng.choice(["2026-03-01T08:00:00Z", "2026-03-01 23:59:59.5", "9999-19-39T29"]))
+        for _ in range(rng.randrange(3)):
+            text[rng.randrange(len(text))] = rng.choice("\0 -./0123569:ATZé")
+        texts.append("".join(text[: rng.choice([99, 99, rng.randrange(20)])]))
+    numbers = numbers_of_texts(pa.array([None, *sorted(texts)])[1:]).to_pylist()
+    assert numbers == sorted(numbers)
+    assert number_of("2026-03-01T08:00:59.5") + 1 == number_of("2026-03-01T08:01:00Z")
+
+
+def test_bounds_within_one_second_of_strings_give_different_results(tmp_path):
+    with asked_shard(tmp_path) as asked:
+        stream, words = (
+            Stream(asked),
+            [f"2026-03-01T08:{n // 600:02}:{n // 10 % 60:02}.{n % 10}" for n in range(900)],
+        )
+        for begin in range(0, 900, 300):
+            asked.push([{"word": one} for one in words[begin : begin + 300]], seal=begin < 600)
+        for kernels in (True, False):
+            for at in (0, 3, 5, 295, 300, 303, *range(2, 30), 299, 301):
+                condition = f"word > '{words[at]}' and word <= '{words[at + 590]}'"
+                stream.check(f"select count(*) from c where {condition}", kernels=kernels)
+                assert sum(asked.ask(f"select count(*) from c where {condition}")[0]) == 590
+
+
 def test_segments_inside_any_range_share_their_partials(tmp_path):
     with asked_shard(tmp_path) as asked:
         stream = Stream(asked)
@@ -213,7 +243,7 @@ def test_a_refresh_does_not_plan_again(tmp_path, monkeypatch):
         assert not statements
 
 
-@pytest.mark.parametrize("panel", [0, 1, 4, 5])
+@pytest.mark.parametrize("panel", [0, 1, 4, 5, 8])
 @pytest.mark.parametrize("moves", [0, 1])
 def test_updates_and_deletions_cost_the_rows_that_they_touch(tmp_path, panel, moves):
     with asked_shard(tmp_path, keyed=True) as asked:
