@@ -166,3 +166,19 @@ def test_an_expression_may_fail_for_rows_that_the_join_drops(admin: Connection) 
     sql = f"SELECT sum({value}) FROM facts JOIN kinds USING (k)"
     assert "pre-aggregate facts" in str(admin.execute(f"EXPLAIN {sql}").fetchall())
     assert "pre-aggregated" not in analyzed(admin, sql)
+
+
+def test_the_choice_does_not_depend_on_rows_that_a_view_hides(server, admin, monkeypatch):
+    admin.execute("CREATE VIEW shown AS SELECT word, n FROM facts WHERE word || 'x' = 'w3x'")
+    admin.access.grant("reader", ["query"], on="shown")
+    token = admin.access.create_token("reader", roles=["reader"]).secret
+    samples, estimate = [], preaggregated.estimate_groups
+    monkeypatch.setattr(
+        preaggregated,
+        "estimate_groups",
+        lambda keys, rows: samples.extend(keys) or estimate(keys, rows),
+    )
+    with server.connect(token=token) as reader:
+        for _ in range(2):
+            assert reader.execute("SELECT median(word) FROM shown").fetchall() == [("w3",)]
+    assert [len(set(one)) for one in samples] == [1]
