@@ -4,10 +4,12 @@ A key and its position are packed into one integer, because numpy sorts plain in
 instructions, several times faster than it computes a stable order.
 """
 
-from typing import Any
+from typing import Any, Final
 
 import numpy as np
 from numpy.typing import NDArray
+
+_BLOCK_MIN: Final = 256
 
 
 def sorted_pairs(keys: NDArray[Any]) -> tuple[NDArray[Any], NDArray[np.uint32]]:
@@ -34,6 +36,22 @@ def sorted_pairs(keys: NDArray[Any]) -> tuple[NDArray[Any], NDArray[np.uint32]]:
         order = np.argsort(keys, kind="stable")
         return keys[order], positions[order]
     return keys, positions
+
+
+def nth_value(values: NDArray[Any], count: int, descending: bool) -> Any:
+    """The last of the ``count`` smallest or largest numbers, which must exist and not be NaN.
+
+    Each of ``count`` blocks has a number as good as the worst of their extremes. Few others are
+    better, so only these are partitioned, which is slow for many equal numbers.
+    """
+    if (size := len(values) // count) >= _BLOCK_MIN:
+        blocks = values[: size * count].reshape(count, size)
+        bound = blocks.max(axis=1).min() if descending else blocks.min(axis=1).max()
+        values = values[values > bound if descending else values < bound]
+        if len(values) < count:
+            return bound
+    place = len(values) - count if descending else count - 1
+    return np.partition(values, place)[place]
 
 
 def run_starts(values: NDArray[Any]) -> NDArray[np.int64]:

@@ -38,6 +38,7 @@ from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
 from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
+from leaf.kernels.unique_keys import first_groups, grouping_name
 from leaf.scan.unsupported import Unsupported
 
 T = TypeVar("T")
@@ -110,13 +111,20 @@ class Aggregation:
 
     def run(self, tasks: Sequence[ScanTask], memoised: MemoisedPartials | None) -> Aggregated:
         """The result, in the plan's schema. Raises Unsupported, CORRUPT, DEADLINE, LIMIT."""
-        if memoised is not None:
+        if self._reader.unique_keys and grouping_name(self._plan) in self._reader.unique_keys:
+            table = self._of_unique_keys(tasks)
+        elif memoised is not None:
             table = self._from_cache(memoised)
         elif self._plan.distinct is not None:
             table = self._count_distinct_by_flags(tasks)
         else:
             table = self._merge_to_table(self._builder.build(tasks))
         return Aggregated(table, self._omitted, self._sealed_groups)
+
+    def _of_unique_keys(self, tasks: Sequence[ScanTask]) -> pa.Table:
+        found = first_groups(self._builder, tasks, self._requested)
+        self._omitted = OmittedGroups(found.worst) if found.omits else None
+        return self._table(found.partial, None)
 
     def _from_cache(self, memoised: MemoisedPartials) -> pa.Table:
         sealed, edges, tails = memoised.of_segments(), memoised.of_edges(), memoised.of_tails()

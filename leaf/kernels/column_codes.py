@@ -41,6 +41,7 @@ _FEW_ROWS_SHARE: Final = 4
 """If a query needs at most 1/N of a part's rows, only their values are read."""
 _PARTLY_READ_MAX: Final = 4096
 """This many such columns are remembered. The second query on one reads all its rows."""
+_GROUPINGS_MAX: Final = 512
 NUMBERS: Final = "numbers"
 FLAGS: Final = "flags"
 PRESENCE: Final = "presence"
@@ -67,6 +68,8 @@ class InputCaches:
         self.segments: Final = PageCache(cache_bytes, Cache.CODES)
         self.dictionaries: Final = Dictionaries(dictionary_bytes)
         self.partly_read: LruCache[Hashable, bool] = LruCache(_PARTLY_READ_MAX)
+        self.are_unique: LruCache[Hashable, bool] = LruCache(_GROUPINGS_MAX)
+        """Whether recent groupings suit :mod:`leaf.kernels.unique_keys`."""
         self._lock = threading.Lock()
         self._chunks: WeakKeyDictionary[MemtableChunk, PageCache] = WeakKeyDictionary()
 

@@ -57,8 +57,8 @@ class Slot:
     valid: NDArray[np.bool_] | None = None
     each: int = 1
 
-    def part(self, rows: slice) -> "Slot":
-        """The input for a range of the rows."""
+    def part(self, rows: slice | Places) -> "Slot":
+        """The input for some of the rows."""
         values = None if self.values is None else self.values[rows]
         return Slot(
             self.reducer, values, None if self.valid is None else self.valid[rows], self.each

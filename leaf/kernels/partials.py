@@ -48,7 +48,7 @@ class PartialBuilder:
     def __init__(self, plan: KernelPlan, columns: ColumnCodes) -> None:
         """Raises Unsupported where a key has no dictionary."""
         self.plan = plan
-        self._columns = columns
+        self.columns: Final = columns
         self.reader: Final = columns.reader
         self.dictionaries = [self._dictionary(number) for number in range(len(plan.grouped_by))]
         if any(one.may_block for one in self.dictionaries):
@@ -77,17 +77,29 @@ class PartialBuilder:
         left = [task for task in tasks if not task.pruned]
         self._announce(left)
         for wave in _runs([task.shard_part.data.rows for task in left], _WAVE_ROWS):
-            partials += self._of_wave(left[wave], distinct)
+            partials += self._of_wave(left[wave], distinct).values()
         return partials or [self._grouped([], [], distinct)]
 
     def build_each(self, tasks: Sequence[ScanTask]) -> Iterator[CodePartial]:
         """One partial for each part, so that they can be cached apart. Raises like build."""
         self._announce(tasks)
-        for wave in _runs([task.shard_part.data.rows for task in tasks], _WAVE_ROWS):
-            if not self.plan.conditions:
-                whole = [one for one in tasks[wave] if one.selected.is_whole and not one.pruned]
-                self._prepare_counts(whole, list(map(self._matching, whole)))
-            yield from (self.merged(self.build([task])) for task in tasks[wave])
+        # A build in the background has only one core, and may be refused at any part.
+        rows_min = 0 if self.reader.builds else _WAVE_ROWS
+        for wave in _runs([task.shard_part.data.rows for task in tasks], rows_min):
+            left = [task for task in tasks[wave] if not task.pruned]
+            found = self._of_wave(left, None, apart=True)
+            partials = {id(left[place]): partial for place, partial in found.items()}
+            yield from (partials.get(id(one)) or self._grouped([], [], None) for one in tasks[wave])
+
+    def matching(self, tasks: Sequence[ScanTask]) -> list[Chosen]:
+        """The parts that have matching rows, with these rows. Raises like build."""
+        self._announce(left := [task for task in tasks if not task.pruned])
+        pairs = zip(left, self._all_matching(left), strict=True)
+        return [(task.shard_part, matches) for task, matches in pairs if matches.count]
+
+    def _all_matching(self, tasks: Sequence[ScanTask]) -> list[MatchingRows]:
+        rows = sum(task.shard_part.data.rows for task in tasks)
+        return self.reader.map(self._matching, tasks, rows if self.plan.conditions else 0)
 
     def _announce(self, tasks: Sequence[ScanTask]) -> None:
         parts = [task.shard_part.data for task in tasks]
@@ -107,36 +119,41 @@ class PartialBuilder:
             self.codes(0, uncounted)
 
     def _of_wave(
-        self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None
-    ) -> list[CodePartial]:
-        """Filters some parts, looks up the codes of all their keys together, and groups them."""
-        reader, rows = self.reader, sum(task.shard_part.data.rows for task in tasks)
-        found = reader.map(self._matching, tasks, rows if self.plan.conditions else 0)
+        self, tasks: Sequence[ScanTask], distinct: DistinctFlags | None, apart: bool = False
+    ) -> dict[int, CodePartial]:
+        """Filters some parts, looks up the codes of all their keys together, and groups them.
+
+        Returns each partial by the index of its first task. ``apart``: it has no other task.
+        """
+        found = self._all_matching(tasks)
         self._prepare_counts(tasks, found)
-        partials, chosen = [], list[Chosen]()
-        for task, matches in zip(tasks, found, strict=True):
+        partials, chosen, places = {}, list[Chosen](), []
+        for place, (task, matches) in enumerate(zip(tasks, found, strict=True)):
             part, known = task.shard_part, None
             if matches.count == part.data.rows and distinct is None:
                 known = self._of_metadata(part) or self._counted(part)
             if known is not None:
-                partials.append(known)
+                partials[place] = known
             elif matches.count:
                 chosen.append((part, matches))
+                places.append(place)
         if not chosen:
             return partials
         codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
         counts = [_considered(*one) for one in chosen]
-        if len(runs := _runs(counts, BATCH_ROWS)) == 1:
+        runs = _runs(counts, 0 if apart else BATCH_ROWS)
+        if len(runs) == 1 or sum(counts) < BATCH_ROWS:
             self._read_arguments([one for one in chosen if isinstance(one[0].data, Segment)])
-        return partials + reader.map(
+        made = self.reader.map(
             lambda run: self._grouped(chosen[run], [own[run] for own in codes], distinct),
             runs,
             sum(counts),
         )
+        return partials | {places[run.start]: one for run, one in zip(runs, made, strict=True)}
 
     def _read_arguments(self, chosen: Sequence[Chosen]) -> None:
         """Caches stored numbers on all cores, if a single thread is going to group them."""
-        columns = self._columns
+        columns = self.columns
         missing = {
             (id(part), value.key): (part, value, matches.rows)
             for part, matches in chosen
@@ -153,13 +170,13 @@ class PartialBuilder:
         self.reader.cancellation.check()
         part, rows = task.shard_part, task.selected.rows
         self._leave_searches_to_their_index(part)
-        matches = matching_rows(part, rows, self.plan.conditions, self._columns)
+        matches = matching_rows(part, rows, self.plan.conditions, self.columns)
         task.rows_matched = matches.count
         return matches
 
     def missing_inputs(self, task: ScanTask) -> list[Hashable]:
         """Names the inputs for a segment's partial that are not cached. Raises Unsupported."""
-        part, plan, columns = task.shard_part, self.plan, self._columns
+        part, plan, columns = task.shard_part, self.plan, self.columns
         self._leave_searches_to_their_index(part)
         is_whole = not plan.conditions and task.selected.is_whole
         if task.pruned or (is_whole and self._of_metadata(part)):
@@ -184,7 +201,7 @@ class PartialBuilder:
         """The codes of one key, for the rows that are grouped."""
         wanted = [(part, one.rows) for part, one in chosen]
         value, dictionary = self.plan.grouped_by[number], self.dictionaries[number]
-        return self._columns.codes(wanted, value, dictionary)
+        return self.columns.codes(wanted, value, dictionary)
 
     def merged(self, partials: Sequence[CodePartial]) -> CodePartial:
         """Merges partials of this aggregation."""
@@ -200,7 +217,7 @@ class PartialBuilder:
             kind = self.plan.schema.field(number).type
         else:
             kind = self.reader.kind(value)
-        return self._columns.caches.dictionaries.get(value.key, kind)
+        return self.columns.caches.dictionaries.get(value.key, kind)
 
     def _leave_searches_to_their_index(self, part: ShardPart) -> None:
         """Raises Unsupported where an index finds the rows of a text or geo search faster."""
@@ -242,7 +259,7 @@ class PartialBuilder:
 
     def _lacks_counts(self, part: ShardPart) -> bool:
         """True if :meth:`_counted` would have to read the key of every row."""
-        return self._only_counts(part) and not self._columns.has_counts(
+        return self._only_counts(part) and not self.columns.has_counts(
             part, self.plan.grouped_by[0], self.dictionaries[0]
         )
 
@@ -252,26 +269,27 @@ class PartialBuilder:
         if not self._only_counts(part):
             return None
         (value,), (dictionary,) = plan.grouped_by, self.dictionaries
-        counts = self._columns.counts(part, value, dictionary)
+        counts = self.columns.counts(part, value, dictionary)
         codes = np.flatnonzero(counts)
         slots = tuple(counts[codes].astype(np.int64) for _ in plan.states)
         return CodePartial((codes.astype(np.int32),), slots, len(codes))
 
-    def _slots_of(self, part: ShardPart, rows: Rows | None) -> list[Slot]:
+    def slots_of(self, part: ShardPart, rows: Rows | None) -> list[Slot]:
+        """The inputs of all states for some rows of a part (None: all)."""
         return [slot for call in self.plan.states for slot in self._slots(call, part, rows)]
 
     def _slots(self, call: Call, part: ShardPart, rows: Rows | None) -> list[Slot]:
         argument, only = call.argument, None
         if call.only is not None:
-            only = mask_of(part, call.only, self._columns)
+            only = mask_of(part, call.only, self.columns)
             only = only if rows is None else only.take(rows)
         if argument is None:
             return call.state.slots(None, only)
         if call.state.function == "count":
-            valid = self._columns.presence(part, argument)
+            valid = self.columns.presence(part, argument)
             valid = valid if rows is None or valid is None else valid[rows]
             return call.state.slots(None, both(valid, only))
-        values = self._columns.numbers(part, argument, rows)
+        values = self.columns.numbers(part, argument, rows)
         return call.state.slots(values, both(values.valid, only))
 
     def _grouped(
@@ -284,9 +302,9 @@ class PartialBuilder:
         plan, counts = self.plan, [_considered(part, one) for part, one in chosen]
         if chosen:
             keys: list[Codes] = [own[0] if len(own) == 1 else np.concatenate(own) for own in codes]
-            parts = [self._slots_of(part, one.rows) for part, one in chosen]
-            slots = [_joined(own, counts) for own in zip(*parts, strict=True)]
-            kept = _flags([one.mask for _, one in chosen], counts)
+            parts = [self.slots_of(part, one.rows) for part, one in chosen]
+            slots = [joined_slots(own, counts) for own in zip(*parts, strict=True)]
+            kept = joined_flags([one.mask for _, one in chosen], counts)
         else:
             keys = [np.empty(0, dtype=np.int32) for _ in plan.grouped_by]
             slots, kept = [slot for call in plan.states for slot in _no_slots(call)], None
@@ -319,11 +337,11 @@ def _considered(part: ShardPart, matches: MatchingRows) -> int:
     return part.data.rows if matches.rows is None else len(matches.rows)
 
 
-def _joined(parts: Sequence[Slot], counts: Sequence[int]) -> Slot:
+def joined_slots(parts: Sequence[Slot], counts: Sequence[int]) -> Slot:
     """The slots of several parts as one; ``counts`` are their rows."""
     if len(parts) == 1:
         return parts[0]
-    valid = _flags([part.valid for part in parts], counts)
+    valid = joined_flags([part.valid for part in parts], counts)
     if all(part.values is None for part in parts):
         return replace(parts[0], valid=valid)
     values = [
@@ -333,7 +351,7 @@ def _joined(parts: Sequence[Slot], counts: Sequence[int]) -> Slot:
     return Slot(parts[0].reducer, np.concatenate(values), valid)
 
 
-def _flags(
+def joined_flags(
     parts: Sequence[NDArray[np.bool_] | None], counts: Sequence[int]
 ) -> NDArray[np.bool_] | None:
     """The flags of several parts as one array. None stands for true everywhere."""

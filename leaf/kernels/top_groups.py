@@ -20,6 +20,7 @@ from alder.conversion.arrow_ipc import from_bytes
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import single_array
 from leaf.engine.projection import TABLE, engine_names
+from leaf.format.sorting import nth_value
 from leaf.kernels.states import Values, values_of
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -88,7 +89,7 @@ def top_groups(
             return ChosenGroups(None, order)
         values = ordering_values(order)
         return ChosenGroups(
-            _best_groups(top, threshold, values), order, worst_of(values, top.descending)
+            best_groups(top, threshold, values), order, worst_of(values, top.descending)
         )
     except Unsupported:
         return ChosenGroups()
@@ -118,22 +119,21 @@ def ordering_values(order: pa.Array) -> Values:
     return values
 
 
-def _best_groups(
+def best_groups(
     top: leaf_pb2.TopGroups, threshold: int | None, order: Values
 ) -> NDArray[np.intp] | None:
+    """The ascending indexes of the first groups and of those up to a threshold; None for all."""
     numbers, valid = order.numbers, order.valid
-    present = np.arange(len(numbers)) if valid is None else np.flatnonzero(valid)
+    present = numbers if valid is None else numbers[valid]
     if len(present) <= top.rows:
         return None
     if not top.rows:
-        return present[:0]
-    numbers = numbers[present]
-    place = len(numbers) - top.rows if top.descending else top.rows - 1
-    last = np.partition(numbers, place)[place]
+        return np.empty(0, np.intp)
+    last = nth_value(present, top.rows, top.descending)
     if threshold is not None:
         last = min(last, threshold) if top.descending else max(last, threshold)
     chosen: NDArray[np.bool_] = numbers >= last if top.descending else numbers <= last
-    return np.flatnonzero(chosen) if valid is None else present[chosen].astype(np.intp)
+    return np.flatnonzero(chosen if valid is None else chosen & valid)
 
 
 def order_of(

@@ -3,7 +3,7 @@
 The kernels read whole columns, with keys as codes of dictionaries that the leaf shares, and cache
 these inputs. A query builds missing inputs itself if that costs about as much as a scan. If indexes
 leave few rows, or the keys may have too many values, DuckDB runs the query instead, and inputs that
-are needed again are built in the background.
+are needed again are built in the background. The top-N groups of nearly unique keys need no codes.
 """
 
 from collections.abc import Sequence
@@ -13,8 +13,10 @@ from typing import Final
 
 from alder_common.fragments.physical_plan import SELECTIVE_SHARE
 from leaf.compiled.library import LIBRARY
+from leaf.format.dictionary import TERMS_MAX
 from leaf.kernels.runner import KernelJob
 from leaf.kernels.states import is_number
+from leaf.kernels.unique_keys import grouping_name, seem_unique
 from leaf.query.estimate import distinct_values
 from leaf.query.shard_read import ShardAtCut
 from leaf.scan.row_values import plain_column
@@ -37,6 +39,8 @@ costs as much as a pass over all rows."""
 _NARROW_BYTES_MAX: Final = 16
 _COPIED_FACTOR: Final = 4
 _GROUPS_FEW: Final = 1 << 16
+_HASHED_BYTES: Final = 16
+"""The memory for each key or aggregate of a row whose keys are hashed."""
 _PASS_ROWS_MAX: Final = 1 << 23
 """Above this many rows, a scan of the 1/N that indexes leave beats a pass over cached columns."""
 
@@ -72,6 +76,9 @@ def choose(shards: Sequence[ShardAtCut], job: KernelJob, has_words: bool) -> Cho
         raise Unsupported("indexes leave few rows")
     missing = job.missing()
     LIBRARY.load_in_background()
+    if _has_unique_keys(shards, job, bool(missing.rows)):
+        job.reader.unique_keys.add(grouping_name(job.plan()))
+        return Choice.KERNELS
     if not missing.rows:
         return Choice.KERNELS
     if candidates is None:
@@ -90,6 +97,31 @@ def is_selective(shards: Sequence[ShardAtCut], window: Window) -> bool:
     """True if there are many rows, and indexes leave so few that no cache would save much."""
     rows = window.rows if window.motion else sum(shard.rows_total for shard in shards)
     return rows > BUILT_ROWS_MAX and _candidates(shards) * SELECTIVE_SHARE <= rows
+
+
+def _has_unique_keys(shards: Sequence[ShardAtCut], job: KernelJob, lacks_inputs: bool) -> bool:
+    """True if the first groups of many rows are wanted, and most rows have a group of their own."""
+    plan = job.plan()
+    if plan.top is None or plan.distinct is not None or not plan.keys or job.is_moving:
+        return False
+    known = job.kernels.inputs.are_unique.get(name := grouping_name(plan))
+    if known is False or not (lacks_inputs or len(plan.keys) > 1):
+        return False
+    rows = sum(task.selected.rows_count for task in job.tasks)
+    if rows * (len(plan.keys) + len(plan.states)) * _HASHED_BYTES > job.kernels.codes_bytes:
+        return False
+    if not _reads_narrow_columns(job) or _candidates(shards) * _SCANNED_SHARE < rows:
+        return False
+    if known is None:
+        part = max((task.shard_part for task in job.tasks), key=lambda one: one.data.rows)
+        segments = [part.data] if isinstance(part.data, Segment) else []
+        counts = (
+            0 if key.sql else distinct_values(segments, key.stored or "") for key in plan.keys
+        )
+        known = prod(count or rows for count in counts) >= min(part.data.rows, TERMS_MAX) // 2
+        known = known and seem_unique(plan.keys, part, job.reader)
+        job.kernels.inputs.are_unique.put(name, known)
+    return known
 
 
 def _reads_narrow_columns(job: KernelJob) -> bool:

@@ -25,6 +25,7 @@ from numpy.typing import NDArray
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import numbers_of, validity
 from leaf.engine.projection import Projection, reads_lists, unnested_path
+from leaf.format.sorting import nth_value
 from leaf.format.zonemap import Zone, Zones
 from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
@@ -263,8 +264,7 @@ class _Search:
             rows, values, nulls = rows[best], values[best], _NO_ROWS
         if exact and len(values) > first.limit:
             # Only the batch's own best rows are kept, so that memory does not grow with the scan.
-            place = len(values) - first.limit if first.descending else first.limit - 1
-            worst = np.partition(values, place)[place]
+            worst = nth_value(values, first.limit, first.descending)
             best = np.flatnonzero(values >= worst if first.descending else values <= worst)
             rows, values, nulls = rows[best], values[best], _NO_ROWS
         return _Found(task, rows, values, nulls, exact)

@@ -4,7 +4,7 @@ A value is a column of the fragment, or an SQL expression over some. DuckDB eval
 expression, so it means here what it means in a query that DuckDB runs alone.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import cached_property, partial, reduce
@@ -103,6 +103,8 @@ class ValueReader:
     """False if conditions on words must be left to DuckDB."""
     word_paths: dict[tuple[int, str], None] = field(default_factory=dict)
     """The access paths that conditions on words have used, each with its segment's scope."""
+    unique_keys: set[Hashable] = field(default_factory=set)
+    """The groupings for which this query has chosen :mod:`leaf.kernels.unique_keys`."""
 
     def map(self, call: Callable[[T], R], items: Sequence[T], rows: int) -> list[R]:
         """Calls a function for each item, on all cores if the items have many ``rows`` in all."""

@@ -51,6 +51,37 @@ class Scans:
         shapes = [self._totals, self._groups, self._top, self._top, self._top_groups]
         return self._pick([*shapes, self._limited, self._joined, self._semi_joined, self._nested])()
 
+    def search(self):
+        """A statement with patterns, also in alternatives and after other conditions."""
+        pick = self._pick
+        first, second = (self.pattern_test(pick(_STRINGS)) for _ in range(2))
+        other = self._condition(1)
+        forms = ["{0}", "{0}", "{0} OR {1}", "{2} AND {0}", "{0} AND {1}", "NOT ({0} AND {1})"]
+        where = pick([*forms, "{0} OR {2}", "small = 7 AND {0}"]).format(first, second, other)
+        return pick(
+            [
+                f"SELECT count(*), sum(id) FROM events WHERE {where}",
+                f"SELECT kind, count(*) FILTER ({second}), sum(price * 2) FROM events "
+                f"WHERE {where} GROUP BY kind ORDER BY kind",
+                f"SELECT min(note), max(drifting), count(page) FROM events WHERE {where}",
+                f"SELECT id, note, drifting FROM events WHERE {where} ORDER BY seen, id LIMIT 9",
+                f"SELECT id, drifting FROM events WHERE owner = 4100 AND ({where}) ORDER BY id",
+            ]
+        )
+
+    def top_of_unique_groups(self):
+        """A statement that takes the first groups of keys that most rows don't share."""
+        pick = self._pick
+        others = ["gaps", "kind", "flag", "day", "page", "small", "hour(seen)"]
+        keys = [pick(["large", "seen", "id - id % 7 // 6", "large % 90000"])]
+        keys = ", ".join([*keys, *self._random.sample(others, pick([0, 1, 1, 2]))])
+        order = pick(["count(*)", "sum(small)", "max(price)", "sum(gaps)", "sum(id) - count(*)"])
+        return (
+            f"SELECT {keys}, {order} AS n, avg(gaps), min(seen) FROM events "
+            f"WHERE {pick(['true', 'small > -20', self._where()])} GROUP BY {keys} "
+            f"ORDER BY n{pick(['', ' DESC', ' DESC'])}, {keys} LIMIT {pick([1, 10, 300])}"
+        )
+
     def _where(self):
         count = self._pick([0, 1, 1, 1, 2, 2, 3])
         return " AND ".join(self._condition() for _ in range(count)) or "true"

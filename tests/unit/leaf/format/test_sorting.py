@@ -7,7 +7,7 @@ import pytest
 from alder_common.arrays.buffers import validity, without_nulls
 from leaf.format.hashing import hash_strings_wide
 from leaf.format.pages import decode_page, encode_page
-from leaf.format.sorting import sorted_pairs
+from leaf.format.sorting import nth_value, sorted_pairs
 
 
 @pytest.mark.parametrize("kind", [np.int32, np.int64])
@@ -24,6 +24,17 @@ def test_keys_of_every_range_are_sorted_stably_and_fit_into_pages(kind):
             assert positions.tolist() == np.argsort(keys, kind="stable").tolist()
             for values in map(pa.array, (keys, found)):
                 assert decode_page(encode_page(values), values.type, "a page") == values
+
+
+@pytest.mark.parametrize("distinct", [1, 3, 5000])
+def test_the_nth_value_is_that_of_a_sorted_array(distinct):
+    chance = np.random.default_rng(distinct)
+    for size, count in [(7, 7), (300, 1), (3000, 10), (3001, 11), (9000, 3)] * 4:
+        values = (chance.random(size) ** 40 * distinct).astype(int) * chance.choice([-1, 1])
+        ordered = np.sort(values)
+        for own in values, ordered:
+            assert nth_value(own, count, False) == ordered[count - 1]
+            assert nth_value(own, count, True) == ordered[-count]
 
 
 def test_nulls_are_dropped_from_slices_also_if_they_have_bytes():
