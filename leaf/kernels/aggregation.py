@@ -36,9 +36,9 @@ from leaf.kernels.grouping import (
 from leaf.kernels.memoised import Derived, GrownTail, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
-from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
 from leaf.kernels.unique_keys import first_groups, grouping_name
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 
 T = TypeVar("T")

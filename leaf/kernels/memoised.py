@@ -21,7 +21,8 @@ from pyroaring import FrozenBitMap
 from leaf.kernels.grouping import CodePartial
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.subtraction import Net, all_lost, for_removed_rows, subtracted
-from leaf.kernels.tail_partials import ScanTask, TailPartial, copied_rows, later_rows, tails
+from leaf.kernels.tail_partials import TailPartial, later_rows, tails
+from leaf.scan.tasks import ScanTask, copied_rows
 from leaf.segment.dead_rows import rows_of
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import PartialCache, hidden_rows

@@ -29,8 +29,8 @@ from leaf.kernels.grouping import (
 )
 from leaf.kernels.plan import Call, KernelPlan
 from leaf.kernels.states import Values
-from leaf.kernels.tail_partials import ScanTask
 from leaf.scan.row_values import Rows, RowValue, ShardPart
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 

@@ -26,9 +26,9 @@ from leaf.kernels.plan import (
     kernel_plan,
     with_decimals_as_integers,
 )
-from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment

@@ -25,7 +25,6 @@ from leaf.kernels.grouping import CodePartial, Mask, Numbers, Slot, grouped, som
 from leaf.kernels.partials import Chosen, PartialBuilder, joined_flags, joined_slots
 from leaf.kernels.plan import KernelPlan
 from leaf.kernels.states import Values, values_of
-from leaf.kernels.tail_partials import ScanTask
 from leaf.kernels.top_groups import (
     RequestedGroups,
     best_groups,
@@ -34,6 +33,7 @@ from leaf.kernels.top_groups import (
     worst_of,
 )
 from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 
 GROUPS_MIN: Final = 1 << 18

@@ -27,7 +27,6 @@ from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.engine.input_tables import filtered_sql
 from leaf.engine.projection import Projection, projection
 from leaf.kernels.plan import is_too_wide
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query import handover
 from leaf.query.kernel_choice import is_selective
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
@@ -38,6 +37,7 @@ from leaf.remote.reading import reading_for
 from leaf.scan.conditions import conditions
 from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_cache import hidden_rows

@@ -28,7 +28,7 @@ from alder_common.fragments.physical_plan import (
 from leaf.engine.duckdb_pool import Cancellation, EngineInput
 from leaf.kernels.aggregation import Aggregated
 from leaf.kernels.runner import KernelJob
-from leaf.kernels.tail_partials import ScanTask, later_rows
+from leaf.kernels.tail_partials import later_rows
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import (
     EngineScan,
@@ -56,6 +56,7 @@ from leaf.query.top_n import keep_first_rows
 from leaf.remote.reading import Context, Reading
 from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.scan.word_conditions import INDEX_KINDS
 from leaf.segment.read_counts import ReadCounts
@@ -192,6 +193,8 @@ class _Run:
             self.notes.append(f"{step.operator}: {step.reason}")
             if step.operator in _LONG:
                 self.reader.cancellation.may_take_long()
+            if step.operator in _SCANS and (result := _by_periods(self)):
+                return result
             paths = [*map(dict, map(_ACCESS_PATHS, shards))]
             try:
                 if (result := _OPERATORS[step.operator](self, step)) is not None:
@@ -224,7 +227,7 @@ class _Run:
                 prepared.ranges(self.reader),
                 [task for shard in self.shards for task in shard.tasks],
                 prepared.columns.projection.needs,
-                RangeValues(self.reader, kernels.inputs, kernels.partials),
+                RangeValues(self.reader, kernels.inputs.of, kernels.partials),
                 kernels.motions,
             )
         return self.divided
@@ -271,16 +274,7 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
     # With many groups, a repeated query is faster on the kernels, which keep their groups merged.
     builds = was_cached and len(table) > GROUPS_FEW and run.prepared.fragment.aggregation.keys
     if any(task.selected.rows_count for shard in run.shards for task in shard.tasks):
-        fragment = _without_top_groups(run.prepared.fragment)
-        prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
-        mode = replace(run.mode, point_lookup=False, hands_over=False, hands_over_few=False)
-        scanned = [shard.rows_scanned for shard in run.shards]
-        for shard in run.shards:
-            shard.stored, shard.rows_scanned = None, 0
-        other = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED, divided=None)
-        rest = other.result().table
-        for shard, rows in zip(run.shards, scanned, strict=True):
-            shard.rows_scanned += rows
+        rest = _other_fragment(run, run.prepared.fragment).table
         # A group may be in both tables.
         table = pa.concat_tables([rest, table.cast(rest.schema)])
     if builds and run.mode.kernels:
@@ -288,6 +282,41 @@ def _stored_partials(run: _Run, _: Step) -> FragmentResult:
             if kernels.fits(missing := kernels.missing()) and kernels.is_worth_building(missing):
                 return FragmentResult(table, build=partial(_build_inputs, kernels))
     return FragmentResult(table)
+
+
+def _other_fragment(run: _Run, fragment: leaf_pb2.Fragment) -> FragmentResult:
+    """Runs a fragment that gives a part of the partials, over the shards' tasks."""
+    fragment = _without_top_groups(fragment)
+    prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
+    mode = replace(run.mode, point_lookup=False, hands_over=False, hands_over_few=False)
+    scanned = [shard.rows_scanned for shard in run.shards]
+    for shard in run.shards:
+        shard.stored, shard.rows_scanned = None, 0
+        for task in shard.tasks:
+            task.rows_matched = 0
+    other = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED, divided=None)
+    result = other.result()
+    for shard, rows in zip(run.shards, scanned, strict=True):
+        shard.rows_scanned += rows
+    return result
+
+
+def _by_periods(run: _Run) -> FragmentResult | None:
+    """Runs a fragment that compares periods for each of them, if their bounds keep changing."""
+    if run.lookup or run.joined or not run.mode.memoise or not (periods := run.prepared.periods):
+        return None
+    if not run.tools.kernels.motions.have_changed(hash(periods.shape), (*periods.spans,)):
+        return None
+    run.notes[-1] = f"periods: each of {len(periods.periods)} is a moving window"
+    results = [_other_fragment(run, one) for one in periods.fragments()]
+    schema = results[0].table.schema
+    for shard in run.shards:
+        # The aggregator relies on the kernels to send each group once, which periods don't.
+        shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
+    return FragmentResult(
+        pa.concat_tables([one.table.cast(schema) for one in results]),
+        build=next((one.build for one in results if one.build), None),
+    )
 
 
 def _name_rollup(run: _Run) -> None:
@@ -388,6 +417,7 @@ _OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None
     Operator.ENGINE: _engine,
 }
 """An operator returns the result, or None after it has narrowed the rows for the next one."""
+_SCANS: Final = Operator.KERNELS, Operator.HANDOVER, Operator.ENGINE
 _LONG: Final = Operator.ESTIMATE, Operator.STORED_PARTIALS
 """The other operators know themselves whether they may take long."""
 

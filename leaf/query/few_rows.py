@@ -11,7 +11,6 @@ from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array
 from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode
 from leaf.kernels.runner import KernelJob
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query.lookup_result import Matched, count_rows, engine_columns
 from leaf.query.model import FragmentResult, FragmentTools
 from leaf.query.point_lookup import NEEDS_ENGINE, PointLookup
@@ -20,6 +19,7 @@ from leaf.query.shard_read import ShardAtCut
 from leaf.scan.batches import BATCH_BYTES_MAX, row_bytes
 from leaf.scan.row_fetch import fetch_values, selections
 from leaf.scan.row_values import ShardPart, ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.memtable import MemtableChunk

@@ -19,7 +19,6 @@ import pyarrow as pa
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import integer_array, single_array, true_mask
 from alder_common.fragments.physical_plan import FEW_ROWS_MAX, FragmentMode, accepts_any_rows
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query.index_filter import CandidateRows
 from leaf.query.lookup_result import (
     Matched,
@@ -37,6 +36,7 @@ from leaf.scan.lookup_values import flat_rows
 from leaf.scan.row_fetch import selections
 from leaf.scan.row_filter import RowCondition, RowFilter, all_of
 from leaf.scan.row_values import ValueReader, plain_column
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows

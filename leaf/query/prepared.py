@@ -32,6 +32,7 @@ from leaf.scan.row_values import ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 from leaf.snapshot.partial_cache import fingerprint
+from leaf.windows.periods import Periods, find_periods
 from leaf.windows.ranges import Ranges, find_ranges
 
 _CACHE_BYTES: Final = 16 << 20
@@ -139,6 +140,11 @@ class PreparedFragment:
         if not self._ranges:
             self._ranges = [find_ranges(self.fragment, reader)]
         return self._ranges[0]
+
+    @cached_property
+    def periods(self) -> Periods | None:
+        """The periods that the fragment compares, if any."""
+        return find_periods(self.fragment)
 
     def _terms_include_keys(self) -> bool:
         listed = {one.path: list(one.values) for one in self.terms if one.operator == "in"}

@@ -6,7 +6,6 @@ from typing import Final
 
 from leaf.format.segment_meta import Index
 from leaf.indexes import zones
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
 from leaf.query.prepared import PreparedFragment
 from leaf.query.shard_filter import Filtering, ShardFilter
@@ -15,6 +14,7 @@ from leaf.rollups.matching import RollupMatcher, noting_refusal
 from leaf.rollups.rewriting import Rewritten
 from leaf.rollups.syntax import TypeResolver
 from leaf.scan.row_values import ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import StoredPartial
 from leaf.snapshot.selection import Rows

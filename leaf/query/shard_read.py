@@ -21,13 +21,13 @@ from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, leaf_pb2
 from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.engine.duckdb_pool import Cancellation
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query.diff import Changes
 from leaf.query.pruning import pruned
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.remote.reading import CONTEXT, reading_for
 from leaf.rows.row_ids import cut_ends
 from leaf.scan.row_values import ShardPart
+from leaf.scan.tasks import ScanTask
 from leaf.segment.read_ahead import ReadAhead, Step
 from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment

@@ -27,7 +27,6 @@ from alder_common.arrays.buffers import numbers_of, validity
 from leaf.engine.projection import Projection, reads_lists, unnested_path
 from leaf.format.sorting import nth_value
 from leaf.format.zonemap import Zone, Zones
-from leaf.kernels.tail_partials import ScanTask
 from leaf.query.model import FragmentTools
 from leaf.query.scan import Scan, ScanPart
 from leaf.query.shard_read import ShardAtCut
@@ -35,6 +34,7 @@ from leaf.scan.batches import Batch
 from leaf.scan.checks import TAGS, Comparison
 from leaf.scan.row_filter import RowFilter
 from leaf.scan.row_values import RowValue
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import Rows, SelectedRows

@@ -11,9 +11,9 @@ from typing import Final, NamedTuple, cast
 import numpy as np
 import pyarrow as pa
 
-from leaf.kernels.tail_partials import ScanTask, copied_rows
 from leaf.scan.batches import row_bytes
 from leaf.scan.row_values import Rows, RowValue
+from leaf.scan.tasks import ScanTask, copied_rows
 from leaf.segment.documents import DOCUMENTS
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk

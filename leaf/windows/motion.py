@@ -47,6 +47,7 @@ class Motions:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._recent: LruCache[Hashable, list[Motion]] = LruCache(_FRAGMENTS_MAX)
+        self._changes: LruCache[Hashable, tuple[Hashable, int]] = LruCache(_FRAGMENTS_MAX)
         self._leases: WeakValueDictionary[Hashable, Lease] = WeakValueDictionary()
         self._numbers = itertools.count()
 
@@ -87,6 +88,13 @@ class Motions:
             others.sort(key=lambda one: not one.moving)
             self._recent.put(name, [motion, *others[: _WINDOWS_MAX - 1]])
         return motion, before
+
+    def have_changed(self, name: Hashable, bounds: Hashable) -> bool:
+        """Notes the bounds of a fragment. True once they have changed twice."""
+        last, changes = self._changes.get(name) or (bounds, 0)
+        changes += bounds != last
+        self._changes.put(name, (bounds, changes))
+        return changes >= 2
 
     def lease(self, motion: Motion, key: Hashable) -> Lease:
         """The lease on a key, which the window holds until it has moved on."""

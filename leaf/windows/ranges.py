@@ -5,7 +5,7 @@ partial for rows that lie within the ranges of both.
 """
 
 import copy
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
 from functools import reduce
 from typing import Final, NamedTuple
@@ -31,6 +31,7 @@ from leaf.windows import text_times
 ENDLESS: Final = 1 << 64
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
 _INTEGRAL: Final = "int:", "timestamp:", "date:", "_time"
+_STRING_FUNCTIONS: Final = frozenset({"strftime", "replace", "||"})
 _NAIVE: Final = "TIMESTAMP"
 _ZONED: Final = "TIMESTAMP WITH TIME ZONE"
 _PARSED_CHARACTERS_MAX: Final = 1 << 12
@@ -92,7 +93,7 @@ class Ranges:
     ranges: Sequence[Range]
 
 
-def conditions_of(fragment: leaf_pb2.Fragment) -> Sequence[leaf_pb2.RowCondition]:
+def conditions_of(fragment: leaf_pb2.Fragment) -> MutableSequence[leaf_pb2.RowCondition]:
     """The conditions that a fragment lists one by one."""
     return (
         fragment.aggregation.conditions if fragment.HasField("aggregation") else fragment.conditions
@@ -122,11 +123,6 @@ def find_ranges(fragment: leaf_pb2.Fragment, reader: ValueReader) -> Ranges | No
 def is_stored_number(value: RowValue) -> bool:
     """True if segments store the value as integers, and know their bounds."""
     return _stored(value).startswith(_INTEGRAL)
-
-
-def is_stored_string(value: RowValue) -> bool:
-    """True if segments store the value as strings."""
-    return _stored(value).startswith("string:")
 
 
 def _stored(value: RowValue) -> str:
@@ -172,18 +168,18 @@ def _range_of(
 
 def _range_of_checks(condition: RowCondition, column: RowValue) -> Range | None:
     """The range of comparisons between a stored column and constants."""
-    span, inexact = Span(), []
+    span, inexact, is_string = Span(), [], _stored(column).startswith("string:")
     for check in condition.checks:
         if not isinstance(check, Comparison) or check.column != column.stored:
             return None
         if (operator := check.operator) not in _MIRRORED:
             return None
         (bound,) = check.values
-        if isinstance(bound, str) and is_stored_string(column) and text_times.is_like_time(bound):
-            span = span.within(_span(operator[0] + "=", text_times.number_of(bound)))
+        if isinstance(bound, str) and is_string and text_times.is_like_time(bound):
+            span = span.within(span_of(operator[0] + "=", text_times.number_of(bound)))
             inexact.append(check)
         elif isinstance(bound, int) and is_stored_number(column):
-            span = span.within(_span(operator, bound))
+            span = span.within(span_of(operator, bound))
         else:
             return None
     return Range(column, span, (condition.value.sql,), (*inexact,)) if condition.checks else None
@@ -197,6 +193,8 @@ def _range_of_computed_time(condition: RowValue, reader: ValueReader) -> Range |
             if not tree.last_names(time):
                 operator, time, bound = _MIRRORED[operator], bound, time
             bounds = {operator: bound}
+        case nodes.Select([nodes.Operator("COALESCE", tests)]):
+            return _range_of_sort_key(condition, tests)
         case nodes.Select([nodes.Between(time, low, high)]):
             bounds = {">=": low, "<=": high}
         case _:
@@ -216,10 +214,36 @@ def _range_of_computed_time(condition: RowValue, reader: ValueReader) -> Range |
         return None
     is_column = isinstance(time, nodes.ColumnRef)
     value = RowValue(condition.bindings, "" if is_column else time_sql, zone)
-    return Range(value, reduce(Span.within, map(_span, bounds, bounds_us)), (condition.sql,))
+    return Range(value, reduce(Span.within, map(span_of, bounds, bounds_us)), (condition.sql,))
 
 
-def _span(operator: str, bound: int) -> Span:
+def _range_of_sort_key(condition: RowValue, tests: Sequence[nodes.Expression]) -> Range | None:
+    """The range of a string that is compared by its time if it has one, and else as a string.
+
+    The value fails for a string that is no time, because the other comparison would decide.
+    """
+    match tests:
+        case [
+            nodes.Comparison(operator, key, nodes.Constant("STRING", bound)),
+            nodes.Comparison("<" | "<=" | ">" | ">=", nodes.ColumnRef() as text, _),
+        ]:
+            if operator not in _MIRRORED or not text_times.is_like_time(bound):
+                return None
+        case _:
+            return None
+    if not isinstance(key, nodes.Function) or key.name not in _STRING_FUNCTIONS:
+        return None
+    if "COLLATE" in condition.sql:
+        return None
+    column = to_sql(text)
+    sql = f"coalesce({to_sql(key)}, CASE WHEN {column} IS NOT NULL THEN error('no time') END)"
+    span = span_of(operator[0] + "=", text_times.number_of(bound))
+    value = RowValue(condition.bindings, sql, condition.zone)
+    return Range(value, span, (condition.sql,), (Comparison("", operator, (bound,)),))
+
+
+def span_of(operator: str, bound: int) -> Span:
+    """The integers that meet a comparison."""
     if operator[0] == "<":
         return Span(high=bound + (operator == "<="))
     return Span(low=bound + (operator == ">"))

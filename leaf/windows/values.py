@@ -1,5 +1,6 @@
 """Reads the values that ranges are about: their extent in a part, and the rows within a span."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
@@ -8,15 +9,15 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import numbers_of, validity
-from leaf.kernels.column_codes import InputCaches
 from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
-from leaf.segment.page_cache import ENTRY_BYTES
+from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.reader import Segment
+from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.selection import SelectedRows
 from leaf.windows.cutting import Spread, body_of
-from leaf.windows.ranges import Range, Span, is_stored_number, is_stored_string
+from leaf.windows.ranges import Range, Span, is_stored_number
 from leaf.windows.text_times import numbers_of_texts
 
 _NO_ROWS: Final = np.empty(0, np.intp)
@@ -32,20 +33,23 @@ class Extent(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RangeValues:
-    """Reads for one query. Methods raise Unsupported, and AlderError: CORRUPT, DEADLINE."""
+    """Reads for one query. ``inputs_of`` gives the cache for a part's computed values.
+
+    Methods raise Unsupported, and AlderError: CORRUPT, DEADLINE.
+    """
 
     reader: ValueReader
-    inputs: InputCaches
+    inputs_of: Callable[[Segment | MemtableChunk], PageCache]
     cache: PartialCache
 
     def extent(self, part: ShardPart, value: RowValue) -> Extent:
         """From the metadata of a stored value. A computed one is evaluated once for each part."""
         data, name = part.data, str(value.stored)
         if not is_stored_number(value):
-            cache = self.cache if isinstance(data, Segment) else self.inputs.of(data)
+            cache = self.cache if isinstance(data, Segment) else self.inputs_of(data)
             return cache.get_or_load(
                 (Extent, _scope(part), value.key),
-                lambda: _extent_of(self._column(part, value), is_stored_string(value)),
+                lambda: _extent_of(self._column(part, value)),
                 lambda _: 0,
                 data,
             )
@@ -75,9 +79,13 @@ class RangeValues:
         if span.within(extent.span).is_empty:
             return SelectedRows(part.data, _NO_ROWS)
         rows = self.rows(part, value, span)
-        if wanted.needs_checks(span) and len(rows):
-            texts = self.reader.column(part, value, rows)
-            rows = rows[np.logical_and.reduce([one.of(texts) for one in wanted.checks])]
+        if wanted.needs_checks(span):
+            numbers = numbers_of(self._column(part, value)).take(rows)
+            ends = np.flatnonzero((numbers == wanted.span.low) | (numbers == wanted.span.high - 1))
+            if len(ends):
+                texts = self.reader.column(part, value, rows[ends])
+                met = np.logical_and.reduce([one.of(texts) for one in wanted.checks])
+                rows = np.delete(rows, ends[~met])
         return selected.narrowed(rows)
 
     def rows(self, part: ShardPart, value: RowValue, span: Span) -> Rows:
@@ -108,7 +116,7 @@ class RangeValues:
                 return data.compact(str(value.stored), range(data.rows))
         if part.temporary or is_stored_number(value):
             return self._checked(self.reader.column(part, value), value)
-        return self.inputs.of(data).get_or_load(
+        return self.inputs_of(data).get_or_load(
             (RangeValues, _scope(part), value.key),
             lambda: self._checked(self.reader.column(part, value), value),
             lambda column: column.nbytes + ENTRY_BYTES * isinstance(data, Segment),
@@ -117,7 +125,7 @@ class RangeValues:
 
     @staticmethod
     def _checked(column: pa.Array, value: RowValue) -> pa.Array:
-        if is_stored_string(value):
+        if pa.types.is_string(column.type):
             return numbers_of_texts(column)
         is_time = pa.types.is_timestamp(column.type) and column.type.unit == "us"
         if not (is_time or is_stored_number(value)):
@@ -134,9 +142,9 @@ def _present(column: pa.Array) -> NDArray[np.integer]:
     return numbers[validity(column)] if column.null_count else numbers
 
 
-def _extent_of(column: pa.Array, is_inexact: bool) -> Extent:
-    """With inexact numbers it is wider, so that it is within no range that some string may fail."""
-    values, span = _present(column), _NO_VALUES
+def _extent_of(column: pa.Array) -> Extent:
+    """For numbers of strings it is wider, so that no range contains it while a string may fail."""
+    values, span, is_inexact = _present(column), _NO_VALUES, column.type == pa.int64()
     if len(values):
         span = Span(int(values.min()) - is_inexact, int(values.max()) + 1 + is_inexact)
     return Extent(span, bool(column.null_count))

@@ -16,8 +16,8 @@ from functools import cached_property
 from itertools import groupby, product
 from typing import Final, NamedTuple, cast
 
-from leaf.kernels.tail_partials import ScanTask
 from leaf.scan.row_values import ValueReader
+from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import ColumnNeeds

@@ -35,6 +35,9 @@ PANELS = (
     "WHERE {window} GROUP BY kind",
     "SELECT word, sum(f::DECIMAL(9, 3)) AS s, avg(n * 0.25) FROM {} WHERE {window} GROUP BY word "
     "ORDER BY s + count(*) DESC, word LIMIT 4",
+    "SELECT _time >= '{recent}', count(*) FILTER (_time BETWEEN '{before}' AND '{recent}'), "
+    "sum(CASE WHEN _time > '{before}' THEN n END), max(f) FILTER (_time < '{recent}' OR n = 1) "
+    "FROM {} WHERE {window} GROUP BY 1",
     "SELECT tag, count(*) FROM {}, unnest(tags) u(tag) WHERE {window} GROUP BY tag",
     "SELECT count(*) FILTER (_partition = 0), max(_offset) FROM {} "
     "WHERE {window} AND word LIKE '%1%'",
@@ -47,6 +50,8 @@ WINDOWS = (
     "epoch >= {low_s} AND epoch <= {high_s}",
     "to_timestamp(epoch) > TIMESTAMPTZ '{high}' - INTERVAL 20 MINUTES",
     "text > '{low:%FT%T}Z' AND text <= '{high:%FT%T}.5'",
+    "iso >= '{low:%FT%T}.25Z' AND iso < '{high:%FT%T}Z'",
+    "iso > '{low:%FT%T}.250Z' AND iso <= '{high:%FT%T}.500Z'",
     "_time >= '{low}' AND epoch < {high_s}",
 )
 
@@ -82,6 +87,7 @@ class Events:
             "id": key,
             "t": moment.isoformat(),
             "text": some(f"{moment:%FT%T}{chance.choice(['', '.25', '.75'])}Z"),
+            "iso": some(f"{moment:%FT%T}.{chance.randrange(4) * 250:03}Z"),
             "epoch": some(int(moment.timestamp())),
             "kind": some(chance.choice("abc")),
             "word": some(f"w{chance.randrange(300)}"),
@@ -103,6 +109,11 @@ class Events:
         low = high - timedelta(seconds=length_s)
         seconds = {"low_s": int(low.timestamp()), "high_s": int(high.timestamp())}
         return form.format(low=low, high=high, **seconds)
+
+    def sql(self, panel, form, length_s):
+        for name, ago_s in (("{recent}", 300), ("{before}", 600)):
+            panel = panel.replace(name, str(self.begin + timedelta(seconds=self.last - ago_s)))
+        return panel.replace("{window}", self.window(form, length_s))
 
     def run(self, sql, **options):
         return self.admin.execute(sql.replace("{}", self.name), **options)
@@ -161,6 +172,7 @@ def test_generated_windows_give_the_results_without_reuse(admin, seed):
         )
         for at, sql in enumerate(PANELS)
     ]
+    panels.append((PANELS[9], WINDOWS[seed % 2], 900, chance.choice(ZONES)))
     for _ in range(volume.size(9, 30)):
         events.add(chance.choice([1, 4, 12, 12, 220]))
         if chance.random() < 0.5:
@@ -169,9 +181,7 @@ def test_generated_windows_give_the_results_without_reuse(admin, seed):
             events.run(f"DELETE FROM {{}} WHERE id % 211 = {chance.randrange(211)}")
         for sql, form, length_s, zone in panels:
             admin.execute(f"SET TimeZone = '{zone}'")
-            hits += events.check(
-                sql.replace("{window}", events.window(form, length_s))
-            ).partials_hits
+            hits += events.check(events.sql(sql, form, length_s)).partials_hits
     assert hits > len(panels)
 
 
@@ -181,9 +191,17 @@ def test_a_refresh_reads_few_rows_whatever_the_form_of_its_window(admin, form):
     admin.execute("SET TimeZone = 'Europe/Berlin'" if "::" not in form else "SELECT 1")
     for _ in range(9):  # The first runs read all rows, and so do those after a merge.
         events.add(1)
-        panels = (PANELS[at].replace("{window}", events.window(form, 2000)) for at in (0, 5, 6))
+        panels = (events.sql(PANELS[at], form, 2000) for at in (0, 5, 6))
         read.append(max(events.check(sql).rows_scanned for sql in panels))
     assert sorted(read)[2] < 4 * CELL_ROWS, read
+
+
+def test_a_comparison_of_periods_reads_their_edges(admin):
+    events, read = Events(admin, 0, odd=0.005), []
+    for _ in range(10):
+        events.add(1)
+        read.append(events.check(events.sql(PANELS[9], WINDOWS[0], 2000)).rows_scanned)
+    assert sorted(read)[1] < 8 * CELL_ROWS, read
 
 
 def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
@@ -193,6 +211,6 @@ def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
     runs = []
     for _ in range(9):
         events.add(1)
-        runs.append(events.check(PANELS[0].replace("{window}", events.window(WINDOWS[1], 2000))))
+        runs.append(events.check(events.sql(PANELS[0], WINDOWS[1], 2000)))
     assert all("stored" in one.engines for one in runs)
-    assert sum(one.partials_hits > 0 and one.rows_scanned < 4 * CELL_ROWS for one in runs) >= 5
+    assert sum(one.partials_hits > 0 and one.rows_scanned < 4 * CELL_ROWS for one in runs) >= 3

@@ -14,8 +14,9 @@ from leaf_model import push, rows_bytes
 
 from alder.catalog.positions import PositionVector
 from leaf.kernels.grouping import CodePartial
-from leaf.kernels.tail_partials import ScanTask, TailPartial, later_rows
+from leaf.kernels.tail_partials import TailPartial, later_rows
 from leaf.scan.row_values import ShardPart
+from leaf.scan.tasks import ScanTask
 from leaf.service import Leaf
 from leaf.snapshot.memtable import MemtableChunk, appended
 from leaf.snapshot.selection import SelectedRows
