@@ -257,7 +257,7 @@ class MemoisedPartials:
     def _of_tail(self, replica: int, tasks: Sequence[ScanTask]) -> GrownTail:
         first = tasks[0].shard_part.data
         key = TailPartial, self._window.key, replica
-        origin = self._scopes, first.first_block if isinstance(first, MemtableChunk) else None
+        origin = key, self._scopes, first.first_block if isinstance(first, MemtableChunk) else None
         known = self.cache.get(key)
         known = known if isinstance(known, TailPartial) and known.origin == origin else None
         if known and known.is_beginning_of(tasks):

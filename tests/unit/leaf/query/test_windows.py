@@ -285,3 +285,15 @@ def test_refreshes_leave_nothing_behind_in_the_caches(tmp_path, kernels):
                 caches = asked.tools.partials, asked.tools.kernels.inputs.segments
                 sizes.append(sum(one.usage().size_bytes for one in caches))
         assert max(sizes[1:]) <= 1.3 * sizes[0], sizes
+
+
+def test_ranges_that_share_a_segment_count_the_distinct_values_of_their_own_tails(tmp_path):
+    with asked_shard(tmp_path) as asked:
+        asked.push([{"n": n, "word": "old"} for n in range(10)], seal=True)
+        asked.push([{"n": 100 * n, "word": f"w{n}"} for n in range(1, 10)])
+        sql = "select count(distinct word) from c where n between -1 and {}"
+        assert [asked.ask(sql.format(high)) for high in (950, 150, 950)] == [
+            [(10,)],
+            [(2,)],
+            [(10,)],
+        ]
