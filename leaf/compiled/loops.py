@@ -149,14 +149,21 @@ def set_word_bits(filters: Array, hashes: Array, blocks: Array) -> None:
 def dictionary_encode(values: pa.Array) -> pa.DictionaryArray:
     """Like Arrow's function, which is slow for many distinct values because its table grows."""
     is_string = values.type == pa.string()
-    fits = is_string or values.type == pa.int64() or pa.types.is_timestamp(values.type)
+    fits = (
+        is_string or values.type in (pa.int64(), pa.int32()) or pa.types.is_timestamp(values.type)
+    )
     if (
         not (fits and LIBRARY.functions)
         or not ROWS_MIN <= len(values) - values.null_count < 1 << 30
     ):
         return values.dictionary_encode()
     present = values.drop_null() if values.null_count else values
-    numbered = _numbered_strings(present) if is_string else _numbered(_buffer(present, "u8", 0))
+    if is_string:
+        numbered = _numbered_strings(present)
+    else:
+        numbered = _numbered(
+            _buffer(present, f"u{values.type.byte_width}", 0).astype("u8", copy=False)
+        )
     if numbered is None:
         return values.dictionary_encode()
     codes, firsts = numbered

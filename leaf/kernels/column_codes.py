@@ -19,7 +19,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder_common.arrays.buffers import true_mask, validity
+from alder_common.arrays.buffers import converted, true_mask, validity
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache
 from leaf.compiled import loops
@@ -240,6 +240,11 @@ class ColumnCodes:
             return segment.whole(name)
         return self.reader.column(part, value)
 
+    def _numbered(self, part: ShardPart, value: RowValue) -> tuple[pa.Array, Codes]:
+        terms, numbers = numbered_values(self._compact(part, value))
+        is_narrowed = not value.sql and (value.stored or "").startswith("int:")
+        return converted(terms, pa.int64()) if is_narrowed else terms, numbers
+
     def _local_codes(
         self, part: ShardPart, rows: Rows | None, value: RowValue, scope: int
     ) -> _LocalCodes:
@@ -250,7 +255,7 @@ class ColumnCodes:
             return _LocalCodes(results, loops.take(of_term, coded[1]))
         is_cheap = coded is not None and len(coded[0]) <= TERMS_FEW
         if is_cheap or not self.reads_partly(part, value, scope, rows):
-            return _LocalCodes(*coded or numbered_values(self.reader.column(part, value)))
+            return _LocalCodes(*coded or self._numbered(part, value))
         if coded is None:
             return _LocalCodes(*numbered_values(self.reader.column(part, value, rows)), False)
         return _LocalCodes(*used_terms(coded[0], coded[1][rows]), False)

@@ -184,6 +184,10 @@ class Dictionaries:
                 self._cache.put((key, kind), found, 0)
         return found
 
+    def private(self, kind: pa.DataType) -> GlobalDictionary:
+        """A new dictionary for one query."""
+        return GlobalDictionary(next(self._scopes), kind, self._cache.size_max)
+
     def trim(self) -> None:
         """Evicts dictionaries until the rest fit. Call it after a dictionary has grown."""
         self._cache.resize(lambda dictionary: dictionary.size_bytes)

@@ -23,7 +23,7 @@ TERMS_FEW: Final = 1 << 14
 _ORDERED_MIN: Final = 1 << 10
 
 
-def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
+def numbered_values(column: pa.Array) -> tuple[pa.Array, Codes]:
     """The distinct values, and the number of each row's. Raises Unsupported for other types.
 
     A small dictionary is sorted, unless the column has so few rows that this does not pay.
@@ -38,10 +38,8 @@ def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
     ):
         raise Unsupported
     many = len(column) >= _ORDERED_MIN
-    if many and is_integral(kind) and kind.bit_width >= 32:
-        near = _numbers_near(column)
-        if near is not None:
-            return near
+    if many and is_integral(kind) and (near := _numbers_near(column)) is not None:
+        return near
     encoded = loops.dictionary_encode(column)
     if not many or len(encoded.dictionary) > TERMS_FEW:
         return encoded.dictionary, _from_one(encoded.indices)
@@ -49,25 +47,30 @@ def numbered_values(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]]:
     return ordered.terms, _from_one(ordered.codes)
 
 
-def _numbers_near(column: pa.Array) -> tuple[pa.Array, NDArray[np.int32]] | None:
+def _numbers_near(column: pa.Array) -> tuple[pa.Array, Codes] | None:
     """Numbers integers that lie close together, which need no hashing; None if they don't."""
-    plain = pa.int32() if column.type.bit_width == 32 else pa.int64()
     zone = zone_of(column)
     low, high = zone.low, zone.high
     if not isinstance(low, int) or not isinstance(high, int):
         return None
     if high - low >= max(TERMS_FEW, len(column)):
         return None
-    null = high - low + 1
-    places = np.subtract(numbers_of(column), low, dtype=np.intp)
+    size = high - low + 2
+    kind = np.uint8 if size <= 1 << 8 else np.uint16 if size <= 1 << 16 else np.int32
+    # The differences are right even if the numbers wrap around in the narrow type.
+    places: Codes = numbers_of(column).astype(kind)
+    places -= np.asarray(low).astype(kind)
+    places += 1
     if column.null_count:
-        places[~validity(column)] = null
-    used = np.zeros(null + 1, dtype=bool)
-    used[places] = True
-    used[null] = False
-    numbers = np.cumsum(used, dtype=np.int32) * used
-    terms = pa.array(np.flatnonzero(used) + low, plain)
-    return terms.view(column.type), numbers.take(places)
+        places *= validity(column)
+    used = np.zeros(size, dtype=bool)
+    loops.mark(used, places)
+    values = np.flatnonzero(used[1:]) + low
+    terms = pa.array(values.astype(f"<i{column.type.byte_width}")).view(column.type)
+    if len(terms) == size - 1:
+        return terms, places
+    used[0] = False
+    return terms, loops.take(np.cumsum(used, dtype=kind), places)
 
 
 def counts_of(codes: Codes) -> NDArray[np.intp]:

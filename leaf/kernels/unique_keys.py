@@ -236,14 +236,19 @@ def _concatenated(partials: Sequence[CodePartial]) -> CodePartial:
 def _encoded(
     builder: PartialBuilder, groups: CodePartial, are_numbers: Sequence[bool]
 ) -> CodePartial:
-    """The same groups, in any order, with codes of the dictionaries for their keys."""
+    """The same groups, in any order, with codes of the builder's dictionaries for their keys.
+
+    Numbers get new dictionaries, because the first lookup in a large one has to sort it.
+    """
     keys = list(groups.keys[::2])
     for at, dictionary in enumerate(builder.dictionaries):
         if are_numbers[at]:
             numbers = keys[at].astype(f"<i{dictionary.kind.byte_width}")
             values = pa.array(numbers, mask=~groups.keys[2 * at + 1]).view(dictionary.kind)
-            keys[at] = dictionary.codes_of_rows(values)
-    builder.columns.caches.dictionaries.trim()
+            builder.dictionaries[at] = own = builder.columns.caches.dictionaries.private(
+                values.type
+            )
+            keys[at] = own.codes_of_rows(values)
     return replace(groups, keys=tuple(keys))
 
 

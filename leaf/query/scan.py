@@ -177,7 +177,7 @@ class Scan:
         width = row_bytes(self._plan.needs.stored, selected.part)
         part = Part(selected.part, one.shard.view.streams)
         sizes = list_reads.element_bytes(self._plan.needs, part.member_bytes)
-        for batch in part.batches(selected.rows, width):
+        for batch in part.batches(selected.rows, width, self._plan.needs.stored):
             yield from list_reads.bounded(batch, sizes)
 
     def _fits_into_cache(self) -> bool:

@@ -125,9 +125,13 @@ class Part:
         field = members.field_path(path)
         return self.once(("members", field), lambda: self.data.members(field))
 
-    def batches(self, rows: Rows | None, row_bytes: int) -> Iterator["Batch"]:
+    def batches(
+        self, rows: Rows | None, row_bytes: int, columns: Sequence[str] = ()
+    ) -> Iterator["Batch"]:
         """Divides ascending rows (None: all) into batches within one span each, unless few."""
         size = SPAN_ROWS_MAX
+        if isinstance(self.data, Segment):
+            size = min(size, self.data.batch_rows(columns))
         while size > PAGE_ROWS and size * row_bytes > BATCH_BYTES_MAX:
             size //= 2
         total = self.data.rows
@@ -174,7 +178,8 @@ class Batch:
     def split(self, columns: Sequence[str]) -> list[Rows | range]:
         """Divides the rows into those of batches whose stored columns take little memory."""
         rows = None if len(self) == self.part.data.rows else self.numbers()
-        return [one.rows for one in self.part.batches(rows, row_bytes(columns, self.part.data))]
+        batches = self.part.batches(rows, row_bytes(columns, self.part.data), columns)
+        return [one.rows for one in batches]
 
     def elements(self, path: str) -> tuple["Batch", Rows]:
         """The elements of the rows' lists at a path, perhaps none, and how many each row has."""

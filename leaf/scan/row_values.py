@@ -68,7 +68,8 @@ class RowValue:
         self.bindings: Final = bindings
         self.sql: Final = sql
         self.zone: Final = zone if sql else ""
-        texts = tuple(binding.SerializeToString(deterministic=True) for binding in bindings)
+        described = bindings if sql else map(_unnamed, bindings)
+        texts = tuple(binding.SerializeToString(deterministic=True) for binding in described)
         self.key: Final = texts, sql, self.zone
         """Equal for values that mean the same."""
         self.stored: Final = plain_column(bindings[0]) if len(bindings) == 1 else None
@@ -197,6 +198,14 @@ class ValueReader:
         if result.num_rows != physical.num_rows:
             raise Unsupported
         return _joined(result.column(_RESULT))
+
+
+def _unnamed(binding: leaf_pb2.ColumnBinding) -> leaf_pb2.ColumnBinding:
+    """A column's name depends on its position in a statement, so caches must ignore it."""
+    unnamed = leaf_pb2.ColumnBinding()
+    unnamed.CopyFrom(binding)
+    unnamed.ClearField("name")
+    return unnamed
 
 
 def _joined(column: pa.ChunkedArray) -> pa.Array:

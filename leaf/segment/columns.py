@@ -69,6 +69,8 @@ class ColumnPages:
         self._whole_keys: dict[str, bytes] = {}
         self._compact_types: dict[str, pa.DataType] = {}
         self._raw_columns: dict[tuple[str, bool], RawColumn] = {}
+        self.batch_rows: Final[dict[str, int]] = {}
+        """For wide columns that a scan has cached in halves or quarters of spans, their rows."""
 
     def zone(self, name: str, zone: int) -> pa.Array:
         """Reads and caches a column's values in one zone (the rows of one zone map entry)."""
@@ -230,6 +232,9 @@ class ColumnPages:
                     return self._compact_rows(name, rows)
                 elif len(pages) > 2 * len(touched):
                     return self._of_pages(name, touched, rows)
+            is_share = span_rows(meta) in (2 * len(rows), 4 * len(rows)) and not first % len(rows)
+            if is_share and end - first == len(rows) and not self.compact_bytes(name):
+                self.batch_rows[name] = len(rows)
             load = partial(self._decoded, name, pages)
             values = self._blocks.cached(
                 _span_key(meta, pages), load, pa.Array.get_total_buffer_size

@@ -32,7 +32,7 @@ from leaf.indexes.zones import ZoneMap
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import first_row_ids
 from leaf.segment.blocks import IndexBlocks, SegmentBlocks
-from leaf.segment.columns import ColumnPages, span_rows
+from leaf.segment.columns import SPAN_ROWS_MAX, ColumnPages, span_rows
 from leaf.segment.documents import DOCUMENTS, DocumentReader
 from leaf.segment.list_pages import ListPages
 from leaf.segment.page_cache import PageCache
@@ -247,9 +247,8 @@ class Segment(SegmentSummary):
             return None
         terms = self.blocks.terms(name, meta)
         stored = self.whole(name)
-        codes = numbers_of(stored).astype(_code_type(len(terms)))
-        codes += validity(stored) if stored.null_count else 1
-        return terms, codes
+        kind, steps = _code_type(len(terms)), validity(stored) if stored.null_count else True
+        return terms, np.add(numbers_of(stored), steps, dtype=kind, casting="unsafe")
 
     def term_counts(self, name: str) -> tuple[pa.Array, Rows]:
         """Returns the distinct values of a column with a term index, and the row count of each.
@@ -364,6 +363,11 @@ class Segment(SegmentSummary):
     def span_rows(self, name: str) -> int:
         """How many rows of a column a scan decodes and caches together."""
         return span_rows(self._opened.columns[name])
+
+    def batch_rows(self, names: Iterable[str]) -> int:
+        """The most rows of a batch that can use what earlier scans have cached of some columns."""
+        known = self._opened.pages.batch_rows
+        return min([SPAN_ROWS_MAX, *(known[name] for name in names if name in known)])
 
     def has_cached(self, name: str) -> bool:
         """True if :meth:`whole` need not decode anything."""
