@@ -64,6 +64,27 @@ def take(values: Array, indexes: Array) -> Array:
     return taken if is_done else values.take(indexes)
 
 
+def flag_slots(keys: Array, low: int, factor: int, shift: int) -> NDArray[np.uint64]:
+    """Computes ``(key - low) * factor >> shift`` in unsigned numbers of 64 bits."""
+    slots = keys.astype(np.int64).view(np.uint64)
+    slots -= np.uint64(low % (1 << 64))
+    slots *= np.uint64(factor)
+    slots >>= np.uint64(shift)
+    return slots
+
+
+def look_up_flags(
+    flags: NDArray[np.bool_], keys: Array, low: int, factor: int, shift: int
+) -> NDArray[np.bool_]:
+    """The flag in each key's slot (:func:`flag_slots`); the last flag for a slot beyond them."""
+    found = np.empty(len(keys), np.bool_)
+    arrays = [found.view(np.uint8), flags.view(np.uint8), keys]
+    if len(flags) and _run(source.look_up_flags, arrays, len(keys), len(flags), low, factor, shift):
+        return found
+    slots = np.minimum(flag_slots(keys, low, factor, shift), len(flags) - 1)
+    return flags.take(slots.view(np.int64))
+
+
 def strings_with(texts: pa.Array, word: bytes, pairs: NDArray[np.bool_]) -> NDArray[np.int64]:
     """The indexes of at least the strings with an ASCII word in any case, or a marked character.
 

@@ -102,6 +102,23 @@ def take(taken: Pointer, values: Pointer, indexes: Pointer, rows: int, size: int
     return 0
 
 
+def look_up_flags(
+    found: Pointer,
+    flags: Pointer,
+    keys: Pointer,
+    rows: int,
+    size: int,
+    low: int,
+    factor: int,
+    shift: int,
+) -> int:
+    """Gathers the flag ``(key - low) * factor >> shift`` of each key, or the last of all flags."""
+    for row in range(rows):
+        slot = np.uint64(np.int64(keys[row]) - low) * np.uint64(factor)
+        found[row] = flags[min(slot >> np.uint64(shift), np.uint64(size - 1))]
+    return 0
+
+
 def number(
     codes: Pointer, firsts: Pointer, slots: Pointer, keys: Pointer, rows: int, bits: int, seed: int
 ) -> int:
@@ -282,6 +299,7 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     minimum: _REDUCED,
     maximum: _REDUCED,
     count_in_rows: [("int64", "uint8")],
+    look_up_flags: [("uint8", "uint8", value) for value in _VALUES[:-1]],
     number: [("int32", "int32", "int32", "uint64")],
     hash_strings: [("uint64", "uint8", "int32")],
     strings_differ: [("uint8", "int32", "int32")],

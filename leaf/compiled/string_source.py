@@ -34,17 +34,19 @@ def locate_strings(
     page_ends: Pointer,
     counts: Pointer,
     pages: int,
+    head: int,
 ) -> int:
     """Finds the strings of pages that follow each other in ``data``, and sums their lengths.
 
-    ``counts`` has the rows of each page. NULL is empty. Pages whose strings share bytes are refused
-    like malformed ones.
+    ``counts`` has the rows of each page, which begins after ``head`` bytes. NULL is empty. Pages
+    whose strings share bytes are refused like malformed ones.
     """
     begin, first, total = np.int64(0), np.int64(0), np.int64(0)
     for page in range(pages):
         size, rows, count, at = page_ends[page], counts[page], np.int64(0), begin
         width, length, text = np.int64(0), np.int64(0), size
         if size > begin:
+            begin += head
             stored, count, at = page_header(data, size, begin)
             if count < 0 or stored != rows or (count and size < at + 3):
                 return -1

@@ -11,8 +11,10 @@ import itertools
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import pairwise, starmap
 from typing import Any, Final, Protocol, TypeVar
 
 import numpy as np
@@ -20,8 +22,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
-from leaf.format.frame import BASE_VERSION, all_unframed, framed, unframed
+from leaf.compiled.page_loops import Malformed, are_loaded
+from leaf.format.frame import BASE_VERSION, Frames, all_unframed, framed, unframed
 from leaf.format.pages import decode_values, encode_values
+from leaf.format.string_runs import Strings, copied
 
 T = TypeVar("T")
 
@@ -29,6 +33,7 @@ TERMS_MAX: Final = 1 << 18
 _ROWS_PER_TERM: Final = 4
 """A dictionary has at most TERMS_MAX terms or, in a larger segment, one for this many rows."""
 TERMS_PER_PAGE: Final = 4096
+_PAGES_AT_ONCE: Final = 8
 _PAGED: Final = b"p"
 _COUNT: Final = struct.Struct(">I")
 _WHOLE: Final = -1
@@ -237,14 +242,33 @@ class StoredDictionary:
     def _read(self, pages: Sequence[int]) -> pa.Array:
         what = self._blocks.what()
         stored = self._blocks.read([page + 1 for page in pages])
+        sizes = [min(TERMS_PER_PAGE, self.count - page * TERMS_PER_PAGE) for page in pages]
+        if self._first.type == pa.string() and are_loaded():
+            with suppress(Malformed, ValueError):  # The code below reports any damage.
+                return _strings(stored, sizes)
         is_one = len(stored) == 1
         payloads = [memoryview(unframed(stored[0], what))] if is_one else all_unframed(stored, what)
         found = [_untagged(payload, what) for payload in payloads]
-        for page, terms in zip(pages, found, strict=True):
-            size = min(TERMS_PER_PAGE, self.count - page * TERMS_PER_PAGE)
+        for page, terms, size in zip(pages, found, sizes, strict=True):
             if len(terms) != size or terms.type != self._first.type:
                 raise corrupt(f"{what} can't be decoded: page {page} does not belong to it")
         return found[0] if len(found) == 1 else pa.concat_arrays(found)
+
+
+def _strings(blocks: Sequence[bytes], sizes: Sequence[int]) -> pa.Array:
+    """Decodes pages of strings by the compiled loops. Raises Malformed, ValueError."""
+
+    def located(frames: Frames, rows: Sequence[int]) -> Strings:
+        data = frames.contents()
+        if (data[[0, *frames.ends[:-1]]] != ord("s")).any():
+            raise Malformed
+        return Strings.of_pages(data, frames.ends, rows, head=1)
+
+    # The first page goes alone, because the loops refuse strings that share bytes.
+    edges = [0, *range(1, len(blocks), _PAGES_AT_ONCE), len(blocks)]
+    runs = [(Frames(blocks[begin:end]), sizes[begin:end]) for begin, end in pairwise(edges)]
+    size_bytes = sum(frames.size_bytes for frames, _ in runs)
+    return copied(starmap(located, runs), sum(sizes), size_bytes, pa.string())
 
 
 def _size_bytes(terms: pa.Array) -> int:

@@ -38,14 +38,17 @@ class Strings(NamedTuple):
 
     @classmethod
     def of_pages(
-        cls, data: NDArray[np.uint8], page_ends: "array[int]", rows: Sequence[int]
+        cls, data: NDArray[np.uint8], page_ends: "array[int]", rows: Sequence[int], head: int = 0
     ) -> "Strings":
-        """The strings of decompressed pages with these row counts. Raises Malformed."""
+        """The strings of decompressed pages with these row counts. Raises Malformed.
+
+        Each page begins after ``head`` bytes.
+        """
         if len(data) > _BYTES_MAX:
             raise Malformed
         begins, ends = np.empty((2, sum(rows)), np.int32)
         valid = np.empty(len(ends), np.bool_)
-        run(locate_strings, begins, ends, valid, data, page_ends, integers(rows), len(rows))
+        run(locate_strings, begins, ends, valid, data, page_ends, integers(rows), len(rows), head)
         return cls(data, begins, ends, valid)
 
     def taken(self, rows: NDArray[np.int64]) -> "Strings":

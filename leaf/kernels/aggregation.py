@@ -36,7 +36,7 @@ from leaf.kernels.grouping import (
 from leaf.kernels.memoised import Derived, GrownTail, MemoisedPartials
 from leaf.kernels.partials import PartialBuilder
 from leaf.kernels.ranking import NO_RANKING, Ranking, ranking_of
-from leaf.kernels.top_groups import RequestedGroups, order_of, top_groups
+from leaf.kernels.top_groups import RequestedGroups, aggregate_columns, order_of, top_groups
 from leaf.kernels.unique_keys import first_groups, grouping_name
 from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
@@ -313,46 +313,34 @@ class Aggregation:
         return np.flatnonzero(np.logical_or.reduce([codes == 0 for codes in partial.keys]))
 
     def _ranking(self, partial: CodePartial, top: leaf_pb2.TopGroups) -> Ranking:
-        columns = self._aggregates(partial, None)
+        columns = aggregate_columns(self._plan, partial, None, top.columns)
         try:
             order = order_of(top, columns, self._reader, self._plan.zone)
             return ranking_of(order, top.descending)
         except Unsupported:
             return NO_RANKING
 
-    def _aggregates(self, partial: CodePartial, counts: Numbers | None) -> pa.Table:
-        """The columns of aggregates; ``counts`` are those of distinct values."""
-        plan = self._plan
-        columns = []
-        place = 0
-        for call in plan.calls:
-            if call is None:
-                columns.append(pa.array(counts, pa.int64()))
-                continue
-            width = len(call.state.reducers)
-            columns.append(call.state.column(partial.slots[place : place + width]))
-            place += width
-        return pa.table(dict(zip(plan.schema.names[len(plan.keys) :], columns, strict=True)))
-
     def _table(self, partial: CodePartial, counts: Numbers | None) -> pa.Table:
         """The table of groups, with their ordering values if the query needs them."""
-        plan, keys = self._plan, partial.keys
-        columns, schema = self._aggregates(partial, counts), plan.schema
+        plan, schema, order = self._plan, self._plan.schema, None
         if plan.top is not None and not self._requested.all_groups:
+            columns = aggregate_columns(plan, partial, counts, plan.top.columns)
             found = top_groups(
                 plan.top, columns, self._reader, plan.zone, self._requested.threshold
             )
             if plan.top.result and found.order is not None:
                 schema = schema.append(pa.field(plan.top.result, found.order.type))
-                columns = columns.append_column(plan.top.result, found.order)
+                order = found.order
             if found.groups is not None:
                 chosen = self._with_requested(partial, found.groups)
                 if len(chosen) < partial.groups:
                     self._omit(found.worst, plan.top.descending)
-                keys = tuple(codes[chosen] for codes in keys)
-                columns = columns.take(pa.array(chosen))
+                partial = some_groups(partial, chosen)
+                counts = None if counts is None else counts[chosen]
+                order = None if order is None else order.take(pa.array(chosen))
         values = [
             dictionary.taken(codes)
-            for codes, dictionary in zip(keys, self._dictionaries, strict=False)
+            for codes, dictionary in zip(partial.keys, self._dictionaries, strict=False)
         ]
-        return pa.Table.from_arrays([*values, *columns.columns], schema=schema)
+        values += aggregate_columns(plan, partial, counts).columns
+        return pa.Table.from_arrays(values if order is None else [*values, order], schema=schema)

@@ -8,6 +8,7 @@ needs memory for a few batches and their groups only.
 import copy
 from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
+from math import prod
 from typing import Final
 
 import numpy as np
@@ -141,7 +142,11 @@ class PartialBuilder:
             return partials
         codes = [self.codes(number, chosen) for number in range(len(self.dictionaries))]
         counts = [_considered(*one) for one in chosen]
-        runs = _runs(counts, 0 if apart else BATCH_ROWS)
+        # Each run fills an array for all groups, so there are only two runs if these are many.
+        sizes = self.sizes()[: len(self.plan.keys if distinct else self.dictionaries)]
+        groups = prod(sizes) if prod(sizes) <= sum(counts) else 0
+        rows_min = max(BATCH_ROWS, min(4 * groups, sum(counts) * 2 // 5))
+        runs = _runs(counts, 0 if apart else rows_min)
         if len(runs) == 1 or sum(counts) < BATCH_ROWS:
             self._read_arguments([one for one in chosen if isinstance(one[0].data, Segment)])
         made = self.reader.map(

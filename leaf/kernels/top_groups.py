@@ -8,6 +8,7 @@ With several leaves, each has only a part of every group. The aggregator compare
 and asks again for the groups that it still needs (:class:`RequestedGroups`).
 """
 
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final
 
@@ -21,6 +22,8 @@ from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import single_array
 from leaf.engine.projection import TABLE, engine_names
 from leaf.format.sorting import nth_value
+from leaf.kernels.grouping import CodePartial, Numbers
+from leaf.kernels.plan import KernelPlan
 from leaf.kernels.states import Values, values_of
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.scan.unsupported import Unsupported
@@ -67,6 +70,22 @@ class ChosenGroups:
     groups: NDArray[np.intp] | None = None
     order: pa.Array | None = None
     worst: int | None = None
+
+
+def aggregate_columns(
+    plan: KernelPlan,
+    groups: CodePartial,
+    counts: Numbers | None,
+    names: Container[str] | None = None,
+) -> pa.Table:
+    """The columns of some aggregates (None: all); ``counts`` are those of distinct values."""
+    columns, end = {}, 0
+    for name, call in zip(plan.schema.names[len(plan.keys) :], plan.calls, strict=True):
+        begin, end = end, end + (len(call.state.reducers) if call else 0)
+        if names is None or name in names:
+            slots = groups.slots[begin:end]
+            columns[name] = call.state.column(slots) if call else pa.array(counts, pa.int64())
+    return pa.table(columns)
 
 
 def top_groups(

@@ -27,6 +27,7 @@ from leaf.kernels.plan import KernelPlan
 from leaf.kernels.states import Values, values_of
 from leaf.kernels.top_groups import (
     RequestedGroups,
+    aggregate_columns,
     best_groups,
     order_of,
     ordering_values,
@@ -198,13 +199,9 @@ def _of_partition(
 
 def _first(builder: PartialBuilder, groups: CodePartial, requested: RequestedGroups) -> _Kept:
     """Omits the groups that can't be among the first. Raises Unsupported if many are left."""
-    plan, columns, place = builder.plan, {}, 0
-    top = cast(leaf_pb2.TopGroups, plan.top)
-    for name, call in zip(plan.schema.names[len(plan.keys) :], plan.states, strict=False):
-        slots = groups.slots[place : (place := place + len(call.state.reducers))]
-        if name in top.columns:
-            columns[name] = call.state.column(slots)
-    order = ordering_values(order_of(top, pa.table(columns), builder.reader, plan.zone))
+    plan, top = builder.plan, cast(leaf_pb2.TopGroups, builder.plan.top)
+    columns = aggregate_columns(plan, groups, None, top.columns)
+    order = ordering_values(order_of(top, columns, builder.reader, plan.zone))
     best, last, lacks_ties = best_groups(top, requested.threshold, order), None, False
     if best is None:
         best = np.arange(groups.groups)

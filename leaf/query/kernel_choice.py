@@ -147,10 +147,13 @@ def _is_cheap_to_build(job: KernelJob, saves_strings: bool) -> bool:
     segments = [part for part in parts if isinstance(part, Segment)]
     # Checks read a column in the form in which it is cached, so codes don't become strings.
     checked = {one.value.stored for one in plan.conditions if one.checks}
+    lengths = (one.argument for one in plan.states if one.argument and one.argument.is_byte_length)
+    unread = {one.stored for one in lengths} - {one.stored for one in plan.grouped_by}
     size_bytes = sum(
         part.rows * (part.cached_row_bytes(name) if name in checked else part.row_bytes(name))
         for part in segments
         for name in (() if saves_strings else job.projected.needs.stored)
+        if name not in unread
     )
     names = [key.stored for key in plan.grouped_by if key.stored and not key.sql]
     # Strings without a stored dictionary are copied several times on their way into a shared one.

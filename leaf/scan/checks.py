@@ -17,6 +17,7 @@ from alder.catalog.field_types import EMPTY_LIST, column_name
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import list_offsets, numbers_of, single_array, true_mask, validity
 from alder_common.catalog import members
+from leaf.compiled import loops
 from leaf.format.pages import is_integral
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import is_id, parse_ids
@@ -60,7 +61,7 @@ _TERMS_PER_ROW_MAX: Final = 4
 """With more dictionary terms for each scanned row, a condition is checked on the rows."""
 _KEY_SLOTS_MAX: Final = 1 << 24
 _SLOTS_PER_KEY: Final = 32
-_MIXER: Final = np.uint64(0x9E3779B97F4A7C15)
+_MIXER: Final = 0x1E3779B97F4A7C15
 _COMPARISONS_MAX: Final = 6
 """Comparing a column with this many values or ranges is faster than a lookup for each row."""
 _STRINGS_FEW: Final = 16
@@ -267,13 +268,12 @@ class IntegerKeys:
     def __init__(self, column: str, keys: pa.Array) -> None:
         self._column = column
         self._keys = np.sort(numbers_of(keys)).astype(np.int64, copy=False)
-        self._low = int(self._keys[0]) - 1 if len(keys) else 0
-        spread = int(self._keys[-1]) - self._low if len(keys) else 0
+        low, high = self._keys[[0, -1]].tolist() if len(keys) else (0, 0)
         bits = min(len(keys) * _SLOTS_PER_KEY + (1 << 20), _KEY_SLOTS_MAX).bit_length() - 1
-        is_close = spread <= 1 << bits and self._low >= -(1 << 63)
-        self._shift = None if is_close else np.uint64(64 - bits)
-        # The first and the last flag stay false, for all numbers outside the keys' range.
-        self._size = 2 + (spread if is_close else 1 << bits)
+        self._is_close = high - low < 1 << bits
+        self._slots = (low, 1, 0) if self._is_close else (0, _MIXER, 64 - bits)
+        # The last flag stays false, for all numbers outside the keys' range.
+        self._size = 1 + (high - low + 1 if self._is_close else 1 << bits)
 
     def mask(self, batch: Batch) -> Mask:
         """True for the rows that have one of the keys."""
@@ -281,8 +281,8 @@ class IntegerKeys:
         numbers = numbers_of(column)
         if len(numbers) <= _SEARCHED_ROWS_MAX and len(self._keys):
             return _without_nulls(self._searched(numbers), column)
-        met = self._flags.take(self._slots(numbers), mode="clip")
-        if self._shift is not None:
+        met = loops.look_up_flags(self._flags, numbers, *self._slots)
+        if not self._is_close:
             passed = np.flatnonzero(met)
             met[passed] = self._searched(numbers[passed])
         return _without_nulls(met, column)
@@ -290,22 +290,12 @@ class IntegerKeys:
     @cached_property
     def _flags(self) -> Mask:
         flags = np.zeros(self._size, dtype=bool)
-        flags[self._slots(self._keys)] = True
+        flags[loops.flag_slots(self._keys, *self._slots)] = True
         return flags
 
     def _searched(self, numbers: NDArray[np.integer]) -> Mask:
         found: Mask = self._keys.take(self._keys.searchsorted(numbers), mode="clip") == numbers
         return found
-
-    def _slots(self, numbers: NDArray[np.integer]) -> NDArray[np.int64]:
-        slots = numbers.astype(np.int64)
-        if self._shift is None:
-            slots -= self._low
-        else:
-            hashes = slots.view(np.uint64)
-            hashes *= _MIXER
-            hashes >>= self._shift
-        return slots
 
 
 @dataclass(frozen=True, eq=False)

@@ -20,11 +20,13 @@ from alder.catalog.field_types import column_name, quote, single_sql_type
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.arrays.buffers import converted, single_array
+from leaf.compiled import page_loops
 from leaf.engine.duckdb_pool import Cancellation, Engine
 from leaf.engine.projection import TABLE, Projection, engine_names, is_stored, projection
 from leaf.remote.reading import CONTEXT
 from leaf.rows.pushed_rows import column_type
 from leaf.rows.row_ids import Streams
+from leaf.scan.batches import Batch, Part
 from leaf.scan.threads import ScanThreads
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.read_counts import Blocks, Load
@@ -79,6 +81,12 @@ class RowValue:
     def expression(self) -> str:
         """The SQL of the value."""
         return self.sql or quote(self.bindings[0].name)
+
+    @cached_property
+    def is_byte_length(self) -> bool:
+        """True for the length in bytes of a stored string."""
+        is_string = (self.stored or "").startswith("string:")
+        return is_string and self.sql == f"strlen({self.bindings[0].name})"
 
     @cached_property
     def column(self) -> "RowValue":
@@ -150,6 +158,8 @@ class ValueReader:
     def column(self, shard_part: ShardPart, value: RowValue, rows: Rows | None = None) -> pa.Array:
         """The value of each of the rows (None: all)."""
         selected = SelectedRows(shard_part.data, rows)
+        if value.is_byte_length and (lengths := self._byte_lengths(shard_part, value, rows)):
+            return lengths
         coded = self.stored_codes(shard_part, value) if value.sql and rows is None else None
         if coded is not None:
             results = self.of_terms(value, coded[0])
@@ -163,6 +173,24 @@ class ValueReader:
             raise Unsupported
         table = selected_table(selected, shard_part.streams, plan.needs)
         return self.run(table, plan.sql, value)
+
+    def _byte_lengths(self, part: ShardPart, value: RowValue, rows: Rows | None) -> pa.Array | None:
+        """The lengths of strings that have no dictionary, for which none has to be built."""
+        segment, name = part.data, str(value.stored)
+        every = range(segment.rows) if rows is None else rows
+        if not (isinstance(segment, Segment) and segment.has(name) and len(every)):
+            return None
+        if segment.is_coded(name) or not page_loops.are_loaded():
+            return None
+        own = Part(segment, part.streams)
+
+        def lengths(some: Rows | range) -> pa.Array:
+            self.cancellation.check()
+            _, begins, ends, valid = Batch(own, some).strings(name)
+            return pa.array(ends - begins, mask=None if valid.all() else ~valid)
+
+        found = self.map_shared(lengths, Batch(own, every).split([name]))
+        return converted(pa.concat_arrays(found), pa.int64())
 
     def _stored(self, selected: SelectedRows, name: str) -> pa.ChunkedArray:
         segment = selected.part

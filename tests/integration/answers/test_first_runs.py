@@ -10,7 +10,7 @@ from scanned_tables import ROWS, SEAL_ROWS, counting, lowered_limits, reference,
 from alder.v1 import leaf_pb2
 from leaf.compiled.library import LIBRARY, Library
 from leaf.engine.duckdb_pool import Engine
-from leaf.kernels import aggregation, unique_keys
+from leaf.kernels import aggregation, column_codes, unique_keys
 
 WAYS = ["", "SET memoise_partials = true; ", "", "SET code_kernels = false; "]
 TAIL_ROWS = ROWS % SEAL_ROWS
@@ -91,6 +91,28 @@ def test_strings_are_decoded_only_for_a_second_search(work_of, condition, monkey
     first, second, third = (work_of(sql).pages["note"] for _ in range(3))
     assert first == third == 0 < second
     assert not evaluated
+
+
+def test_the_lengths_of_strings_are_read_from_their_pages(work_of):
+    work = work_of("SELECT kind, avg(strlen(note)) FROM events GROUP BY kind ORDER BY kind")
+    assert [scan.engine for scan in work.scans] == KERNELS
+    assert not work.pages["note"]
+
+
+def test_statements_share_the_codes_of_a_column_at_any_position(work_of, monkeypatch):
+    work_of("SELECT count(DISTINCT large) FROM events")
+    numbered = calls_of(monkeypatch, column_codes, "numbered_values")
+    work = work_of("SELECT sum(small), count(DISTINCT large) FROM events")
+    assert [scan.engine for scan in work.scans] == KERNELS
+    assert not numbered
+
+
+def test_a_scan_uses_the_strings_that_a_wider_one_has_cached(server, work_of, monkeypatch):
+    server.execute("SET code_kernels = false")
+    with monkeypatch.context() as patch:
+        patch.setattr("leaf.scan.batches.BATCH_BYTES_MAX", 0)
+        assert work_of("SELECT min(note), max(id) FROM events").pages["note"]
+    assert not work_of("SELECT max(note) FROM events").pages["note"]
 
 
 def test_a_scan_builds_only_the_strings_that_match(server, work_of):

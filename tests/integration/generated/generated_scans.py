@@ -63,6 +63,8 @@ class Scans:
                 f"SELECT count(*), sum(id) FROM events WHERE {where}",
                 f"SELECT kind, count(*) FILTER ({second}), sum(price * 2) FROM events "
                 f"WHERE {where} GROUP BY kind ORDER BY kind",
+                f"SELECT flag, avg(strlen({pick(_STRINGS)})), sum(strlen(drifting)) FROM events "
+                f"WHERE {pick([where, 'true'])} GROUP BY flag ORDER BY flag",
                 f"SELECT min(note), max(drifting), count(page) FROM events WHERE {where}",
                 f"SELECT id, note, drifting FROM events WHERE {where} ORDER BY seen, id LIMIT 9",
                 f"SELECT id, drifting FROM events WHERE owner = 4100 AND ({where}) ORDER BY id",

@@ -55,6 +55,17 @@ def test_groups_are_reduced(way, index, kind):
     assert loops.take(groups, groups[::2]).tolist() == groups[groups[::2]].tolist()
 
 
+@pytest.mark.parametrize("kind", ["int8", "int16", "int32", "int64"])
+def test_flags_are_looked_up_by_difference_or_by_hash(way, kind):
+    draw, limits = np.random.default_rng(2), np.iinfo(kind)
+    flags = draw.random(65) < 0.5
+    keys = np.asarray([limits.min, limits.max, *range(-90, 90)], kind)
+    for low, factor, shift in [(-30, 1, 0), (int(limits.min), 1, 0), (0, (1 << 61) + 12345, 58)]:
+        slots = [(key - low) * factor % (1 << 64) >> shift for key in keys.tolist()]
+        expected = [flags[min(slot, 64)] for slot in slots]
+        assert loops.look_up_flags(flags, keys, low, factor, shift).tolist() == expected
+
+
 def test_an_index_out_of_range_is_refused(way):
     groups, totals = np.asarray([0, 3], np.int32), np.zeros(3, np.int64)
     for operation in (np.add, np.minimum, np.maximum):

@@ -13,7 +13,7 @@ from alder.errors import AlderError
 from leaf.compiled import frame_source, page_loops
 from leaf.compiled.library import Library
 from leaf.compiled.page_loops import Malformed
-from leaf.format import frame, page_runs, string_runs
+from leaf.format import dictionary, frame, page_runs, string_runs
 from leaf.format.frame import Frames, framed, framed_plain
 from leaf.format.pages import encode_page, encode_values
 from leaf.format.string_runs import Strings
@@ -97,6 +97,19 @@ def test_strings_of_varying_length_are_decoded_without_numpy(monkeypatch):
     monkeypatch.delattr(page_runs, "_decoded")
     values = pa.array(["a", None, "", "ü" * 200])
     assert page_runs.decode_pages([encode_page(values)], [4], pa.string(), "page") == values
+
+
+@pytest.mark.parametrize("form", ["{}", "{:04}", "ü{}"])
+def test_the_pages_of_a_dictionary_are_decoded(form, monkeypatch):
+    monkeypatch.setattr(string_runs, "run", in_python)
+    monkeypatch.setattr(dictionary, "TERMS_PER_PAGE", 16)
+    terms = pa.array(sorted(form.format(7 * n) for n in range(200)))
+    blocks = dictionary.encode_dictionary(terms)
+    stored = dictionary.BlocksInMemory(blocks.__getitem__, "terms")
+    assert dictionary.StoredDictionary(stored).whole() == terms
+    blocks[3] = dictionary.encode_terms(pa.array(range(16)))
+    with pytest.raises(AlderError, match="does not belong"):
+        dictionary.StoredDictionary(stored).whole()
 
 
 def test_a_malformed_page_has_the_same_outcome_as_in_numpy(monkeypatch, compiled):
