@@ -7,7 +7,7 @@ partial for rows that lie within the ranges of both.
 import copy
 from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
-from functools import reduce
+from functools import lru_cache, reduce
 from typing import Final, NamedTuple
 
 import duckdb
@@ -21,7 +21,7 @@ from alder_common.fragments.merged_paths import merged_path
 from alder_common.syntax import nodes, tree
 from alder_common.syntax.parsing import parse_statement
 from alder_common.syntax.printing import to_sql
-from leaf.engine.projection import TABLE, reads_lists
+from leaf.engine.projection import TABLE, is_stored, reads_lists
 from leaf.scan.checks import Comparison
 from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import RowValue, ValueReader
@@ -30,7 +30,7 @@ from leaf.windows import text_times
 
 ENDLESS: Final = 1 << 64
 _MIRRORED: Final = {"<": ">", "<=": ">=", ">": "<", ">=": "<="}
-_INTEGRAL: Final = "int:", "timestamp:", "date:", "_time"
+_INTEGRAL: Final = "int:", "timestamp:", "date:", "_time", "_log_time"
 _STRING_FUNCTIONS: Final = frozenset({"strftime", "replace", "||"})
 _NAIVE: Final = "TIMESTAMP"
 _ZONED: Final = "TIMESTAMP WITH TIME ZONE"
@@ -122,12 +122,21 @@ def find_ranges(fragment: leaf_pb2.Fragment, reader: ValueReader) -> Ranges | No
 
 def is_stored_number(value: RowValue) -> bool:
     """True if segments store the value as integers, and know their bounds."""
-    return _stored(value).startswith(_INTEGRAL)
+    return stored_name(value).startswith(_INTEGRAL)
 
 
-def _stored(value: RowValue) -> str:
-    path = value.bindings[0].path
-    return "" if value.sql or derived_column(path) or merged_path(path) else value.stored or ""
+def stored_name(value: RowValue) -> str:
+    """The column in which segments store a value as it is; "" if there is none."""
+    binding = value.bindings[0]
+    if value.sql or _is_computed(binding.path):
+        return ""
+    is_log_time = binding.path == "_log_time" and not is_stored(binding)
+    return binding.path if is_log_time else value.stored or ""
+
+
+@lru_cache(1 << 10)
+def _is_computed(path: str) -> bool:
+    return bool(derived_column(path) or merged_path(path))
 
 
 def _name(fragment: leaf_pb2.Fragment, ranges: Sequence[Range], keyed: bool) -> bytes:
@@ -168,7 +177,7 @@ def _range_of(
 
 def _range_of_checks(condition: RowCondition, column: RowValue) -> Range | None:
     """The range of comparisons between a stored column and constants."""
-    span, inexact, is_string = Span(), [], _stored(column).startswith("string:")
+    span, inexact, is_string = Span(), [], stored_name(column).startswith("string:")
     for check in condition.checks:
         if not isinstance(check, Comparison) or check.column != column.stored:
             return None

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder_common.arrays.buffers import numbers_of, validity
+from alder_common.arrays.buffers import numbers_of, single_array, validity
 from leaf.scan.row_values import Rows, RowValue, ShardPart, ValueReader
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
@@ -17,7 +17,7 @@ from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.selection import SelectedRows
 from leaf.windows.cutting import Spread, body_of
-from leaf.windows.ranges import Range, Span, is_stored_number
+from leaf.windows.ranges import Range, Span, is_stored_number, stored_name
 from leaf.windows.text_times import numbers_of_texts
 
 _NO_ROWS: Final = np.empty(0, np.intp)
@@ -44,7 +44,7 @@ class RangeValues:
 
     def extent(self, part: ShardPart, value: RowValue) -> Extent:
         """From the metadata of a stored value. A computed one is evaluated once for each part."""
-        data, name = part.data, str(value.stored)
+        data, name = part.data, stored_name(value)
         if not is_stored_number(value):
             cache = self.cache if isinstance(data, Segment) else self.inputs_of(data)
             return cache.get_or_load(
@@ -90,7 +90,7 @@ class RangeValues:
 
     def rows(self, part: ShardPart, value: RowValue, span: Span) -> Rows:
         """All rows whose value is in a span, of a part that has values."""
-        segment, name, begin = part.data, str(value.stored), 0
+        segment, name, begin = part.data, stored_name(value), 0
         if isinstance(segment, Segment) and is_stored_number(value):
             self.reader.cancellation.may_take_long()
             zones = segment.zones(name)
@@ -113,24 +113,25 @@ class RangeValues:
         if isinstance(data, Segment):
             self.reader.cancellation.may_take_long()
             if is_stored_number(value):
-                return data.compact(str(value.stored), range(data.rows))
-        if part.temporary or is_stored_number(value):
-            return self._checked(self.reader.column(part, value), value)
+                return data.compact(stored_name(value), range(data.rows))
+        if is_stored_number(value):
+            return single_array(data.column(stored_name(value), None))
+        if part.temporary:
+            return _as_numbers(self.reader.column(part, value))
         return self.inputs_of(data).get_or_load(
             (RangeValues, _scope(part), value.key),
-            lambda: self._checked(self.reader.column(part, value), value),
+            lambda: _as_numbers(self.reader.column(part, value)),
             lambda column: column.nbytes + ENTRY_BYTES * isinstance(data, Segment),
             data,
         )
 
-    @staticmethod
-    def _checked(column: pa.Array, value: RowValue) -> pa.Array:
-        if pa.types.is_string(column.type):
-            return numbers_of_texts(column)
-        is_time = pa.types.is_timestamp(column.type) and column.type.unit == "us"
-        if not (is_time or is_stored_number(value)):
-            raise Unsupported("a time is not in microseconds")
-        return column
+
+def _as_numbers(column: pa.Array) -> pa.Array:
+    if pa.types.is_string(column.type):
+        return numbers_of_texts(column)
+    if not (pa.types.is_timestamp(column.type) and column.type.unit == "us"):
+        raise Unsupported("a time is not in microseconds")
+    return column
 
 
 def _scope(part: ShardPart) -> int | None:

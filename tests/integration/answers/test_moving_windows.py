@@ -1,8 +1,9 @@
 """Windows that move over awkward data give the same results as with the reuse of partials off."""
 
 import random
+import statistics
 from datetime import UTC, datetime, timedelta
-from itertools import count
+from itertools import count, islice
 
 import pytest
 import volume
@@ -15,6 +16,7 @@ from alder.catalog.model import CollectionSettings
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.kernels import aggregation
 from leaf.query import executor
+from leaf.query.shard_read import ShardAtCut
 from leaf.settings import LeafSettings
 from leaf.windows import cutting
 
@@ -121,12 +123,12 @@ class Events:
     def check(self, sql):
         """Returns the statistics of the run with reuse."""
         cursor = self.run(sql)
-        found, statistics = cursor.fetchall(), cursor.trailer.collections[0]
+        found, scanned = cursor.fetchall(), cursor.trailer.collections[0]
         self.run("SET memoise_partials = false")
         expected = self.run(sql).fetchall()
         self.run("SET memoise_partials = true")
         assert same_rows(found, expected, ordered=False), (sql, found, expected)
-        return statistics
+        return scanned
 
     def accelerate(self):
         self.run(f"CREATE VIEW {{}}_minutes AS {ROLLUP}")
@@ -214,3 +216,34 @@ def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
         runs.append(events.check(events.sql(PANELS[0], WINDOWS[1], 2000)))
     assert all("stored" in one.engines for one in runs)
     assert sum(one.partials_hits > 0 and one.rows_scanned < 4 * CELL_ROWS for one in runs) >= 3
+
+
+@pytest.mark.parametrize("time", ["_time", "_log_time"])
+def test_a_subscription_with_now_reads_the_edges(admin, monkeypatch, time):
+    """Alerts are evaluated in the same way."""
+    events, read, scan = Events(admin, 0, odd=0.005), [], ShardAtCut.scan
+    sql = f"SELECT sum(id) FROM {events.name} WHERE {time} > now() - INTERVAL 30 MINUTES"
+
+    def noting(shard, operators=()):
+        if "id" in shard.reader.fields:
+            read.append(shard.rows_scanned)
+        return scan(shard, operators)
+
+    monkeypatch.setattr(ShardAtCut, "scan", noting)
+    with admin.subscribe(sql) as subscription:
+        for _ in islice(subscription, 8):
+            events.add(1)
+    assert max(read) > 1000
+    assert statistics.median(read) < 4 * CELL_ROWS, read
+
+
+def test_the_histogram_of_a_search_reads_the_edges(admin):
+    events, read = Events(admin, 0, odd=0.005), []
+    panel = (
+        "SELECT time_bucket(INTERVAL '1 minute', _time) AS time, kind, count(*) AS events FROM {} "
+        "WHERE search('-kind:=a w1*') AND {window} GROUP BY 1, 2 ORDER BY 1"
+    )
+    for _ in range(9):
+        events.add(1)
+        read.append(events.check(events.sql(panel, WINDOWS[1], 2000)).rows_scanned)
+    assert sorted(read)[2] < 4 * CELL_ROWS, read
