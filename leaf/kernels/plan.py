@@ -48,7 +48,8 @@ class KernelPlan:
     ``distinct`` is the value whose distinct ones are counted, grouped by like one more key.
     ``calls`` has None in the place of each aggregate that counts them. ``searched`` are stored
     columns and the kinds of index that tell which rows meet a condition on them. ``extra`` are
-    aggregates that partials have and the result lacks.
+    aggregates that partials have and the result lacks. If the result must have other types than
+    ``schema``, these are in ``cast_to``.
     """
 
     keys: tuple[RowValue, ...]
@@ -60,6 +61,7 @@ class KernelPlan:
     searched: tuple[tuple[str, Index], ...] = ()
     zone: str = ""
     extra: tuple[Call, ...] = ()
+    cast_to: pa.Schema | None = None
 
     @cached_property
     def grouped_by(self) -> tuple[RowValue, ...]:
@@ -95,23 +97,33 @@ def for_reuse(plan: KernelPlan, applied: Set[str], keyed: bool) -> KernelPlan:
     )
 
 
-def with_decimals_as_integers(plan: KernelPlan, reader: ValueReader) -> KernelPlan:
-    """The plan with sums of decimals as those of their digits, which DuckDB's states hold too.
+def with_integers(plan: KernelPlan, reader: ValueReader) -> KernelPlan:
+    """The plan with integers in the place of summed decimals, and of keys that are floats.
 
-    DuckDB sums decimals faster, but only the kernels can subtract updated rows. Raises Unsupported.
+    DuckDB is faster at these, but only the kernels can subtract updated rows. Its states hold the
+    digits of a decimal too. A key fails unless it is whole, as ``floor(epoch(ts) / 60)`` is.
+    Raises Unsupported.
     """
 
-    def translated(call: Call | None) -> Call | None:
+    def summed(call: Call | None) -> Call | None:
         if not (call and (value := call.argument) and call.state.function in {"sum", "avg"}):
             return call
         if not pa.types.is_decimal(kind := reader.kind(value)):
             return call
         sql = f"CAST(({value.expression}) * {10**kind.scale} AS BIGINT)"
-        return replace(call, argument=RowValue(value.bindings, sql, value.zone))
+        return replace(call, argument=RowValue(value.bindings, sql, plan.zone))
 
-    calls = tuple(map(translated, plan.calls))
+    calls, keys, schema = tuple(map(summed, plan.calls)), [*plan.keys], plan.schema
+    for at, key in enumerate(plan.keys):
+        if key.sql and schema.field(at).type == pa.float64():
+            is_whole = f"({key.sql}) IS NOT DISTINCT FROM trunc({key.sql})"
+            sql = f"CASE WHEN {is_whole} THEN CAST({key.sql} AS BIGINT) ELSE error('not whole') END"
+            keys[at] = RowValue(key.bindings, sql, key.zone)
+            schema = schema.set(at, schema.field(at).with_type(pa.int64()))
+    if (calls, schema) == (plan.calls, plan.schema):
+        return plan
     # An expression that orders the groups would misread such states.
-    return plan if calls == plan.calls else replace(plan, calls=calls, top=None)
+    return replace(plan, calls=calls, keys=(*keys,), schema=schema, top=None, cast_to=plan.schema)
 
 
 def kernel_plan(fragment: leaf_pb2.Fragment, schema: pa.Schema, keyed: bool) -> KernelPlan:

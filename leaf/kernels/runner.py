@@ -6,7 +6,7 @@ DuckDB, which costs time to find out.
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from alder.v1 import leaf_pb2
@@ -24,7 +24,7 @@ from leaf.kernels.plan import (
     for_reuse,
     is_too_wide,
     kernel_plan,
-    with_decimals_as_integers,
+    with_integers,
 )
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.scan.row_values import ValueReader
@@ -109,7 +109,9 @@ class KernelJob:
         with self._remembering_refusal():
             builder = self._builder()
             memoised = self._memoised(builder, self.window) if self.window else None
-            return Aggregation(builder, requested).run(self.tasks, memoised)
+            found = Aggregation(builder, requested).run(self.tasks, memoised)
+        schema = builder.plan.cast_to
+        return replace(found, table=found.table.cast(schema, safe=False)) if schema else found
 
     def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached, but those beside an edge."""
@@ -216,7 +218,7 @@ class KernelJob:
             )
             known = kernel_plan(fragment, result.schema, self.reader.keyed)
             if self.window and self.reader.keyed:
-                known = with_decimals_as_integers(known, self.reader)
+                known = with_integers(known, self.reader)
             if self.window:
                 known = for_reuse(known, self.window.applied, self.reader.keyed)
             plans.put(self._plan_key, known)

@@ -1,11 +1,13 @@
 """The edge of a moving window: a cached copy of the rows in the cells of its ends.
 
 Queries read the copy like a chunk of the live tail, so they cost the edge and not its segments.
-The copy does not depend on a query's conditions, and includes rows that are not visible.
+The copy does not depend on a query's conditions, and includes rows that are not visible. It is
+cached with the kernels' inputs, because it is larger than most partials and easier to replace.
 """
 
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
+from operator import attrgetter
 from typing import Final, NamedTuple, cast
 
 import numpy as np
@@ -22,6 +24,7 @@ from leaf.windows import cutting
 from leaf.windows.ranges import Span
 from leaf.windows.values import RangeValues
 
+_SIZE: Final = attrgetter("size_bytes")
 _CELLS_MAX: Final = 4
 """No copy is made of more rows than so many ordinary cells have."""
 _COPY_BYTES_MAX: Final = 4 << 20
@@ -67,15 +70,15 @@ class Edges:
             return CellCopy(key, rows, copied_rows(SelectedRows(segment, rows), needs))
 
         owner = self.owner_of(key)
-        return self.values.cache.get_or_load(key, load, lambda one: one.size_bytes, owner)
+        return self.values.inputs_of(segment).get_or_load(key, load, _SIZE, owner)
 
     def joined(self, copies: Sequence[tuple[ScanTask, CellCopy]]) -> ScanTask:
         """The visible rows of some copies, which are of one shard and not empty, as one task."""
         key = MemtableChunk, *[one.key for _, one in copies]
-        chunk = self.values.cache.get_or_load(
+        chunk = self.values.inputs_of(copies[0][0].shard_part.data).get_or_load(
             key,
             lambda: MemtableChunk(0, pa.concat_tables([one.table for _, one in copies])),
-            lambda one: one.size_bytes,  # The kernels' inputs for it are at most as large.
+            _SIZE,  # The kernels' inputs for it are at most as large.
             self.owner_of(key),
         )
         rows = None

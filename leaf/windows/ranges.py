@@ -5,9 +5,11 @@ partial for rows that lie within the ranges of both.
 """
 
 import copy
+import math
+import re
 from collections.abc import Iterable, Mapping, MutableSequence, Sequence
 from dataclasses import dataclass
-from functools import lru_cache, reduce
+from functools import lru_cache
 from typing import Final, NamedTuple
 
 import duckdb
@@ -23,6 +25,7 @@ from alder_common.syntax.parsing import parse_statement
 from alder_common.syntax.printing import to_sql
 from leaf.engine.projection import TABLE, is_stored, reads_lists
 from leaf.scan.checks import Comparison
+from leaf.scan.conditions import EXACT_INT_MAX
 from leaf.scan.row_filter import RowCondition
 from leaf.scan.row_values import RowValue, ValueReader
 from leaf.snapshot.partial_cache import fingerprint
@@ -34,6 +37,8 @@ _INTEGRAL: Final = "int:", "timestamp:", "date:", "_time", "_log_time"
 _STRING_FUNCTIONS: Final = frozenset({"strftime", "replace", "||"})
 _NAIVE: Final = "TIMESTAMP"
 _ZONED: Final = "TIMESTAMP WITH TIME ZONE"
+_HAS_TIME: Final = re.compile(r"TIMESTAMP| \d{10}")
+"""Other conditions are not worth parsing. A large number may be seconds since 1970."""
 _PARSED_CHARACTERS_MAX: Final = 1 << 12
 
 
@@ -70,8 +75,8 @@ def hull(spans: Iterable[Span]) -> Span:
 class Range:
     """What some conditions, whose SQL is ``texts``, together demand of one value.
 
-    For strings, the span is that of their numbers (:mod:`leaf.windows.text_times`). Strings with
-    its first or last number must also pass the ``checks``.
+    Strings have numbers (:mod:`leaf.windows.text_times`), and floats are rounded down. Such values
+    must also pass the ``checks`` if they have the first or last number of the span.
     """
 
     value: RowValue
@@ -80,7 +85,7 @@ class Range:
     checks: tuple[Comparison, ...] = ()
 
     def needs_checks(self, span: Span) -> bool:
-        """True if a part of its span may have strings that don't meet the conditions."""
+        """True if a part of its span may have values that don't meet the conditions."""
         ends = zip(span, self.span, strict=True)
         return bool(self.checks) and any(one == own and abs(own) < ENDLESS for one, own in ends)
 
@@ -163,7 +168,7 @@ def _range_of(
         return None
     if found := _range_of_checks(condition, column):
         return found
-    if _NAIVE not in text or len(text) > _PARSED_CHARACTERS_MAX:
+    if not _HAS_TIME.search(text) or len(text) > _PARSED_CHARACTERS_MAX:
         return None
     try:
         return _range_of_computed_time(condition.value, reader)
@@ -213,17 +218,30 @@ def _range_of_computed_time(condition: RowValue, reader: ValueReader) -> Range |
     time_sql, texts = to_sql(time), [*map(to_sql, bounds.values())]
     nulls = ", ".join(f"NULL::{one.sql_type} AS {quote(one.name)}" for one in condition.bindings)
     typed = ", ".join(f"typeof({one})" for one in (time_sql, *texts))
-    items = f"[{typed}], [{', '.join(f'epoch_us({one})' for one in texts)}]"
-    sql = f"SELECT {items} FROM (SELECT {nulls})"
+    sql = f"SELECT [{typed}], {', '.join(texts)} FROM (SELECT {nulls})"
     nothing, zone = pa.table({"nothing": [0]}), condition.zone
-    found = reader.engine.run(nothing, f"FROM {TABLE}", sql, reader.cancellation, zone=zone)
-    kinds, bounds_us = (column[0].as_py() for column in found.columns)
-    # Only in UTC does a time without a zone compare with an instant by their microseconds.
-    if None in bounds_us or not {*kinds} <= {_NAIVE, _ZONED} or (zone and len({*kinds}) > 1):
+    kinds, *found = reader.engine.run(
+        nothing, f"FROM {TABLE}", sql, reader.cancellation, zone=zone
+    ).columns
+    value = RowValue(
+        condition.bindings, "" if isinstance(time, nodes.ColumnRef) else time_sql, zone
+    )
+    kinds, span, checks = kinds[0].as_py(), Span(), []
+    if any(one.null_count for one in found):
         return None
-    is_column = isinstance(time, nodes.ColumnRef)
-    value = RowValue(condition.bindings, "" if is_column else time_sql, zone)
-    return Range(value, reduce(Span.within, map(span_of, bounds, bounds_us)), (condition.sql,))
+    # Only in UTC does a time without a zone compare with an instant by their microseconds.
+    are_times = {*kinds} <= {_NAIVE, _ZONED} and not (zone and len({*kinds}) > 1)
+    for operator, one in zip(bounds, found, strict=True):
+        if are_times or (kinds[0] == "BIGINT" and pa.types.is_signed_integer(one.type)):
+            span = span.within(span_of(operator, one.cast(pa.int64())[0].as_py()))
+        elif kinds[0] == "DOUBLE" and type(number := one[0].as_py()) in {int, float}:
+            if not abs(number) < EXACT_INT_MAX:
+                return None
+            span = span.within(span_of(operator[0] + "=", math.floor(number)))
+            checks.append(Comparison("", operator, (float(number),)))
+        else:
+            return None
+    return Range(value, span, (condition.sql,), (*checks,))
 
 
 def _range_of_sort_key(condition: RowValue, tests: Sequence[nodes.Expression]) -> Range | None:

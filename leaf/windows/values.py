@@ -21,6 +21,7 @@ from leaf.windows.ranges import Range, Span, is_stored_number, stored_name
 from leaf.windows.text_times import numbers_of_texts
 
 _NO_ROWS: Final = np.empty(0, np.intp)
+_FLOAT_MAX: Final = 2.0**62
 _NO_VALUES: Final = Span(0, 0)
 
 
@@ -129,7 +130,11 @@ class RangeValues:
 def _as_numbers(column: pa.Array) -> pa.Array:
     if pa.types.is_string(column.type):
         return numbers_of_texts(column)
-    if not (pa.types.is_timestamp(column.type) and column.type.unit == "us"):
+    if column.type == pa.float64():
+        # SQL takes NaN for the largest number, and fmin replaces it.
+        floats = np.floor(np.fmin(numbers_of(column), _FLOAT_MAX).clip(-_FLOAT_MAX))
+        return pa.array(floats.astype(np.int64), mask=~validity(column))
+    if column.type != pa.int64() and getattr(column.type, "unit", "") != "us":
         raise Unsupported("a time is not in microseconds")
     return column
 
@@ -144,7 +149,7 @@ def _present(column: pa.Array) -> NDArray[np.integer]:
 
 
 def _extent_of(column: pa.Array) -> Extent:
-    """For numbers of strings it is wider, so that no range contains it while a string may fail."""
+    """Integers may be inexact, so their extent is wider: no value may fail a range around it."""
     values, span, is_inexact = _present(column), _NO_VALUES, column.type == pa.int64()
     if len(values):
         span = Span(int(values.min()) - is_inexact, int(values.max()) + 1 + is_inexact)

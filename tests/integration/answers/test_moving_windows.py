@@ -41,6 +41,9 @@ PANELS = (
     "sum(CASE WHEN _time > '{before}' THEN n END), max(f) FILTER (_time < '{recent}' OR n = 1) "
     "FROM {} WHERE {window} GROUP BY 1",
     "SELECT tag, count(*) FROM {}, unnest(tags) u(tag) WHERE {window} GROUP BY tag",
+    "SELECT floor(epoch(_time) / 300) * 300, n / 2, count(*) FROM {} WHERE {window} GROUP BY ALL",
+    "SELECT floor(epoch(_time) / 300) * 300, sum(n) AS s FROM {} WHERE {window} GROUP BY 1 "
+    "ORDER BY s DESC, 1 LIMIT 3",
     "SELECT count(*) FILTER (_partition = 0), max(_offset) FROM {} "
     "WHERE {window} AND word LIKE '%1%'",
 )
@@ -54,6 +57,8 @@ WINDOWS = (
     "text > '{low:%FT%T}Z' AND text <= '{high:%FT%T}.5'",
     "iso >= '{low:%FT%T}.25Z' AND iso < '{high:%FT%T}Z'",
     "iso > '{low:%FT%T}.250Z' AND iso <= '{high:%FT%T}.500Z'",
+    "extract(epoch FROM _time) BETWEEN {low_s} AND {high_s}",
+    "epoch + f / 512 > {low_s} AND epoch // 1 < {high_s}",
     "_time >= '{low}' AND epoch < {high_s}",
 )
 
@@ -187,7 +192,7 @@ def test_generated_windows_give_the_results_without_reuse(admin, seed):
     assert hits > len(panels)
 
 
-@pytest.mark.parametrize("form", WINDOWS[:-1])
+@pytest.mark.parametrize("form", WINDOWS[:-2])
 def test_a_refresh_reads_few_rows_whatever_the_form_of_its_window(admin, form):
     events, read = Events(admin, 0, odd=0.005), []
     admin.execute("SET TimeZone = 'Europe/Berlin'" if "::" not in form else "SELECT 1")

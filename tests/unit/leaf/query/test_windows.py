@@ -33,6 +33,7 @@ PANELS = [
     "select distinct few, upper(kind) from c where {}",
     "select kind, min(word), count(*) from c where {} group by kind",
     "select kind, sum(few * 1.25), avg(few::decimal(9, 2)) from c where {} group by kind",
+    "select floor(n / 300) * 300, count(*) from c where {} group by 1",
 ]
 
 
@@ -205,6 +206,20 @@ def test_bounds_within_one_second_of_strings_give_different_results(tmp_path):
                 assert sum(asked.ask(f"select count(*) from c where {condition}")[0]) == 590
 
 
+def test_floats_that_are_times_compare_as_in_sql(tmp_path):
+    with asked_shard(tmp_path) as asked:
+        stream, begin = Stream(asked), 1_800_000_000
+        for part in range(3):
+            asked.push(
+                [{"f": begin + n / 4} for n in range(part * 300, part * 300 + 300)], seal=part < 2
+            )
+        for step in range(12):
+            for value in ("f", "f * 1", "if(f % 50 = 0, 'nan'::double, f)"):
+                condition = f"{value} > {begin + 70 + step} and {value} <= {begin + 145 + step}"
+                read = stream.check(f"select count(*), min(f) from c where {condition}")
+        assert read < 150
+
+
 def test_segments_inside_any_range_share_their_partials(tmp_path):
     with asked_shard(tmp_path) as asked:
         stream = Stream(asked)
@@ -243,7 +258,7 @@ def test_a_refresh_does_not_plan_again(tmp_path, monkeypatch):
         assert not statements
 
 
-@pytest.mark.parametrize("panel", [0, 1, 4, 5, 8])
+@pytest.mark.parametrize("panel", [0, 1, 4, 5, 8, 9])
 @pytest.mark.parametrize("moves", [0, 1])
 def test_updates_and_deletions_cost_the_rows_that_they_touch(tmp_path, panel, moves):
     with asked_shard(tmp_path, keyed=True) as asked:
