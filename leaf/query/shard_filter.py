@@ -78,7 +78,9 @@ class ShardFilter:
 
     def known_rows(self, segment: Segment) -> Rows | None:
         """The candidate rows of a segment, if it has been searched; None stands for all rows."""
-        return self._found[segment].rows if segment in self._found else None
+        # A plan for reading ahead calls this under its lock, so reading an index must bypass it.
+        with reading_for(CONTEXT.get().reading):
+            return self._found[segment].rows if segment in self._found else None
 
     def _others(self, segment: Segment) -> Iterator[Segment]:
         expected = map(self._segments.__getitem__, self.expected)
