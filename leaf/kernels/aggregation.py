@@ -87,6 +87,8 @@ class Aggregated:
     table: pa.Table
     omitted: OmittedGroups | None = None
     sealed_groups: SealedGroups | None = None
+    is_final: bool = True
+    """False if a state may differ from its result, as that of a sum of decimals does."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,7 +41,7 @@ _NUMBERS: Final = itertools.count()
 class Kept:
     """The partial of some pieces, with the rows of their segments that were ``hidden``.
 
-    ``scopes`` are those of the dictionaries of its codes.
+    ``scopes`` are the number of its states, and the scopes of its dictionaries.
     """
 
     net: Net
@@ -105,7 +105,7 @@ class MemoisedPartials:
     def __init__(self, builder: PartialBuilder, cache: PartialCache, window: Window) -> None:
         self._builder, self._window = builder, window
         self.cache: Final = cache
-        self._scopes = tuple(dictionary.scope for dictionary in builder.dictionaries)
+        self._scopes = len(builder.plan.states), *[one.scope for one in builder.dictionaries]
 
     def of_segments(self) -> Kept | None:
         """The partial of all pieces together; None if there are none."""

@@ -84,12 +84,12 @@ def is_too_wide(aggregation: leaf_pb2.Aggregation) -> bool:
     return len(aggregation.aggregates) > _AGGREGATES_MAX
 
 
-def for_reuse(plan: KernelPlan, applied: Set[str], keyed: bool) -> KernelPlan:
+def for_reuse(plan: KernelPlan, applied: Set[str], loses_rows: bool) -> KernelPlan:
     """The plan for cached partials, over rows that meet the conditions whose SQL is ``applied``.
 
-    If rows have keys, the rows of each group are counted, to see when updates have taken the last.
+    If the collection loses rows, those of each group are counted, to see when the last has gone.
     """
-    counts = keyed and plan.grouped_by and not any(call.counts_rows for call in plan.states)
+    counts = loses_rows and plan.grouped_by and not any(call.counts_rows for call in plan.states)
     return replace(
         plan,
         conditions=tuple(one for one in plan.conditions if one.value.sql not in applied),

@@ -110,8 +110,9 @@ class KernelJob:
             builder = self._builder()
             memoised = self._memoised(builder, self.window) if self.window else None
             found = Aggregation(builder, requested).run(self.tasks, memoised)
-        schema = builder.plan.cast_to
-        return replace(found, table=found.table.cast(schema, safe=False)) if schema else found
+        if (schema := builder.plan.cast_to) is None:
+            return found
+        return replace(found, table=found.table.cast(schema, safe=False), is_final=False)
 
     def has_all_partials(self) -> bool:
         """True if the partials of all sealed segments are cached, but those beside an edge."""
@@ -191,7 +192,7 @@ class KernelJob:
 
     @property
     def _plan_key(self) -> Hashable:
-        return (self.window.name, True) if self.window else (self.name, False)
+        return (self.window.name, self.window.loses_rows) if self.window else self.name
 
     @contextmanager
     def _remembering_refusal(self) -> Iterator[None]:
@@ -217,9 +218,9 @@ class KernelJob:
                 nothing, projected.sql, fragment.sql, cancellation, zone=fragment.time_zone
             )
             known = kernel_plan(fragment, result.schema, self.reader.keyed)
-            if self.window and self.reader.keyed:
+            if self.window and self.window.loses_rows:
                 known = with_integers(known, self.reader)
             if self.window:
-                known = for_reuse(known, self.window.applied, self.reader.keyed)
+                known = for_reuse(known, self.window.applied, self.window.loses_rows)
             plans.put(self._plan_key, known)
         return known

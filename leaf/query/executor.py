@@ -310,9 +310,7 @@ def _by_periods(run: _Run) -> FragmentResult | None:
     run.notes[-1] = f"periods: each of {len(periods.periods)} is a moving window"
     results = [_other_fragment(run, one) for one in periods.fragments()]
     schema = results[0].table.schema
-    for shard in run.shards:
-        # The aggregator relies on the kernels to send each group once, which periods don't.
-        shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
+    _report_engine(run, is_final=False)  # A group may be in several periods.
     return FragmentResult(
         pa.concat_tables([one.table.cast(schema) for one in results]),
         build=next((one.build for one in results if one.build), None),
@@ -340,14 +338,20 @@ def _kernels(run: _Run, _: Step) -> FragmentResult:
 
 
 def _kernel_result(run: _Run, found: Aggregated) -> FragmentResult:
-    for shard in run.shards:
-        shard.engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS
+    _report_engine(run, found.is_final)
     return FragmentResult(
         found.table,
         omitted=found.omitted,
         sealed_groups=found.sealed_groups,
         owner=run.divided and run.divided.motion,
     )
+
+
+def _report_engine(run: _Run, is_final: bool) -> None:
+    """Aggregators take the groups of the kernels for final results, so others count as DuckDB's."""
+    engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS if is_final else leaf_pb2.FRAGMENT_ENGINE_DUCKDB
+    for shard in run.shards:
+        shard.engine = engine
 
 
 def _over_whole_columns(run: _Run) -> Aggregated:

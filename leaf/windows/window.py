@@ -62,6 +62,8 @@ class Window:
         self.needs: Final = needs
         self._values, self._motions = values, motions
         self._sealed, self._tail = _apart(tasks)
+        self.loses_rows: Final = values.reader.keyed or any(one.selected.dead for one in tasks)
+        """True if rows are being replaced or deleted."""
         self._extents: dict[int, list[Span]] = {}
         replicas = tuple({task.shard_part.replica: None for task in tasks})
         self.motion: Motion | None = None

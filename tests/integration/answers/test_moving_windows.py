@@ -44,6 +44,7 @@ PANELS = (
     "SELECT floor(epoch(_time) / 300) * 300, n / 2, count(*) FROM {} WHERE {window} GROUP BY ALL",
     "SELECT floor(epoch(_time) / 300) * 300, sum(n) AS s FROM {} WHERE {window} GROUP BY 1 "
     "ORDER BY s DESC, 1 LIMIT 3",
+    "SELECT kind, sum(f::DECIMAL(9, 3)), count(*) FROM {} WHERE {window} GROUP BY kind",
     "SELECT count(*) FILTER (_partition = 0), max(_offset) FROM {} "
     "WHERE {window} AND word LIKE '%1%'",
 )
@@ -209,6 +210,25 @@ def test_a_comparison_of_periods_reads_their_edges(admin):
         events.add(1)
         read.append(events.check(events.sql(PANELS[9], WINDOWS[0], 2000)).rows_scanned)
     assert sorted(read)[1] < 8 * CELL_ROWS, read
+
+
+def test_deleted_rows_are_subtracted_in_a_collection_without_a_key(admin):
+    admin.execute(
+        "CREATE TABLE plain AS SELECT n, n % 900 AS v, n * 0.25 AS m FROM range(3000) t(n)"
+    )
+    eventually(lambda: not any(one.tail_rows for one in admin.status().shards("plain")), "a seal")
+    for sql in (
+        "SELECT floor(n / 500), sum(m) FROM plain GROUP BY 1",
+        "SELECT count(DISTINCT v) FROM plain",
+    ):
+        for _ in range(4):
+            admin.execute(sql).fetchall()
+            admin.execute("DELETE FROM plain WHERE v = (SELECT min(v) FROM plain)")
+            found = (cursor := admin.execute(sql)).fetchall()
+            assert same_rows(
+                found, admin.execute(sql, plan_class="gather").fetchall(), ordered=False
+            )
+        assert cursor.trailer.collections[0].rows_scanned <= 4
 
 
 def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
