@@ -74,6 +74,7 @@ ROWS: Final = (
     "postgres-source",
     "object-storage",
     "object-storage-ingest",
+    "moving-dashboard",
 )
 
 
@@ -157,6 +158,7 @@ class Options:
     log_lines: int = _size(5_000_000, "log lines in `log-search`")
     scan_tpch_scale: float = _size(1.0, "scale factor of `joins`: 6 million line items at 1")
     list_documents: int = _size(1_000_000, "carts, and traces, in `lists` and `load-lists`")
+    window_events: int = _size(10_000_000, "events in `moving-dashboard`")
     rollup_events: int = _size(20_000_000, "events in `rollups`")
     explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
     segments: int = _size(10_000, "the most segments in `many-segments`")
@@ -229,6 +231,7 @@ SHORT: Final = Options(
     log_lines=50_000,
     list_documents=10_000,
     rollup_events=200_000,
+    window_events=100_000,
     explore_events=50_000,
     segments=200,
     replaced_keys=2_000,

@@ -51,6 +51,7 @@ from bench.rows import (
     storage,
     tpch,
     upserts,
+    windows,
     words,
 )
 from bench.world import World
@@ -104,6 +105,7 @@ ORDER: Final[dict[str, Callable[[World], Row]]] = {
     "load-lists": lists.load,
     "lists": lists.statements,
     "rollups": rollups.dashboard,
+    "moving-dashboard": windows.dashboard,
     "explore": explore.explore,
     "sparse-fields": sparse.sparse_fields,
     "rare-words": words.rare_words,

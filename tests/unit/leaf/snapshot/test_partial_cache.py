@@ -3,7 +3,6 @@
 import gc
 from pathlib import Path
 
-import pyarrow as pa
 import pytest
 from kernels_model import Asker, append, documents, sealed, with_rows
 from waiting import until
@@ -123,13 +122,10 @@ def test_a_merge_frees_what_was_cached_for_its_segments(tmp_path: Path) -> None:
 
 def test_a_partial_that_saves_nothing_is_not_cached() -> None:
     partials = PartialCache(1 << 20)
-    groups = pa.table({"n": range(100)})
-    assert not partials.keep(b"all different", "key", groups, rows=150, owner=None)
+    assert not partials.accepts(b"all different", groups=100, rows=150)
     assert partials.is_refused(b"all different")
-    assert partials.get("key") is None
-    assert partials.keep(b"few", "other", groups, rows=100_000, owner=None)
+    assert partials.accepts(b"few", groups=100, rows=100_000)
     assert not partials.is_refused(b"few")
-    assert partials.get("other") is groups
 
 
 def test_cached_partials_stay_within_their_budget() -> None:
