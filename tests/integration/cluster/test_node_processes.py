@@ -218,8 +218,8 @@ def test_the_quota_on_concurrent_queries_covers_all_processes(tmp_path):
             other.cancel(listed.query_id)
             assert endless.exception().reason is Reason.CANCELLED
             assert len(other.execute("SELECT n FROM guarded").fetchall()) == 10
-        with pytest.raises(Error) as caught, connect(nodes.deployment.target) as stranger:
-            stranger.execute("SELECT 1")
+        with pytest.raises(Error) as caught, connect(nodes.deployment.target) as anonymous:
+            anonymous.execute("SELECT 1")
         assert caught.value.reason is Reason.UNAUTHENTICATED
     finally:
         nodes.deployment.stop()
