@@ -246,7 +246,7 @@ def test_what_an_engine_must_decide_is_left_to_it(
             "select n from c where kind = 'a' and n > few",
             "select odd from c where kind = 'a'",
             "select n from c where odd = 5",
-            "select n from c where kind like '%c'",
+            "select n from c where regexp_matches(kind, '[bc]')",
             "select kind, count(*) from c where n = 3 group by 1",
             "select n from c where kind = 'a' order by n nulls first limit 9",
         ]:
