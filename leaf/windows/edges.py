@@ -7,7 +7,6 @@ cached with the kernels' inputs, because it is larger than most partials and eas
 
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
-from operator import attrgetter
 from typing import Final, NamedTuple, cast
 
 import numpy as np
@@ -24,7 +23,6 @@ from leaf.windows import cutting
 from leaf.windows.ranges import Span
 from leaf.windows.values import RangeValues
 
-_SIZE: Final = attrgetter("size_bytes")
 _CELLS_MAX: Final = 4
 """No copy is made of more rows than so many ordinary cells have."""
 _COPY_BYTES_MAX: Final = 4 << 20
@@ -70,7 +68,8 @@ class Edges:
             return CellCopy(key, rows, copied_rows(SelectedRows(segment, rows), needs))
 
         owner = self.owner_of(key)
-        return self.values.inputs_of(segment).get_or_load(key, load, _SIZE, owner)
+        cache = self.values.inputs_of(segment)
+        return cache.get_or_load(key, load, lambda one: one.size_bytes, owner)
 
     def joined(self, copies: Sequence[tuple[ScanTask, CellCopy]]) -> ScanTask:
         """The visible rows of some copies, which are of one shard and not empty, as one task."""
@@ -78,7 +77,7 @@ class Edges:
         chunk = self.values.inputs_of(copies[0][0].shard_part.data).get_or_load(
             key,
             lambda: MemtableChunk(0, pa.concat_tables([one.table for _, one in copies])),
-            _SIZE,  # The kernels' inputs for it are at most as large.
+            lambda one: one.size_bytes,  # The kernels' inputs for it are at most as large.
             self.owner_of(key),
         )
         rows = None
