@@ -36,6 +36,7 @@ from alder_common.engine.prepared_connection import (
 from alder_common.engine.row_streams import RowStream, StreamSource, engine_error
 from alder_common.engine.spill_files import TableStream, collect, is_in_file, table_of
 from alder_common.fragments.fragment_answer import FixedRows
+from alder_common.fragments.physical_plan import TABLE_ROWS_MAX
 from alder_common.sql import integer_ranges
 from alder_common.sql.engine_errors import plain_sentence, query_error
 
@@ -235,6 +236,7 @@ def run(
     Each field of the result has its SQL type as metadata. Columns whose types Arrow lacks are
     converted, such as VARIANT to JSON. Raises AlderError.
     """
+    inputs = _without_copies_beside_streams(inputs)
     to_copy = [(part, one.rows) for entry in inputs for one in entry.pending for part in one.fixed]
     while True:
         retry = None
@@ -258,6 +260,21 @@ def run(
         finally:
             session.close_sources()
         session = retry
+
+
+def _without_copies_beside_streams(inputs: Sequence[Input]) -> Sequence[Input]:
+    """Makes a statement with a large stream read all other rows from Arrow too.
+
+    DuckDB turns the minima and maxima of a copy into filters on the rows that it is joined with.
+    On many rows, these cost more than the copy saves.
+    """
+    streams = (one.stream for entry in inputs for one in entry.pending if one.stream)
+    if all(one.rows_max <= TABLE_ROWS_MAX for one in streams):
+        return inputs
+    return [
+        replace(entry, pending=(*[replace(one, fixed=()) for one in entry.pending],))
+        for entry in inputs
+    ]
 
 
 def _prepared_result(

@@ -1,6 +1,7 @@
 """DuckDB copies of immutable rows: when they are made, their content, and their memory limit."""
 
 from collections.abc import Iterator
+from types import SimpleNamespace
 
 import duckdb
 import pyarrow as pa
@@ -11,6 +12,7 @@ from aggregator.engine.engine import Engine, EngineSettings, Input, Pending, run
 from aggregator.engine.tables import with_tables
 from alder.errors import AlderError, Reason
 from alder_common.fragments.fragment_answer import FixedRows
+from alder_common.fragments.physical_plan import TABLE_ROWS_MAX
 
 MIB = 1 << 20
 ROWS = 300_000
@@ -120,6 +122,22 @@ def test_the_result_is_the_same_with_and_without_copies() -> None:
         some = range(0, begin, 2)
         expected = [len(even) + len(some), sum(even) + sum(some)]
         assert list(row.values()) == [*expected, 3 * expected[1], 0]
+    engine.close()
+
+
+@pytest.mark.parametrize(("rows_max", "copies"), [(TABLE_ROWS_MAX, 2), (TABLE_ROWS_MAX + 1, 0)])
+def test_nothing_is_copied_for_a_join_with_a_large_stream(rows_max, copies):
+    engine, rows = Engine(EngineSettings()), pa.table({"p0": [2, 3, 4]})
+    batches = SimpleNamespace(
+        schema=rows.schema, rows_max=rows_max, batches=lambda: (one for one in rows.to_batches())
+    )
+    pending = Pending(rows.slice(0, 0), "p0 AS n", 'SELECT n FROM "rows"', stream=batches)
+    inputs = [*statement(1), Input("large", (("n", "BIGINT"),), None, (pending,))]
+    with engine.session() as session:
+        for _ in range(3):
+            found = run(engine, session, "SELECT sum(m) FROM t JOIN large USING (n)", inputs, {})
+            assert found[0].to_pylist() == [18]
+        assert tables(session.cursor) == copies
     engine.close()
 
 
