@@ -142,6 +142,7 @@ def serve(
             )
             if query_processes:
                 on_demand = is_default and starts_on_demand(budget.cores, query_processes)
-                run_separated(server, query_processes, on_demand)
+                # Starting on demand moves connections, away from the caches that they have filled.
+                run_separated(server, query_processes, on_demand and not server.has_much_data())
             else:
                 run_until_signal(partial(standalone, server), server.warnings)

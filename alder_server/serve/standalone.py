@@ -7,7 +7,9 @@ import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
+from itertools import accumulate
 from pathlib import Path
+from typing import Final
 
 from aggregator.service import AggregatorSettings
 from alder.auth.node_secret import SECRET_FILE, node_secrets
@@ -22,6 +24,7 @@ from alder_common.cluster.lease import Lease
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.health import Keeper
 from alder_common.interfaces.tiers import CatalogClient, LogClient
+from alder_common.store.sizes import directory_bytes
 from alder_log import EmbeddedLog, LogSettings
 from alder_server.index_rules import IndexRules
 from alder_server.nodes.aggregator import SPILL, start_aggregator
@@ -47,6 +50,8 @@ from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
+
+MUCH_DATA_BYTES: Final = 64 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +97,11 @@ class Standalone:
     def leaf_ids(self) -> list[str]:
         """The names of the leaves, which are also the names of their directories."""
         return [f"leaf-{index}" for index in range(self.leaves)]
+
+    def has_much_data(self) -> bool:
+        """True if the leaves' files are so large that filling the caches takes noticeable time."""
+        stores = (one for leaf in self.leaf_ids for one in (self.data / leaf).glob("*/*/"))
+        return any(size >= MUCH_DATA_BYTES for size in accumulate(map(directory_bytes, stores)))
 
     @property
     def tailer_ids(self) -> list[str]:

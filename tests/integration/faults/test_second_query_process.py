@@ -1,6 +1,7 @@
 """On a small machine, the second query process starts only when several clients need it."""
 
 import http.client
+import random
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -30,9 +31,10 @@ from alder.cli.main import main
 from alder_server.guard import service
 from alder_server.nodes import budget
 from alder_server.nodes.processes import demand
-from alder_server.serve import shares
+from alder_server.serve import shares, standalone
 from leaf.node import warmup
 warmup.LARGE_ROWS_MIN = 100
+standalone.MUCH_DATA_BYTES = 1 << 20
 budget.usable_cores = shares.usable_cores = lambda: 2
 service._SPREAD_S_MAX = demand.WAIT_S_MAX = demand.WINDOW_S = 1e6
 main()
@@ -112,6 +114,20 @@ def test_a_query_of_one_client_starts_it_if_a_shard_is_large(server):
         token = connection.append("large", [{"n": n} for n in range(100)])
         connection.execute("SELECT count(*) FROM large", min_positions=token).fetchall()
         assert server.process("query-2").is_running()
+
+
+def test_after_a_restart_with_much_data_no_connection_has_to_move(server):
+    for name, size_bytes, listeners in (("little", 10, [2]), ("much", 40_000, [1, 1])):
+        with server.deployment.connect() as connection:
+            connection.create_collection(name, shards=1)
+            rows = [{"text": random.Random(n).randbytes(size_bytes).hex()} for n in range(50)]
+            token = connection.append(name, rows)
+            connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
+        server.serve.stop()  # This stores the live tail.
+        server.serve.start()
+        # A second listener is the one whose connections must reconnect.
+        started = filter(server.started, ("query-1", "query-2"))
+        assert [len(server.sockets(one, psutil.CONN_LISTEN)) for one in started] == listeners
 
 
 def test_a_revocation_does_not_wait_for_the_absent_process_and_holds_there(server):
