@@ -20,7 +20,10 @@ LAST_RELEASE: Final = "e8fd053"
 
 
 def main() -> None:
-    """Runs rounds until the next one would exceed the time limit."""
+    """Runs pairs of rounds until the next pair would exceed the time limit.
+
+    The server that loads first is slower, so each checkout must be first equally often.
+    """
     parser = argparse.ArgumentParser(prog="python -m bench.scorecard", description=__doc__)
     parser.add_argument("--beside", default=LAST_RELEASE, metavar="COMMIT", help="(%(default)s)")
     parser.add_argument("--minutes", type=float, default=12, help="the time limit (%(default)s)")
@@ -36,11 +39,11 @@ def main() -> None:
         longest_s = 0.0
         while not longest_s or time.monotonic() + 1.1 * longest_s < deadline_s:
             begun_s = time.monotonic()
-            for checkout, measure, value in _run_round(checkouts, files, scratch / "servers"):
-                samples[checkout][measure].append(value)
+            for order in (checkouts, checkouts[::-1]):
+                for checkout, measure, value in _run_round(order, files, scratch / "servers"):
+                    samples[checkout][measure].append(value)
             longest_s = max(longest_s, taken_s := time.monotonic() - begun_s)
-            print(f"a round took {taken_s:.0f} s", file=sys.stderr)
-            checkouts.reverse()
+            print(f"two rounds took {taken_s:.0f} s", file=sys.stderr)
     print(format_table(samples[ROOT], samples[earlier], given.beside))
 
 
