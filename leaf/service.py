@@ -258,8 +258,11 @@ class Leaf:
             tier,
         )
 
-    async def start(self) -> None:
-        """Opens the shards that the catalog assigns to this leaf, and starts background tasks."""
+    async def start(self, warms_up: bool = True) -> None:
+        """Opens the shards that the catalog assigns to this leaf, and starts background tasks.
+
+        A leaf whose queries run in other processes needs no warm-up.
+        """
         self._directory.mkdir(parents=True, exist_ok=True)
         if self._tier:
             await self._tier.claim(self._follower.snapshot)
@@ -267,9 +270,10 @@ class Leaf:
         self._tools.engine.remove_leftovers()
         await self._staging.remove_leftovers()
         await self.checkpoints.start()
-        warm_up_run = self._query_threads.submit(warm_up, self._tools)
+        warming = self._query_threads.submit(warm_up, self._tools) if warms_up else None
         await self._shards.follow(self._follower.snapshot)
-        await asyncio.wrap_future(warm_up_run)
+        if warming:
+            await asyncio.wrap_future(warming)
         self._workers.start()
         self._loops.supervise("shard placement", self._follow_forever)
         self._loops.supervise("leaf maintenance", self._maintenance.run_forever)

@@ -70,6 +70,7 @@ async def start_leaf(
     log: LogClient,
     follower: CatalogFollower,
     directory: Directory,
+    warms_up: bool = True,
 ) -> Leaf:
     """Starts a leaf of a cluster or of ``alder serve``."""
     leaf = Leaf(
@@ -84,7 +85,7 @@ async def start_leaf(
         storage=place.storage,
         fail=FAIL.get(),
     )
-    await start(stack, leaf.start, leaf.close)
+    await start(stack, partial(leaf.start, warms_up), leaf.close)
     return leaf
 
 

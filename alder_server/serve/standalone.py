@@ -156,13 +156,14 @@ class Standalone:
         log: LogClient,
         follower: CatalogFollower,
         directory: Directory,
+        warms_up: bool = True,
     ) -> dict[str, Leaf]:
         """Starts the leaves, and registers them in ``directory`` and in the catalog."""
-        settings, leaves = self.settings, {}
+        settings, limits, leaves = self.settings, self.settings.tailer.decode, {}
         for name in self.leaf_ids:
             place = LeafPlace(name, self.data / name, settings.checkpoints, settings.storage)
             leaf = leaves[name] = await start_leaf(
-                stack, place, settings.leaf, settings.tailer.decode, log, follower, directory
+                stack, place, settings.leaf, limits, log, follower, directory, warms_up
             )
             directory.add_leaf(name, leaf, leaf.prover)
             directory.add_checkpoints(name, leaf.checkpoints)

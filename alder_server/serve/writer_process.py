@@ -33,7 +33,7 @@ async def writer_process(server: Standalone, siblings: Siblings, stack: AsyncExi
     catalog, log, follower, directory = await _join(server, siblings, stack)
     first, *others = server.tailer_ids
     siblings.add_tailers(stack, directory, others)
-    leaves = await server.start_leaves(stack, catalog, log, follower, directory)
+    leaves = await server.start_leaves(stack, catalog, log, follower, directory, warms_up=False)
     shards = [leaf.shards for leaf in leaves.values()]
     publisher = Publisher.of(siblings.sockets / UPDATES, shards, lambda: follower.snapshot)
 
