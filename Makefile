@@ -53,6 +53,7 @@ demo: $(VENV)/.demo
 compiled: setup
 	$(BIN)/python -m compileall -q -j 0 aggregator alder alder_common alder_log alder_server bench \
 		controller leaf tailer tests
+	$(BIN)/python -m alder_server.compile
 
 test: compiled
 	$(PYTEST) --tier quick $(PYTEST_ARGS)

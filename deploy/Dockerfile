@@ -11,6 +11,8 @@ COPY controller controller
 COPY leaf leaf
 COPY tailer tailer
 RUN python -m venv /opt/alder && /opt/alder/bin/pip install --no-cache-dir -c constraints.txt .
+# Otherwise each new container would compile the loops again.
+RUN /opt/alder/bin/python -P -m alder_server.compile --install
 
 FROM python:3.11-slim
 COPY --from=build /opt/alder /opt/alder

@@ -23,5 +23,6 @@ def precompile(checkout: Path) -> None:
     """Otherwise one version's first round would pay for its bytecode and its compiled loops."""
     packages = [str(one.parent) for one in checkout.glob("*/__init__.py")]
     subprocess.run([sys.executable, "-m", "compileall", "-q", "-j0", *packages], check=True)
-    if (checkout / "leaf/compiled/compiler.py").exists():
-        subprocess.run([sys.executable, "-m", "leaf.compiled.compiler"], cwd=checkout, check=True)
+    for module in "alder_server.compile", "leaf.compiled.compiler":
+        if (checkout / f"{module.replace('.', '/')}.py").exists():
+            subprocess.run([sys.executable, "-m", module], cwd=checkout, check=True)

@@ -1,8 +1,8 @@
 """The loops that numba compiles. Only :mod:`leaf.compiled.loops` calls them.
 
-A loop takes pointers and then integers. It must not allocate, raise or call a library, because it
-is loaded without numba's runtime. Nothing checks its indexes, so a loop tests each index that comes
-from the data, and returns -1 for a bad one. Tests also run these functions as plain Python.
+They follow the rules of :mod:`alder_common.compiled.library`. Nothing checks their indexes, so a
+loop tests each index that comes from the data, and returns -1 for a bad one. Tests also run these
+functions as plain Python.
 """
 
 from collections.abc import Callable, Mapping
@@ -13,7 +13,6 @@ import numpy as np
 from leaf.compiled import frame_source, index_source, page_source, string_source
 
 Pointer = Any
-PREFIX: Final = "alder"
 BLOCK_BYTES: Final = 64
 WITHOUT_CASE: Final = 0xDF
 """The bits that both cases of an ASCII letter share."""
@@ -311,8 +310,3 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], list[Any]]] = {
     **{loop: [types] for loop, types in PAGE_LOOPS.items()},
 }
 """The element types of the pointers for which each loop is compiled."""
-
-
-def symbol(loop: Callable[..., int], types: tuple[str, ...]) -> str:
-    """The name of a compiled loop in the object file."""
-    return "_".join([PREFIX, loop.__name__, *types])

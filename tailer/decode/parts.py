@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -26,28 +25,6 @@ class Part:
             name: column for name, column in columns.items() if column.null_count < len(column)
         }
         return Part(self.rows[mask], filled)
-
-
-NOTHING: Final = Part(np.zeros(0, dtype=np.int64), {})
-
-
-def interleave(parts: Sequence[Part]) -> Part:
-    """Merges disjoint subsets of a batch's rows into one subset, in row order."""
-    parts = [part for part in parts if len(part.rows)]
-    if len(parts) == 1:
-        return parts[0]
-    if not parts:
-        return Part(np.zeros(0, dtype=np.int64), {})
-    rows = np.concatenate([part.rows for part in parts])
-    order = np.argsort(rows, kind="stable")
-    indices = pa.array(order)
-    columns = {
-        name: pa.concat_arrays(
-            [part.columns.get(name, pa.nulls(len(part.rows), column_type)) for part in parts]
-        ).take(indices)
-        for name, column_type in _types(parts).items()
-    }
-    return Part(rows[order], columns)
 
 
 def join_parts(parts: Sequence[Part]) -> tuple[RowIndices, pa.Table]:

@@ -1,12 +1,7 @@
 """Decodes JSON documents into typed columns.
 
-There are four ways to decode a row, and all give the same result:
-
-- If the text between the values matches a known template (a shape), the values are sliced out
-  without parsing (``shape_matcher``).
-- For most other rows, DuckDB extracts the values in one vectorised statement (``extract``).
-- If many rows have other keys, they are split into values level by level (``flatten``).
-- The remaining rows are parsed in Python (``strict_parser``).
+Compiled loops decode most documents (``scanner``). The others go to a decoder in plain Python
+(``reference``), which gives the same results.
 
 Invariant: a row's columns and types, and whether it is rejected, depend only on its bytes and the
 limits, never on the rest of its batch. There is one exception: if there are more paths than the
@@ -14,27 +9,29 @@ limit allows, the paths that this decoder saw first get the columns.
 """
 
 from collections.abc import Iterable, Iterator
+from functools import cached_property
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.records.sparse_columns import pack, packed_names, unpack
 from tailer.decode.engine import Engine
-from tailer.decode.json.batch import Round
-from tailer.decode.json.key_tree import Structure
+from tailer.decode.json.columns import Columns
+from tailer.decode.json.key_tree import KeyTree
+from tailer.decode.json.reference import Reference
+from tailer.decode.json.scanner import LIBRARY, Scanner
+from tailer.decode.json.strict_parser import StrictParser
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 
-# The size of a piece that is decoded at once: small enough to bound memory, and large enough to
-# amortise the fixed cost of a DuckDB statement.
-_ROUND_BYTES_MAX: Final = 16 * 1024 * 1024
-_ROUND_ROWS_MAX: Final = 32_768
-_ROUND_ROWS_MIN: Final = 1_024
-# For fewer rows, parsing in Python is faster than extracting with DuckDB. Measured per row: 0.08
-# against 0.13 ms for 150 rows, 0.06 against 0.05 ms for 600.
-_FAST_ROWS_MIN: Final = 384
+# The size of a piece that is decoded at once, which bounds the memory for it.
+_PIECE_BYTES_MAX: Final = 16 << 20
+_PIECE_ROWS_MAX: Final = 65_536
+_REFERENCE_ROWS_MAX: Final = 1_024
+"""The loops may be loaded by the next piece."""
+LOAD_BYTES_MIN: Final = 256 << 10
+"""A decoder starts to load the loops after this much input. Samples and idle streams need none."""
 
 
 class JsonDecoder:
@@ -42,24 +39,26 @@ class JsonDecoder:
 
     The number of columns is limited. ``known_paths`` are the dotted paths that already have
     columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
-    fewer than ``fast_rows_min`` rows are parsed row by row. ``distinct_paths`` is the rule of that
-    name in :class:`alder.catalog.capabilities.Capabilities`.
+    fewer than ``fast_rows_min`` rows go to the reference decoder. ``distinct_paths`` is the rule of
+    that name in :class:`alder.catalog.capabilities.Capabilities`.
     """
 
     def __init__(
         self,
         limits: DecodeLimits | None = None,
         known_paths: Iterable[str] = (),
-        fast_rows_min: int = _FAST_ROWS_MIN,
+        fast_rows_min: int = 1,
         *,
         distinct_paths: bool = True,
     ) -> None:
-        limits = limits or DecodeLimits()
-        self._structure = Structure(limits.collection_fields_max, known_paths)
+        self._limits = limits or DecodeLimits()
+        self._distinct_paths = distinct_paths
+        self._fast_rows_min = fast_rows_min
+        self._tree = KeyTree(self._limits.collection_fields_max, known_paths)
+        self._parser = StrictParser(self._limits, distinct_paths)
+        self._slow_bytes = 0
         self.engine: Final = Engine()
         """The decoder's connection to DuckDB, which its thread may use between two calls."""
-        self._round = Round(limits, self._structure, self.engine, fast_rows_min, distinct_paths)
-        self._round_rows = _ROUND_ROWS_MIN
 
     def decode(
         self, values: pa.Array | pa.ChunkedArray, *, repairs: bool = False, packs: bool = False
@@ -71,55 +70,65 @@ class JsonDecoder:
         accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
         the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
         """
-        self._structure.overflow = False
+        self._tree.overflow = False
         parts: list[Part] = []
         reasons: dict[int, str] = {}
         first_seen: list[NewPath] = []
         repaired: dict[int, str] = {}
         start = 0
-        for texts in self._pieces(_binary_chunks(values)):
-            result = self._round.decode(texts, repairs)
-            repaired.update((row + start, text) for row, text in result.repaired.items())
-            parts.append(Part(result.part.rows + start, result.part.columns))
-            reasons.update((row + start, reason) for row, reason in result.reasons.items())
-            first_seen += [one._replace(row=one.row + start) for one in result.first_seen]
-            if self._structure.is_sparse:
-                self._round_rows = _ROUND_ROWS_MAX
-            elif result.strict_count * 10 > len(texts):
-                self._round_rows = _ROUND_ROWS_MIN
+        for piece, is_scanned in self._pieces(values):
+            reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
+            if is_scanned:
+                cells = self._scanner.scan(piece, reference.decode)
             else:
-                self._round_rows = min(2 * self._round_rows, _ROUND_ROWS_MAX)
-            start += len(texts)
+                reference.decode([*range(len(piece))])
+            kept = places = np.arange(len(piece))
+            if reference.reasons:
+                kept = np.delete(kept, np.array([*reference.reasons]) - start)
+                places = kept.searchsorted(places)
+            columns = Columns(len(kept), packs)
+            if cells:
+                cells.add_to(columns, places, self.engine)
+            reference.add_to(columns, places)
+            parts.append(Part(kept + start, columns.by_name()))
+            reasons |= reference.reasons
+            repaired |= reference.repaired
+            first_seen += reference.first_seen
+            start += len(piece)
         kept, table = join_parts(parts)
-        if packs:
-            table = pack(table)
-        elif packed_names(table):
-            table = unpack(table)
-            table = table.select(sorted(table.column_names))
-        overflow = self._structure.overflow
+        overflow = self._tree.overflow
         return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen), repaired)
 
-    def _pieces(self, chunks: list[pa.Array]) -> Iterator[pa.Array]:
-        """Slices the input into pieces that are small enough to decode at once."""
-        for chunk in chunks:
-            start = 0
-            while start < len(chunk):
-                piece = chunk.slice(start, self._round_rows)
-                if piece.get_total_buffer_size() > _ROUND_BYTES_MAX:
-                    sizes = pc.binary_length(piece).fill_null(0).to_numpy(zero_copy_only=False)
-                    total = np.cumsum(sizes, dtype=np.int64)
-                    fitting = int(np.searchsorted(total, _ROUND_BYTES_MAX, side="right"))
-                    piece = piece.slice(0, max(1, fitting))
-                yield piece
-                start += len(piece)
+    @cached_property
+    def _scanner(self) -> Scanner:
+        return Scanner(self._tree, self._limits, self._distinct_paths)
+
+    def _pieces(self, values: pa.Array | pa.ChunkedArray) -> Iterator[tuple[pa.Array, bool]]:
+        """Slices the input into pieces, and says for each whether the loops can scan it."""
+        may_scan = len(values) >= self._fast_rows_min
+        for rest in _binary_chunks(values):
+            rest = rest.fill_null(b"") if rest.null_count else rest
+            if may_scan and not LIBRARY.functions:
+                self._slow_bytes += rest.nbytes
+                if self._slow_bytes >= LOAD_BYTES_MIN:
+                    LIBRARY.load_in_background(pauses=False)
+            while len(rest):
+                is_scanned = may_scan and bool(LIBRARY.functions)
+                rows_max = _PIECE_ROWS_MAX if is_scanned else _REFERENCE_ROWS_MAX
+                piece = rest.slice(0, rows_max) if len(rest) > rows_max else rest
+                if piece.get_total_buffer_size() > _PIECE_BYTES_MAX:
+                    total = np.cumsum(pc.binary_length(piece).to_numpy(), dtype=np.int64)
+                    piece = piece[: max(1, total.searchsorted(_PIECE_BYTES_MAX, side="right"))]
+                yield piece, is_scanned
+                rest = rest.slice(len(piece))
 
 
 def _binary_chunks(values: pa.Array | pa.ChunkedArray) -> list[pa.Array]:
     chunks = values.chunks if isinstance(values, pa.ChunkedArray) else [values]
+    if pa.types.is_binary(values.type) or pa.types.is_large_binary(values.type):
+        return chunks
     if pa.types.is_string(values.type) or pa.types.is_null(values.type):
         return [chunk.cast(pa.binary()) for chunk in chunks]
     if pa.types.is_large_string(values.type):
         return [chunk.cast(pa.large_binary()) for chunk in chunks]
-    if pa.types.is_binary(values.type) or pa.types.is_large_binary(values.type):
-        return chunks
     raise TypeError(f"documents must have a binary or string type, not {values.type}")

@@ -14,8 +14,8 @@ import pyarrow.compute as pc
 import pyarrow.json as arrow_json
 
 from alder.catalog.paths import split
+from alder_common.records.sparse_columns import spread
 from tailer.decode.engine import one_array
-from tailer.decode.json.typed_columns import scatter
 
 _CERTAIN: Final = 1e15
 _POWER_MAX: Final = 22
@@ -46,7 +46,7 @@ def decimals(
     if not len(rows):
         return made
     exact = _of_documents(documents.take(pa.array(rows)), split(path), kind)
-    return pc.coalesce(made, scatter(exact, rows, len(documents)))
+    return pc.coalesce(made, spread(rows, exact, len(documents)))
 
 
 def _of_doubles(values: pa.Array, kind: pa.Decimal128Type) -> pa.Array:

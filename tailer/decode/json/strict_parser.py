@@ -1,14 +1,15 @@
 """The strict parser: parses one JSON document at a time in Python, and accepts exactly RFC 8259.
 
-It is the fallback for every row that DuckDB's vectorised extraction can't decode with certainty. A
-rejected row goes to quarantine with the reason; an accepted row is decoded from the parsed value.
-Numbers are kept as text, so no digit is lost here.
+A rejected document goes to quarantine. The reasons are part of what replicas compare, so they and
+the order of the checks must not change. Numbers are kept as text, so no digit is lost here.
 """
 
 import json
 import re
 from json.encoder import encode_basestring
 from typing import Final, TypeAlias
+
+import numpy as np
 
 from alder_common.records.key_count import key_count
 from tailer.decode.model import DecodeLimits
@@ -33,8 +34,10 @@ _KINDS: Final = {list: "an array", str: "a string", Number: "a number", bool: "a
 _JOINED_MAX: Final = 4_096
 _SPACE: Final = " \t\r\n"
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
-
-EMPTY_REASON: Final = "empty record"
+_KEY_OR_STRING: Final = re.compile(rb'"[^"]*+"(?:[ \t\r\n]{0,64}(:))?')
+_DEPTH_STEPS: Final = np.array([(byte in b"[{") - (byte in b"]}") for byte in range(256)], np.int8)
+_NO_BRACKETS: Final = bytes(set(range(256)) - set(b'[]{}"'))
+_EMPTY_REASON: Final = "empty record"
 
 
 class RefusedError(Exception):
@@ -65,6 +68,34 @@ class StrictParser:
             parse_constant=lambda _: None,
         )
 
+    def check(self, document: bytes) -> str:
+        """Checks the limits, at a cost that they bound, and returns the text to parse."""
+        limits = self._limits
+        if len(document) > limits.document_size_bytes_max:
+            raise RefusedError(
+                f"document of {len(document)} bytes exceeds the limit of "
+                f"{limits.document_size_bytes_max} bytes"
+            )
+        try:
+            text = document.decode()
+        except UnicodeDecodeError as error:
+            raise RefusedError(f"invalid UTF-8 at byte {error.start}") from None
+        if b"\\" in document:
+            document = document.replace(b"\\\\", b"__").replace(b'\\"', b"__")
+        quotes = document.count(b'"')
+        if document.count(b"{") + document.count(b"[") > limits.depth_max:
+            marks = np.frombuffer(document.translate(None, _NO_BRACKETS), np.uint8)
+            if not quotes % 2:
+                marks = marks[~np.logical_xor.accumulate(marks == ord('"'))]
+            if _DEPTH_STEPS[marks].cumsum(dtype=np.int32).max(initial=0) > limits.depth_max:
+                raise RefusedError(_deep_reason(limits))
+        if quotes % 2:
+            raise RefusedError("not valid JSON: a string has no closing quote")
+        is_counted = not self._distinct_paths and quotes // 2 > limits.document_fields_max
+        if is_counted and _KEY_OR_STRING.findall(document).count(b":") > limits.document_fields_max:
+            raise RefusedError(_fields_reason(limits))
+        return text
+
     def parse(self, text: str) -> Members:
         """Parses one document into its members. Raises RefusedError if it must be quarantined."""
         return self._parse(text, self._decoder)
@@ -75,47 +106,37 @@ class StrictParser:
 
     def _parse(self, text: str, decoder: json.JSONDecoder) -> Members:
         if not text.strip(_SPACE):
-            raise RefusedError(EMPTY_REASON)
+            raise RefusedError(_EMPTY_REASON)
         self._keys = 0
         try:
             value: Json = decoder.decode(text)
         except json.JSONDecodeError as error:
             raise RefusedError(f"not valid JSON: {_lower_first(str(error))}") from None
         except RecursionError:
-            raise RefusedError(deep_reason(self._limits)) from None
+            raise RefusedError(_deep_reason(self._limits)) from None
         if _SURROGATE.search(text):
             _refuse_lone_surrogates(value)
         if not isinstance(value, Members):
             raise RefusedError(f"not a JSON object but {_KINDS.get(type(value), 'null')}")
         keys_max = self._limits.document_fields_max
         if self._keys > keys_max and key_count(value, distinct_paths=True) > keys_max:
-            raise RefusedError(fields_reason(self._limits))
+            raise RefusedError(_fields_reason(self._limits))
         _refuse_duplicates(value)
         return value
 
     def _members(self, pairs: list[tuple[str, Json]]) -> Members:
         self._keys += len(pairs)
         if self._keys > self._limits.document_fields_max and not self._distinct_paths:
-            raise RefusedError(fields_reason(self._limits))
+            raise RefusedError(_fields_reason(self._limits))
         return Members(pairs)
 
 
-def deep_reason(limits: DecodeLimits) -> str:
-    """The quarantine reason for a document that is nested too deeply."""
+def _deep_reason(limits: DecodeLimits) -> str:
     return f"nested deeper than {limits.depth_max} levels"
 
 
-def fields_reason(limits: DecodeLimits) -> str:
-    """The quarantine reason for a document with too many keys."""
+def _fields_reason(limits: DecodeLimits) -> str:
     return f"more than {limits.document_fields_max} fields in one document"
-
-
-def size_reason(size_bytes: int, limits: DecodeLimits) -> str:
-    """The quarantine reason for a document that is too large."""
-    return (
-        f"document of {size_bytes} bytes exceeds the limit of "
-        f"{limits.document_size_bytes_max} bytes"
-    )
 
 
 def text_of(value: Json) -> str:

@@ -17,8 +17,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.records.sparse_columns import spread
 from tailer.decode.engine import Engine
-from tailer.decode.json.typed_columns import scatter
 
 # Finds NaN and infinite floats where a value may begin. A match inside a string is a false alarm.
 _NOT_JSON: Final = r"(?:\A|[:\[,])-?(?:NaN|Infinity)"
@@ -46,7 +46,7 @@ def json_texts(column: pa.Array, engine: Engine) -> pa.Array:
     places = np.asarray(rows)
     odd = np.zeros(len(column), np.bool_)
     odd[places] = True
-    repaired = scatter(_written_here(column.take(pa.array(places))), places, len(column))
+    repaired = spread(places, _written_here(column.take(pa.array(places))), len(column))
     return pc.if_else(pa.array(odd), repaired, texts)
 
 

@@ -11,12 +11,14 @@ import pyarrow as pa
 import pytest
 
 from alder_common.arrays.json_tokens import padded
-from leaf.compiled import library, loops, source
+from alder_common.compiled import library
+from leaf.compiled import loops, source
+from leaf.compiled.library import Library
 
 
 @pytest.fixture(scope="module")
 def compiled():
-    loaded = library.Library()
+    loaded = Library()
     loaded.load()
     return loaded
 
@@ -24,7 +26,7 @@ def compiled():
 @pytest.fixture(params=["machine code", "Python", "numpy"])
 def way(request, monkeypatch, compiled):
     """As Python, a loop gets the arrays themselves, so numpy checks every index."""
-    own = compiled if request.param == "machine code" else library.Library()
+    own = compiled if request.param == "machine code" else Library()
     if request.param == "Python":
         own.functions = {key: key[0] for key in compiled.functions}
         monkeypatch.setattr(loops, "_address", np.ravel)
@@ -108,7 +110,7 @@ def test_words_are_hashed_and_filtered_alike_in_every_way(way, monkeypatch):
     every = [word for own in words for word in own]
     assert [bytes(data[slice(*pair)]).decode() for pair in np.reshape(edges, (-1, 2))] == every
     assert flags == [not word.isascii() for word in every]
-    monkeypatch.setattr(loops, "LIBRARY", library.Library())
+    monkeypatch.setattr(loops, "LIBRARY", Library())
     assert found == results()
 
 
@@ -121,16 +123,19 @@ def test_strings_with_equal_hashes_stay_distinct(way, monkeypatch, strings):
 
 @pytest.mark.slow
 def test_a_server_loads_all_loops_without_numba(compiled):
-    assert len(compiled.functions) == sum(map(len, source.POINTER_TYPES.values()))
+    assert len({*map(id, compiled.functions.values())}) == sum(
+        map(len, source.POINTER_TYPES.values())
+    )
     code = "import sys, leaf.service; from leaf.compiled.library import LIBRARY; "
     code += (
-        "assert 'llvmlite' not in sys.modules; LIBRARY.load(); assert 'numba' not in sys.modules"
+        "assert 'llvmlite.binding' not in sys.modules; LIBRARY.load(); "
+        "assert 'numba' not in sys.modules"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=120)
 
 
 def test_a_damaged_file_is_not_loaded(compiled, tmp_path):
-    data, path = library.cache_path().read_bytes(), tmp_path / "loops.o"
+    data, path = compiled.cache_path().read_bytes(), tmp_path / "loops.o"
     path.write_bytes(data)
     assert library.read(path)
     path.write_bytes(data[:-1])
@@ -141,10 +146,10 @@ def test_no_code_is_loaded_from_where_others_can_write(tmp_path, monkeypatch, ca
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "home"))
     monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "tmp"))
     for place in ("home", "tmp"):
-        folder = library.cache_path().parent
+        folder = Library().cache_path().parent
         assert folder.parent.name == place
         folder.chmod(0o777)
-    own = library.Library()
+    own = Library()
     with caplog.at_level(logging.WARNING):
         own._try_to_load()
     assert not own.functions
@@ -157,7 +162,7 @@ def test_loading_waits_for_a_pause_but_not_forever(monkeypatch, busy, waits):
     clock = SimpleNamespace(sleep=slept.append, process_time=lambda: sum(slept[:busy]))
     monkeypatch.setattr(library, "time", clock)
     monkeypatch.setattr(library.Library, "load", lambda _: loaded.append(len(slept)))
-    library.Library()._try_to_load()
+    Library()._try_to_load()
     assert loaded == [waits]
 
 

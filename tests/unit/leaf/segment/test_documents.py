@@ -36,7 +36,6 @@ from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.segment.template_search import templated
 from tailer.decode import JsonDecoder, TableDecoder
-from tailer.decode.json.shape_matcher import Shapes
 
 CACHE_BYTES = 1 << 22
 
@@ -300,21 +299,13 @@ def test_only_json_objects_have_a_template(text: str) -> None:
 
 
 @pytest.mark.slow
-def test_templates_and_shapes_are_given_up_if_the_order_of_keys_varies() -> None:
+def test_templates_are_given_up_if_the_order_of_keys_varies() -> None:
     chance = Random(1)
     keys = ([*chance.sample("abcdefghijkl", 12), f"x{n % 60}"] for n in range(600))
     documents = [json.dumps(dict.fromkeys(some, 1)) for some in keys]
     with mock.patch.object(template_search, "template_of", wraps=template_of) as tried:
         assert kept_share(documents) == 1
     assert tried.call_count == template_search.FAILURES_MAX
-    decoder = JsonDecoder()
-    with mock.patch.object(Shapes, "_many", autospec=True, side_effect=Shapes._many) as matched:
-        for _ in range(8):
-            assert len(decoder.decode(pa.array(documents)).kept) == 600
-        assert matched.call_count == 3
-        for _ in range(6):
-            decoder.decode(pa.array(documents[:1] * 600))
-        assert matched.call_count == 3 + 5
 
 
 def test_a_damaged_template_is_reported(tmp_path: Path) -> None:

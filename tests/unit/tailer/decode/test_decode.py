@@ -264,7 +264,9 @@ def test_keys_that_differ_in_case_take_the_vectorised_path() -> None:
     }
 
 
-def test_known_shapes_are_not_parsed_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_documents_with_known_paths_are_not_parsed_one_by_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     shapes = [
         '{"a":1,"n":null,"o":{"p":"x\\n"}}',
         '{"a":null,"n":{"q":null},"o":{"p":[{"x":null,"y":[{"z":1}]}]}}',
@@ -379,23 +381,20 @@ def test_the_shape_of_the_result() -> None:
         assert decoded.batch.num_rows == len(decoded.kept)
 
 
-def test_duckdb_failing_on_a_row_rejects_that_row_only(monkeypatch: pytest.MonkeyPatch) -> None:
-    decoder = warm('{"a":"x"}')
-    project = Engine.project
+def test_duckdb_failing_on_a_row_loses_no_row(monkeypatch: pytest.MonkeyPatch) -> None:
+    decoder, project, failed = warm('{"a":"x"}'), Engine.project, []
 
     def failing(self: Engine, expressions: list[str], column: pa.Array) -> list[pa.Array]:
         if any("poison" in (text or "") for text in column.to_pylist()):
+            failed.append(len(column))
             project(self, ["error('as asked')"], column)
         return project(self, expressions, column)
 
     monkeypatch.setattr(Engine, "project", failing)
-    documents = [f'{{"a":["\\n{i}"]}}' for i in range(20)]
-    documents[7] = '{"a":["\\npoison"]}'
-    decoded = decode(*documents, decoder=decoder)
-    assert decoded.rejected.rows.tolist() == [7]
-    assert decoded.rejected.reasons[0].startswith("DuckDB cannot read it")
-    found = decoded.batch["list<string>:a"].to_pylist()
-    assert found == [[f"\n{i}"] for i in range(20) if i != 7]
+    words = ["poison" if i == 7 else i for i in range(500)]
+    decoded = decode(*[f'{{"a":["{word}", 1.50]}}' for word in words], decoder=decoder)
+    assert failed == [500]
+    assert decoded.batch["json:a"].to_pylist() == [f'["{word}",1.5]' for word in words]
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Documents with many rare fields are flattened and packed, with the same values as ever."""
+"""Documents with many rare fields are packed, with the same values as ever."""
 
 import json
 from dataclasses import replace
@@ -53,7 +53,7 @@ def decoded(decoder, batch):
 
 
 @pytest.mark.parametrize("fields_max", [4000, 500])
-def test_flattening_agrees_with_the_strict_parser(fields_max):
+def test_the_loops_agree_with_the_reference(fields_max):
     batch = sparse_documents(1, 1500)
     for number, text in enumerate(ODD):
         batch.insert(700 + 20 * number, text)
@@ -72,10 +72,9 @@ _SPARSE = JsonDecoder(DecodeLimits(collection_fields_max=1 << 20), fast_rows_min
 
 @settings(max_examples=volume.cases(120))
 @given(st.lists(st.one_of(documents(), spoilt()), min_size=1, max_size=12))
-def test_flattened_documents_agree_with_the_model(batch):
+def test_documents_beside_rare_fields_agree_with_the_model(batch):
     batch = [*batch, *batch]  # The first row with a new path is parsed.
-    if not _SPARSE._structure.is_sparse:
-        decoded(_SPARSE, sparse_documents(1, 300))
+    batch += sparse_documents(1, 40)
     check(decoded(_SPARSE, batch), batch)
 
 

@@ -1,0 +1,198 @@
+"""Loads a module's compiled loops into this process, and has them compiled first if necessary.
+
+Such a *source* module has ``POINTER_TYPES``, which lists for each loop the element types of its
+pointers, and ``HELPERS``, the functions that loops call. A loop takes pointers and then integers,
+and returns an integer. It must not allocate, raise or call a library, because it is loaded without
+numba's runtime.
+
+An object file is cached for each user, processor and version of the loops. An installation may also
+bring object files that run on many processors, as the image does.
+"""
+
+import ctypes
+import hashlib
+import logging
+import os
+import platform
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from functools import partial
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
+from typing import Any, Final
+
+import llvmlite
+import numpy as np
+
+Processor = tuple[str, str]
+"""LLVM's name of a processor, and its features."""
+
+logger = logging.getLogger(__name__)
+PREFIX: Final = "alder"
+ANY_PROCESSOR: Final[Processor] = ("", "")
+WITH_AVX2: Final[Processor] = ("x86-64-v3", "")
+INSTALLED: Final = Path(sys.prefix, "share", "alder-loops")
+_AVX2_FEATURES: Final = frozenset(
+    f"+{name}" for name in ("avx", "avx2", "bmi", "bmi2", "f16c", "fma", "lzcnt", "movbe", "xsave")
+)
+_ELEMENTS: Final = {np.dtype(code).name: np.dtype(code) for code in "bhiqBHIQd"}
+_COMPILE_S_MAX: Final = 600
+_PAUSE_S: Final = 0.025
+_WAIT_S_MAX: Final = 1
+_DIGEST_BYTES: Final = 32
+
+
+class Library:
+    """The compiled loops of one source module in this process. Thread-safe.
+
+    With ``uses_vectors``, they are compiled for this machine's processor and not for any.
+    """
+
+    def __init__(self, source: ModuleType, uses_vectors: bool) -> None:
+        self.source: Final = source
+        self.uses_vectors: Final = uses_vectors
+        self.functions: dict[Hashable, Callable[..., int]] = {}
+        """By loop and the types of its arrays, or by loop alone. Empty until they are loaded."""
+        self._started = threading.Lock()
+        self._engines: list[object] = []  # They own the memory of the code.
+
+    def load_in_background(self, pauses: bool = True) -> None:
+        """Starts to load the loops, unless that has been tried before.
+
+        ``pauses``: the process serves queries, and will be idle soon.
+        """
+        if self._started.acquire(blocking=False):
+            load = partial(self._try_to_load, pauses)
+            threading.Thread(target=load, name="load-loops", daemon=True).start()
+
+    def compile_in_background(self) -> None:
+        """Starts to compile the loops if there is no object file, so that they are ready sooner."""
+        if self.stored_code() is None:
+            self.load_in_background(pauses=False)
+
+    def load(self) -> None:
+        """Loads the loops. Raises OSError, ImportError or SubprocessError."""
+        code, llvm = self.compile(), _llvm()
+        llvm.check_jit_execution()
+        machine = target_machine(ANY_PROCESSOR)
+        engine = llvm.create_mcjit_compiler(llvm.parse_assembly(""), machine)
+        engine.add_object_file(llvm.ObjectFileRef.from_data(code))
+        engine.finalize_object()
+        self._engines.append(engine)
+        functions: dict[Hashable, Callable[..., int]] = {}
+        for loop, signatures in self.source.POINTER_TYPES.items():
+            for names in signatures:
+                integers = [ctypes.c_int64] * (loop.__code__.co_argcount - len(names))
+                kind = ctypes.CFUNCTYPE(ctypes.c_int64, *[ctypes.c_void_p] * len(names), *integers)
+                function = kind(engine.get_function_address(symbol(loop, names)))
+                functions[loop,] = functions[loop, *map(_ELEMENTS.get, names)] = function
+        self.functions = functions  # All at once, because one operation may need several loops.
+
+    def compile(self) -> bytes:
+        """The machine code, which a child process compiles unless there is an object file."""
+        if code := self.stored_code():
+            return code
+        path = self.cache_path()
+        # The child must import from the same directories as this process, and no others.
+        command = [sys.executable, "-P", "-m", "alder_common.compiled.compiler"]
+        command += [self.source.__name__, str(path), *self.processor()]
+        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
+        subprocess.run(
+            command, env=environment, check=True, capture_output=True, timeout=_COMPILE_S_MAX
+        )
+        if (code := read(path)) is None:
+            raise OSError(f"{path} is missing or damaged")
+        return code
+
+    def stored_code(self) -> bytes | None:
+        """The machine code, if there is an object file."""
+        has_avx2 = set(self.processor()[1].split(",")) >= _AVX2_FEATURES
+        with suppress(OSError):
+            installed = INSTALLED / self.file_name(WITH_AVX2 if has_avx2 else ANY_PROCESSOR)
+            return read(installed) or read(self.cache_path())
+        return None
+
+    def processor(self) -> Processor:
+        """The processor for which the cached code is compiled."""
+        with suppress(RuntimeError):  # LLVM can't list the features on every platform.
+            if self.uses_vectors:
+                return _llvm().get_host_cpu_name(), _llvm().get_host_cpu_features().flatten()
+        return ANY_PROCESSOR
+
+    def file_name(self, processor: Processor) -> str:
+        """The name of an object file. It changes with each ``*source.py`` beside the module."""
+        sources = sorted(Path(str(self.source.__file__)).parent.glob("*source.py"))
+        texts = [path.read_bytes() for path in (*sources, Path(__file__).with_name("compiler.py"))]
+        target = llvmlite.__version__, sys.platform, platform.machine(), processor
+        return f"loops-{hashlib.sha256(repr((texts, target)).encode()).hexdigest()[:24]}.o"
+
+    def cache_path(self) -> Path:
+        """The path of the object file, where only this user can write. Raises OSError."""
+        home = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
+        temporary = Path(tempfile.gettempdir(), f"alder-{os.getuid()}")
+        for folder in Path(home, "alder-loops"), temporary:
+            with suppress(OSError):
+                if folder.is_absolute() and _is_private(folder):
+                    return folder / self.file_name(self.processor())
+        raise OSError("there is no private cache directory; set XDG_CACHE_HOME to a writable one")
+
+    def _try_to_load(self, pauses: bool = True) -> None:
+        if pauses:
+            _wait_for_pause()
+        try:
+            self.load()
+        except (OSError, ImportError, subprocess.SubprocessError) as error:
+            logger.warning(
+                "large queries and loads run slower, because the compiled loops can't be loaded "
+                "(%s); `python -m alder_server.compile` shows the cause",
+                error,
+            )
+
+
+def symbol(loop: Callable[..., int], types: tuple[str, ...]) -> str:
+    """The name of a compiled loop in the object file."""
+    return "_".join([PREFIX, loop.__name__, *types])
+
+
+def read(path: Path) -> bytes | None:
+    """The code in an object file; None if the file is missing or damaged."""
+    data = path.read_bytes() if path.exists() else b""
+    code = data[_DIGEST_BYTES:]
+    return code if hashlib.sha256(code).digest() == data[:_DIGEST_BYTES] else None
+
+
+def target_machine(processor: Processor) -> Any:
+    """LLVM's description of a processor of this machine's architecture."""
+    llvm = _llvm()
+    llvm.initialize_native_target()
+    llvm.initialize_native_asmprinter()
+    target = llvm.Target.from_triple(llvm.get_process_triple())
+    return target.create_target_machine(*processor, opt=3, jit=True)
+
+
+def _wait_for_pause() -> None:
+    """Waits a while for the process to be idle, because loading LLVM holds the GIL for 30 ms."""
+    for _ in range(round(_WAIT_S_MAX / _PAUSE_S)):
+        used_s = time.process_time()
+        time.sleep(_PAUSE_S)
+        if time.process_time() - used_s < _PAUSE_S / 8:
+            return
+
+
+def _is_private(folder: Path) -> bool:
+    """Creates a directory. False if another user could put code there, or this user can't."""
+    folder.mkdir(0o700, parents=True, exist_ok=True)
+    status = folder.lstat()
+    is_own = status.st_uid == os.getuid() and not status.st_mode & 0o022
+    return is_own and os.access(folder, os.W_OK)
+
+
+def _llvm() -> Any:
+    """Imports LLVM late, because a server with only small collections never needs it."""
+    return import_module("llvmlite.binding")

@@ -1,0 +1,32 @@
+"""Compiles all loops in advance: ``python -m alder_server.compile [--install]``."""
+
+import argparse
+import platform
+
+from alder_common.compiled import compiler
+from alder_common.compiled.library import ANY_PROCESSOR, INSTALLED, WITH_AVX2
+from leaf.compiled.library import LIBRARY as LEAF_LOOPS
+from tailer.decode.json.scanner import LIBRARY as JSON_LOOPS
+
+
+def main() -> None:
+    """Writes the object files that are missing."""
+    parser = argparse.ArgumentParser("python -m alder_server.compile", description=__doc__)
+    parser.add_argument(
+        "--install",
+        action="store_true",
+        help="compile for all processors of this architecture, into the Python environment",
+    )
+    installs = parser.parse_args().install
+    for loops in JSON_LOOPS, LEAF_LOOPS:
+        if not installs:
+            compiler.write(loops.source, loops.cache_path(), loops.processor())
+            continue
+        INSTALLED.mkdir(parents=True, exist_ok=True)
+        has_levels = loops.uses_vectors and platform.machine() == "x86_64"
+        for processor in (ANY_PROCESSOR, WITH_AVX2) if has_levels else (ANY_PROCESSOR,):
+            compiler.write(loops.source, INSTALLED / loops.file_name(processor), processor)
+
+
+if __name__ == "__main__":
+    main()

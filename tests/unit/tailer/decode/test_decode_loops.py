@@ -1,0 +1,117 @@
+"""The compiled loops give the reference decoder's results, and leave it only rare documents."""
+
+import subprocess
+import sys
+from random import Random
+from unittest import mock
+
+import json_fuzzing
+import pyarrow as pa
+import pytest
+import volume
+from decode_model import check
+
+from alder_common.compiled import library
+from bench.generators import json_kinds
+from tailer.decode import DecodeLimits, JsonDecoder
+from tailer.decode.json import decoder as decoding
+from tailer.decode.json import scanner, source
+from tailer.decode.json.strict_parser import StrictParser
+
+CHECK = StrictParser.check
+
+
+def binary(batch):
+    return pa.array(batch, pa.binary())
+
+
+def parsed_by_reference(decoder, batch):
+    with mock.patch.object(StrictParser, "check", autospec=True, side_effect=CHECK) as checked:
+        decoded = decoder.decode(binary(batch))
+    return decoded, [call.args[1] for call in checked.call_args_list]
+
+
+def test_seeded_batches_equal_the_reference():
+    for seed in range(volume.cases(160)):
+        json_fuzzing.check(seed)
+
+
+@pytest.mark.slow
+def test_no_loop_leaves_its_arrays(monkeypatch):
+    monkeypatch.setattr(scanner, "run", json_fuzzing.run_with_bounds_checks)
+    for seed in range(volume.cases(400)):
+        json_fuzzing.check(1_000 + seed)
+
+
+@pytest.mark.parametrize("kind", json_kinds.KINDS)
+def test_no_kind_of_events_needs_the_reference(kind):
+    decoder, batch = JsonDecoder(), json_kinds.documents(kind, 150)
+    decoder.decode(binary(batch))
+    decoded, parsed = parsed_by_reference(decoder, batch)
+    assert not parsed
+    check(decoded, batch)
+
+
+def test_floats_are_rounded_as_python_rounds_them():
+    chance = Random(1)
+    texts = [json_fuzzing.number(chance) for _ in range(volume.cases(80_000))]
+    batch = [b'{"a":%b}' % text.encode() for text in texts]
+    decoded, parsed = parsed_by_reference(JsonDecoder(), batch)
+    assert len(parsed) < len(batch) / 25
+    for row, value in zip(decoded.kept, decoded.batch["float:a"].to_pylist(), strict=True):
+        assert value is None or repr(value) == repr(float(texts[row]))
+
+
+def test_every_prefix_of_a_document_is_rejected_and_its_neighbours_are_kept():
+    whole = '{"a":[1.5e3,{"b":"\\ud83d\\ude00é東"}], "long key name":{"c":true,"d":null}}'.encode()
+    batch = [one for size in range(len(whole)) for one in (whole, whole[:size], whole[size:])]
+    check(JsonDecoder().decode(binary(batch)), batch)
+
+
+@pytest.mark.parametrize("opening", [b"[", b'{"a":'])
+def test_documents_beyond_the_limits_are_refused_before_they_are_parsed(opening, monkeypatch):
+    decoder = JsonDecoder(DecodeLimits(document_size_bytes_max=1 << 20))
+    decoder.decode(binary([b'{"a":0}']))
+    monkeypatch.delattr(StrictParser, "parse")
+    batch = [b'{"a":1}', b'{"a":' + opening * 200_000, b'{"a":"%b"}' % (b"x" * 2**20), b'{"a":2}']
+    decoded = decoder.decode(binary(batch))
+    assert decoded.batch["int:a"].to_pylist() == [1, 2]
+    assert [reason.split()[0] for reason in decoded.rejected.reasons] == ["nested", "document"]
+
+
+def test_paths_beyond_the_limit_need_no_reference():
+    decoder = JsonDecoder(DecodeLimits(collection_fields_max=1))
+    decoder.decode(binary([b'{"a":0}']))
+    batch = [b'{"a":1,"b":{"c":[1]}}', b'{"b":1,"b":2}']
+    decoded, parsed = parsed_by_reference(decoder, batch)
+    assert (decoded.overflow, parsed) == (True, batch[1:])
+    assert decoded.batch.to_pylist() == [{"int:a": 1}]
+
+
+def test_the_loops_are_loaded_after_enough_input(monkeypatch):
+    unloaded = mock.Mock(functions={})
+    monkeypatch.setattr(decoding, "LIBRARY", unloaded)
+    decoder, batch = JsonDecoder(), [b'{"a":"%b"}' % (b"x" * (decoding.LOAD_BYTES_MIN // 2))]
+    for calls in 0, 1:
+        check(decoder.decode(binary(batch)), batch)
+        assert unloaded.load_in_background.call_count == calls
+
+
+def test_installed_loops_need_no_cache_and_no_compiler(tmp_path, monkeypatch):
+    own = library.Library(source, uses_vectors=False)
+    code = own.cache_path().read_bytes()
+    (tmp_path / own.file_name(library.ANY_PROCESSOR)).write_bytes(code)
+    monkeypatch.setattr(library, "INSTALLED", tmp_path)
+    monkeypatch.setattr(library, "_is_private", lambda _: False)
+    monkeypatch.delattr(subprocess, "run")
+    own.load()
+    assert own.functions.keys() == scanner.LIBRARY.functions.keys()
+
+
+def test_a_tailer_with_an_object_file_starts_without_llvm():
+    code = (
+        "import sys, threading; from tailer.decode.json.scanner import LIBRARY; "
+        "LIBRARY.compile_in_background(); "
+        "assert threading.active_count() == 1 and 'llvmlite.binding' not in sys.modules"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
