@@ -52,6 +52,8 @@ class Capabilities:
         self.hashes_normal_form: Final = rules >= 8
         """Equal keys and shard keys share a slot, whatever their types, and a shard key may be a
         part of the key."""
+        self.template_hashes: Final = rules >= 8
+        """Pushes may have the hashes of their documents' templates. This changes no row."""
         self.slot_hash: Final = 8 if self.hashes_normal_form else min(rules, 3)
         """Collections with the same number here give equal strings the same slot."""
 

@@ -7,7 +7,7 @@ dataclasses are serialized as JSON (:mod:`alder.conversion.json_values`).
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import chain
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -53,6 +53,22 @@ class TypedDocument(NamedTuple):
 Document = Mapping[str, object] | Record | str | bytes | TruncatedDocument | TypedDocument
 
 
+class Texts(Sequence[bytes]):
+    """JSON documents in a binary array without nulls, which is sent without a loop over them."""
+
+    def __init__(self, values: pa.Array) -> None:
+        self.values: Final = values
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self.values.to_pylist())
+
+    def __getitem__(self, index: Any) -> Any:
+        return Texts(self.values[index]) if isinstance(index, slice) else self.values[index].as_py()
+
+
 @dataclass(frozen=True, slots=True)
 class Target:
     """The collection and partition to append to. If ``partition`` is None, the server chooses."""
@@ -91,6 +107,9 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
     """
     if type(documents) is list:  # The tests below cost more than one document.
         yield from _batches_of_documents(documents)
+        return
+    if isinstance(documents, Texts):
+        yield from batches_of_rows(documents.values, None)
         return
     rows = tables.batches_of(documents)
     if rows is not None:

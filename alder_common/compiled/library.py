@@ -60,6 +60,7 @@ class Library:
         self.functions: dict[Hashable, Callable[..., int]] = {}
         """By loop and the types of its arrays, or by loop alone. Empty until they are loaded."""
         self._started = threading.Lock()
+        self._loading = threading.Lock()
         self._engines: list[object] = []  # They own the memory of the code.
 
     def load_in_background(self, pauses: bool = True) -> None:
@@ -70,6 +71,14 @@ class Library:
         if self._started.acquire(blocking=False):
             load = partial(self._try_to_load, pauses)
             threading.Thread(target=load, name="load-loops", daemon=True).start()
+
+    def load_if_compiled(self) -> None:
+        """Waits for the loops if they only have to be loaded, and else starts to compile them."""
+        is_quick = not self._started.locked() and self.stored_code() is not None
+        with self._loading:
+            if is_quick and self._started.acquire(blocking=False):
+                self._try_to_load(pauses=False)
+        self.load_in_background(pauses=False)
 
     def compile_in_background(self) -> None:
         """Starts to compile the loops if there is no object file, so that they are ready sooner."""

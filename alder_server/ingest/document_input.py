@@ -8,7 +8,7 @@ import io
 import os
 import socket
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import astuple, dataclass, replace
 from itertools import chain, islice
 from pathlib import Path
@@ -25,6 +25,7 @@ from alder.conversion.documents import (
     DOCUMENT_BYTES_MAX,
     PREFIX_BYTES,
     Document,
+    Texts,
     TruncatedDocument,
     TypedDocument,
 )
@@ -59,7 +60,7 @@ class DamagedInputError(CommandError):
 class Batch:
     """A batch of documents from a file, and how far the file has been read, in bytes."""
 
-    documents: list[Document]
+    documents: Sequence[Document]
     position_bytes: int
 
 
@@ -132,7 +133,7 @@ class DocumentInput:
             return None  # The reader reports the error later.
         return digest.hexdigest()
 
-    def first_documents(self) -> list[Document]:
+    def first_documents(self) -> Sequence[Document]:
         """Reads ahead the first batch, which the next call of :meth:`batches` still yields."""
         rest = self._begun or self._readable_batches()
         first = list(islice(rest, 1))
@@ -186,11 +187,11 @@ class DocumentInput:
             yield batch, 0
         self.is_growing = False
 
-    def _documents(self, batch: RawBatch, decoder: TableDecoder) -> list[Document]:
+    def _documents(self, batch: RawBatch, decoder: TableDecoder) -> Sequence[Document]:
         """Returns a batch's records in file order, including invalid records for the quarantine."""
         records = batch.records
-        documents: list[Document] = (
-            _rows(records, decoder) if isinstance(records, pa.Table) else records.to_pylist()
+        documents: Sequence[Document] = (
+            _rows(records, decoder) if isinstance(records, pa.Table) else Texts(records)
         )
         if batch.schemas is not None:
             types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))

@@ -48,13 +48,13 @@ class Upload:
     is_sending: bool = False
     _read: int = 0
 
-    def missing(self, documents: list[Document]) -> list[Document]:
+    def missing(self, documents: Sequence[Document]) -> Sequence[Document]:
         """Takes the next documents of the file, and returns those that are not stored yet."""
         skipped = self.stored - self._read
         self._read += len(documents)
         return documents[skipped:]
 
-    def append(self, documents: list[Document]) -> Token:
+    def append(self, documents: Sequence[Document]) -> Token:
         """Appends the documents that :meth:`missing` returned."""
         self.is_sending = True
         token = self.producer.append(documents, self.stored)

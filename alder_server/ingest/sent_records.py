@@ -12,11 +12,12 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import click
+import pyarrow.compute as pc
 
 from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector
 from alder.client import Connection, RecordPosition, TruncatedDocument
-from alder.conversion.documents import Document
+from alder.conversion.documents import Document, Texts
 from alder.errors import AlderError, Reason
 
 _BACKLOG_WAIT_S_MAX: Final = 10.0
@@ -47,7 +48,7 @@ class SentFile:
 
     def add(self, documents: Sequence[Document], end: PositionVector) -> None:
         """Counts documents that the server has acknowledged."""
-        no_objects = sum(map(_is_no_object, documents))
+        no_objects = sum(map(_is_no_object, _doubtful(documents)))
         self.records += len(documents)
         self.no_objects += no_objects
         self.refused += no_objects
@@ -149,6 +150,15 @@ def _count_listed(
                 break
             file = there[bisect_right(ends, place.offset)]
             file.refused = min(file.refused + 1, file.records)
+
+
+def _doubtful(documents: Sequence[Document]) -> Sequence[Document]:
+    """Leaves out texts that begin and end with a brace, if that takes no loop."""
+    if not isinstance(documents, Texts):
+        return documents
+    texts = documents.values
+    has_braces = pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))
+    return Texts(texts.filter(pc.invert(has_braces)))
 
 
 def _is_no_object(document: Document) -> bool:

@@ -200,5 +200,5 @@ def _seal_files(
     paths: Sequence[Path], cluster_by: Sequence[str], indexes: Sequence[IndexSetting], plain: bool
 ) -> SealedSegment:
     """Seals the tables in these files into a segment. It runs in a worker process."""
-    tables = [table for path in paths for table in mapped_tables(path)]
+    tables = [table for path in paths for table in mapped_tables(path, for_seal=True)]
     return seal(tables, cluster_by, indexes, plain)

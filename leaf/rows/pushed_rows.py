@@ -30,6 +30,7 @@ from alder_common.records.sparse_columns import (
     packed_tag,
     packed_type,
 )
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.rows.key_map import UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
 
@@ -76,6 +77,7 @@ class PushedRows:
     document's number within the record. ``numbers`` has each row's version number, or
     ``UNNUMBERED`` for a row without a version. ``changes`` and ``types`` are the pushed columns
     ``CHANGE`` and ``DECLARED_TYPES`` of :mod:`alder_common.records.change_events`, if present.
+    ``templates`` is the column of :mod:`alder_common.records.template_hashes`.
     """
 
     places: NDArray[np.int64]
@@ -84,6 +86,7 @@ class PushedRows:
     ordinal_bits: int = 0
     changes: pa.Array | None = None
     types: pa.Array | None = None
+    templates: pa.ChunkedArray | None = None
 
     @property
     def offsets(self) -> NDArray[np.int64]:
@@ -202,7 +205,10 @@ def parse_rows(
             raise _refused(f"a declaration of types is invalid: {error}") from error
     if changes is not None and NUMBERS not in names:
         numbers[pc.is_in(changes, pa.array([TRUNCATE])).to_numpy(zero_copy_only=False)] = UNNUMBERED
-    others = {*required, NUMBERS, CHANGE, DECLARED_TYPES}
+    templates = table[TEMPLATE_HASHES] if TEMPLATE_HASHES in names else None
+    if templates is not None and (keyed or templates.type != pa.int64()):
+        raise _refused(f"{TEMPLATE_HASHES} must be int64, in a collection without a key")
+    others = {*required, NUMBERS, CHANGE, DECLARED_TYPES, TEMPLATE_HASHES}
     stored = (name for name in names if name not in others)
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
@@ -216,7 +222,7 @@ def parse_rows(
     for layouts in table.column(LAYOUTS).chunks if LAYOUTS in names else ():
         for layout in layouts.dictionary.to_pylist():
             _check_layout(layout)
-    return PushedRows(places, table, numbers, ordinal_bits, changes, types)
+    return PushedRows(places, table, numbers, ordinal_bits, changes, types, templates)
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:

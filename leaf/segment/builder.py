@@ -19,7 +19,8 @@ from alder.catalog.index_settings import NONE, IndexSetting, wanted_kind
 from alder_common.arrays.buffers import single_array, string_parts, valid_rows, without_nulls
 from alder_common.catalog.members import is_member
 from alder_common.records.row_layout import LAYOUTS
-from alder_common.records.sparse_columns import SortedEntries, packed_tag
+from alder_common.records.sparse_columns import SortedEntries, packed_names, packed_tag
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from alder_common.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.directory import encode_directory, entry_of
@@ -96,12 +97,20 @@ def seal(
     # The rows of different partitions are interleaved, so this usually leaves them fully sorted.
     tables = sorted(tables, key=lambda one: one.column("_birth")[:1].to_pylist())
     table = pa.concat_tables(tables, promote_options="default")
+    hashes = order = None
+    if TEMPLATE_HASHES in table.column_names:
+        hashes = table[TEMPLATE_HASHES].fill_null(0).to_numpy()
+        table = table.drop_columns(TEMPLATE_HASHES)
     table = with_sparse_packed(table, pinned_paths(cluster_by, indexes))
     row_ids = np.asarray(table.column("_birth"))
     if cluster_by or not (np.diff(row_ids) > 0).all():
         keys = [single_array(table[name]) for name in key_columns(cluster_by, table.column_names)]
-        table = table.take(row_order(keys, row_ids))
-    entries = sorted_entries(table)
+        order = np.asarray(row_order(keys, row_ids), np.int64)
+
+    def in_order(values: pa.Array | pa.Table) -> pa.Array | pa.Table:
+        return values if order is None else values.take(order)
+
+    entries = sorted_entries(in_order(table.select(packed_names(table) or ["_birth"])))
     sparse, columns, blocks = seal_sparse(0, entries, NONE if plain else WORDS_ONLY)
     # The chunks of a column are concatenated only when it is its turn, to save memory.
     arrays = {
@@ -109,11 +118,20 @@ def seal(
         for name, column in zip(table.column_names, table.columns, strict=True)
         if column.null_count < table.num_rows and not packed_tag(name)
     }
-    if "_doc" in arrays:
-        fields = {name: arrays[name] for name in arrays if name not in SYSTEM_COLUMNS}
+    texts, layouts = arrays.pop("_doc", None), arrays.pop(LAYOUTS, None)
+    documents = None
+    if texts is not None:
+        if order is not None:  # Both the search and the sort need whole arrays.
+            arrays = {name: single_array(values) for name, values in arrays.items()}
         # Rebuilding these documents would read many columns, each for a few rows.
         as_text = [np.arange(len(table))] if plain else [one.rows for one in entries.values()]
-        documents = templated(arrays.pop("_doc"), fields, arrays.pop(LAYOUTS, None), as_text)
+        as_text = as_text if order is None else [order[rows] for rows in as_text]
+        fields = {name: arrays[name] for name in arrays if name not in SYSTEM_COLUMNS}
+        documents = templated(texts, fields, layouts, as_text, hashes, order)
+        fields.clear()
+    for name in arrays:
+        arrays[name] = in_order(arrays[name])
+    if documents is not None:
         if documents.templates is not None:
             columns[TEMPLATES], parts = template_column(len(columns), documents.templates)
             blocks.extend(parts)

@@ -6,6 +6,10 @@ in for every row of the group. Each result is compared with the row's original d
 byte. A row that matches stores only the template's number. The other rows are tried with the next
 template, and store their full text if no template matches. So every document is returned exactly as
 it was ingested.
+
+Most rows of a bulk load come with the hash of their template
+(:mod:`alder_common.records.template_hashes`). These are grouped by it, and only a sample of each
+group is compared.
 """
 
 from collections.abc import Mapping, Sequence
@@ -66,38 +70,47 @@ def templated(
     fields: Mapping[str, pa.ChunkedArray],
     layouts: pa.ChunkedArray | None = None,
     as_text: Sequence[Rows] = (),
+    hashes: Rows | None = None,
+    order: Rows | None = None,
 ) -> Documents:
     """Chooses how to store each document: as a template if possible, otherwise as text.
 
-    The layout of a row that has no text is stored as its template. Rows ``as_text`` get none.
+    The layout of a row that has no text is stored as its template. Rows ``as_text`` get none. The
+    result has the rows in the given ``order``, so that the caller need not sort the documents.
     """
     if layouts is not None:
         layouts = single_array(layouts)
         documents = pc.if_else(layouts.is_null(), documents, None)
     has_texts = len(documents) - documents.null_count >= GROUP_ROWS_MIN
     needed = {name: single_array(values) for name, values in fields.items() if has_texts}
-    numbers, templates = _Search(documents, needed).run(as_text)
+    hashes = np.zeros(len(documents), np.int64) if hashes is None else hashes
+    numbers, templates = _Search(documents, needed, hashes).run(as_text)
     texts = [template.encode() for template in templates]
     if layouts is not None:
         numbers[validity(layouts)] = len(texts) + np.asarray(layouts.indices.drop_null())
         texts += layouts.dictionary.to_pylist()
     if not texts:
-        return Documents(None, single_array(documents))
-    order = sorted(range(len(texts)), key=texts.__getitem__)
+        return Documents(None, single_array(documents if order is None else documents.take(order)))
+    by_text = sorted(range(len(texts)), key=texts.__getitem__)
     ranks = np.empty(len(texts) + 1, dtype=np.int32)
-    ranks[order] = np.arange(len(texts), dtype=np.int32)
-    found = numbers >= 0
-    codes = pa.array(ranks[numbers], mask=~found)
-    encoded = Encoded(pa.array([texts[number] for number in order], pa.string()), codes)
-    kept = single_array(_taken(documents, np.flatnonzero(~found)))
-    rest = take_rows(kept, pa.array(np.cumsum(~found) - 1, mask=found))
+    ranks[by_text] = np.arange(len(texts), dtype=np.int32)
+    kept = single_array(_taken(documents, np.flatnonzero(numbers < 0)))
+    places = np.cumsum(numbers < 0) - 1
+    if order is not None:
+        numbers, places = numbers[order], places[order]
+    codes = pa.array(ranks[numbers], mask=numbers < 0)
+    encoded = Encoded(pa.array([texts[number] for number in by_text], pa.string()), codes)
+    rest = take_rows(kept, pa.array(places, mask=numbers >= 0))
     return Documents(encoded, rest if rest.null_count < len(rest) else None)
 
 
 class _Search:
     """Finds the document templates (JSON text with placeholders) for the rows of one segment."""
 
-    def __init__(self, documents: pa.ChunkedArray, fields: Mapping[str, pa.Array]) -> None:
+    def __init__(
+        self, documents: pa.ChunkedArray, fields: Mapping[str, pa.Array], hashes: Rows
+    ) -> None:
+        self._hashes = hashes
         self._documents = documents
         self._fields = fields
         self._numbers = np.full(len(documents), -1, dtype=np.int64)
@@ -111,7 +124,7 @@ class _Search:
         for rows in skipped:
             is_candidate[rows] = False
         candidates = np.flatnonzero(is_candidate)
-        for rows in _groups(self._fields, candidates, len(self._documents)):
+        for rows in _groups(self._fields, candidates, self._hashes):
             if not self._within_limits():
                 break
             self._search(rows)
@@ -128,13 +141,16 @@ class _Search:
                 return
             template = template_of(self._documents[rows[0].item()].as_py(), columns)
             sample = rows[:: max(1, len(rows) // SAMPLE_ROWS)]
-            if template is None or not self._equal(template, sample)[1:].any():
+            if template is None or not (equal := self._equal(template, sample))[1:].any():
                 rows = rows[1:]
                 self._failures += 1
                 continue
             self._failures = 0
-            runs = [rows[begin : begin + RUN_ROWS] for begin in range(0, len(rows), RUN_ROWS)]
-            equal = np.concatenate([self._equal(template, run) for run in runs])
+            if equal.all() and (promised := self._hashes[rows[0]]):
+                equal = self._hashes[rows] == promised
+            else:
+                runs = [rows[at : at + RUN_ROWS] for at in range(0, len(rows), RUN_ROWS)]
+                equal = np.concatenate([self._equal(template, run) for run in runs])
             number = self._templates.setdefault(template, len(self._templates))
             self._bytes += len(template.encode())
             self._numbers[rows[equal]] = number
@@ -169,13 +185,13 @@ def _taken(documents: pa.ChunkedArray, rows: Rows) -> pa.ChunkedArray:
     return pa.chunked_array(taken, documents.type)
 
 
-def _groups(fields: Mapping[str, pa.Array], candidates: Rows, rows_count: int) -> list[Rows]:
-    """Groups the candidate rows by the set of columns in which they have values, largest first.
+def _groups(fields: Mapping[str, pa.Array], candidates: Rows, hashes: Rows) -> list[Rows]:
+    """Groups the candidate rows by their ``hashes`` and their columns with values, largest first.
 
     The sets are compared by hash. A hash collision combines two groups, which is harmless: some
     templates are then tried on rows that they can't match.
     """
-    keys = np.zeros(rows_count, dtype=np.uint64)
+    keys = hashes.astype(np.uint64)
     factor = 1
     for values in fields.values():
         factor = factor * _MULTIPLIER % (1 << 64)

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from alder.conversion.arrow_ipc import exceeds
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.settings import LeafSettings
 from leaf.shard.seal_plan import tail_to_seal
 from leaf.shard.write_set import WriteSet
@@ -46,15 +47,17 @@ class TailGrowth:
 
     def mapped(self, write_set: WriteSet) -> WriteSet:
         """Moves the rows of a large push to a mapped file."""
-        block = write_set.block
-        if self._scratch is None or not exceeds(block.table, BACKLOG_PUSH_BYTES):
+        block, table = write_set.block, write_set.block.table
+        if self._scratch is None or not exceeds(table, BACKLOG_PUSH_BYTES):
             return write_set
         try:
             # The files must not fill the disk so far that the leaf stops sealing them.
             spare_bytes = shutil.disk_usage(self._scratch).free - self._settings.disk_free_bytes_min
             if spare_bytes < self._settings.tail_bytes_max:
                 return write_set
-            file = MappedRows(self._scratch, [block.table])
+            if write_set.templates is not None:
+                table = table.append_column(TEMPLATE_HASHES, write_set.templates)
+            file = MappedRows(self._scratch, [table])
             (table,) = mapped_tables(file.path)
         except OSError:
             # The rows stay on the heap. If the disk keeps failing, their seal reports it.

@@ -73,7 +73,8 @@ class WriteSet:
     its live tail. The mapping ``keys`` contains the new key map entries, which identify the latest
     row for each key. The mapping ``living`` contains the documents that result from applying the
     pushed patches. ``file`` is the file from which the rows of a large block are mapped.
-    ``pending`` has the pending deletions to store, or None for those to remove.
+    ``pending`` has the pending deletions to store, or None for those to remove. ``templates`` has
+    the hashes of the templates of the block's rows.
     """
 
     stream: int
@@ -86,6 +87,7 @@ class WriteSet:
     living: Mapping[bytes, bytes] = field(default_factory=dict)
     file: MappedRows | None = None
     pending: Mapping[bytes, bytes | None] = field(default_factory=dict)
+    templates: pa.ChunkedArray | None = None
 
     def with_tombstones(self, blocks: Sequence[TombstoneBlock], before: ShardView) -> "WriteSet":
         """Adds more tombstones. ``before`` is the shard's snapshot before the push."""
@@ -197,7 +199,7 @@ def _of_rows(
     )
     block = TailBlock(stream, push.from_offset, push.to_offset, table)
     if resolution is None:
-        return WriteSet(stream, record, after, block, quarantined)
+        return WriteSet(stream, record, after, block, quarantined, templates=parsed.templates)
     return WriteSet(
         stream, record, after, block, quarantined, resolution.tombstones, resolution.keys
     )

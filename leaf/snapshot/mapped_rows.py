@@ -14,6 +14,8 @@ from typing import Final
 
 import pyarrow as pa
 
+from alder_common.records.template_hashes import TEMPLATE_HASHES
+
 _PREFIX: Final = "sealing-"
 
 
@@ -37,13 +39,15 @@ class MappedRows:
             raise
 
 
-def mapped_tables(path: Path) -> list[pa.Table]:
-    """Maps the tables of a file into memory. Raises OSError."""
+def mapped_tables(path: Path, for_seal: bool = False) -> list[pa.Table]:
+    """Maps the tables of a file into memory; only a seal gets template hashes. Raises OSError."""
     tables = []
     with pa.memory_map(os.fspath(path)) as source:
         while source.tell() < source.size():
             with pa.ipc.open_stream(source) as reader:
-                tables.append(reader.read_all())
+                table = reader.read_all()
+            is_dropped = not for_seal and TEMPLATE_HASHES in table.column_names
+            tables.append(table.drop_columns(TEMPLATE_HASHES) if is_dropped else table)
     return tables
 
 

@@ -61,7 +61,8 @@ class Decoded:
     ``kept`` has the input index (int64, ascending) of each row of ``batch``. ``overflow`` is true
     if a path got no column because the paths are too many or too long. ``first_seen`` has the
     paths that the decoder saw for the first time, even if all their values are null. ``repaired``
-    has the valid JSON of each document that had to be repaired, by input index.
+    has the valid JSON of each document that had to be repaired, by input index. ``templates`` has a
+    value for each row of ``batch``; see :mod:`alder_common.records.template_hashes`.
     """
 
     batch: pa.Table
@@ -70,6 +71,7 @@ class Decoded:
     overflow: bool
     first_seen: tuple[NewPath, ...] = ()
     repaired: Mapping[int, str] = field(default_factory=dict)
+    templates: npt.NDArray[np.int64] | None = None
 
     def texts(self, documents: pa.Array) -> pa.Array:
         """The decoder's input, with the repaired documents in place of the original ones."""

@@ -25,6 +25,7 @@ from alder_common.records import patch_modes
 from alder_common.records.change_events import CHANGE, DECLARED_TYPES
 from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import unpack
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.decode.json.sent_types import with_sent_types
@@ -50,6 +51,8 @@ QUARANTINE_SCHEMA: Final = pa.schema(
     ]
 )
 _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
+_HASHED_ROWS_MIN: Final = 256
+"""Smaller batches get no template hashes, because a leaf keeps only those of large pushes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -224,9 +227,13 @@ class RowBuilder:
         if isinstance(raw.records, pa.Table):
             return self._decode_typed(raw.records)
         spec = self._spec
-        # A leaf reads the columns of a change event, to restore the values that it omits.
+        can, is_plain = self._rules.can, not spec.key_path and raw.types is None
         decoded = self._decoder.decode(
-            raw.records, repairs=self._rules.can.repairs_json, packs=not spec.envelope
+            raw.records,
+            repairs=can.repairs_json,
+            # A leaf reads the columns of a change event, to restore the values that it omits.
+            packs=not spec.envelope,
+            templates=can.template_hashes and is_plain and len(raw.records) >= _HASHED_ROWS_MIN,
         )
         decoded = replace(decoded, batch=unpack(decoded.batch, spec.is_special))
         docs = decoded.texts(raw.records)
@@ -285,6 +292,8 @@ class RowBuilder:
             "_log_time": _timestamps(log_times),
             "_doc": docs,
         }
+        if decoded.templates is not None:
+            system[TEMPLATE_HASHES] = pa.array(decoded.templates)
         # A leaf merges patches, then makes the columns of the merged document. So a patch has only
         # the columns of its record: key and headers.
         own = [] if raw.columns is None else raw.columns.column_names

@@ -31,7 +31,7 @@ _PIECE_ROWS_MAX: Final = 65_536
 _REFERENCE_ROWS_MAX: Final = 1_024
 """The loops may be loaded by the next piece."""
 LOAD_BYTES_MIN: Final = 256 << 10
-"""A decoder starts to load the loops after this much input. Samples and idle streams need none."""
+"""A decoder loads the loops after this much input. Samples and idle streams need none."""
 
 
 class JsonDecoder:
@@ -61,7 +61,12 @@ class JsonDecoder:
         """The decoder's connection to DuckDB, which its thread may use between two calls."""
 
     def decode(
-        self, values: pa.Array | pa.ChunkedArray, *, repairs: bool = False, packs: bool = False
+        self,
+        values: pa.Array | pa.ChunkedArray,
+        *,
+        repairs: bool = False,
+        packs: bool = False,
+        templates: bool = False,
     ) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
@@ -69,17 +74,19 @@ class JsonDecoder:
         for a column of another type. With ``repairs``, documents with NaN or a repeated key are
         accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
         the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
+        With ``templates``, it has the hashes of the documents' templates.
         """
         self._tree.overflow = False
         parts: list[Part] = []
         reasons: dict[int, str] = {}
         first_seen: list[NewPath] = []
         repaired: dict[int, str] = {}
-        start = 0
+        start, hashes = 0, np.zeros(len(values), np.int64) if templates else None
         for piece, is_scanned in self._pieces(values):
             reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
             if is_scanned:
-                cells = self._scanner.scan(piece, reference.decode)
+                own = None if hashes is None else hashes[start:]
+                cells = self._scanner.scan(piece, reference.decode, own)
             else:
                 reference.decode([*range(len(piece))])
             kept = places = np.arange(len(piece))
@@ -96,8 +103,9 @@ class JsonDecoder:
             first_seen += reference.first_seen
             start += len(piece)
         kept, table = join_parts(parts)
-        overflow = self._tree.overflow
-        return Decoded(table, kept, rejected_rows(reasons), overflow, tuple(first_seen), repaired)
+        rejected, overflow = rejected_rows(reasons), self._tree.overflow
+        hashes = None if hashes is None else hashes[kept]
+        return Decoded(table, kept, rejected, overflow, tuple(first_seen), repaired, hashes)
 
     @cached_property
     def _scanner(self) -> Scanner:
@@ -111,7 +119,7 @@ class JsonDecoder:
             if may_scan and not LIBRARY.functions:
                 self._slow_bytes += rest.nbytes
                 if self._slow_bytes >= LOAD_BYTES_MIN:
-                    LIBRARY.load_in_background(pauses=False)
+                    LIBRARY.load_if_compiled()
             while len(rest):
                 is_scanned = may_scan and bool(LIBRARY.functions)
                 rows_max = _PIECE_ROWS_MAX if is_scanned else _REFERENCE_ROWS_MAX

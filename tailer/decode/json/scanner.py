@@ -34,6 +34,7 @@ _TYPES: Final = [pa.null(), *map(arrow_type, _TAGS[1:])]
 _DEPTH_MAX: Final = 200
 _KEYS_MAX: Final = 1 << 16
 """Beyond these, documents go to the reference decoder, whatever the limits allow."""
+_TEMPLATE_SEED: Final = secrets.randbits(63) | 1
 Array = NDArray[Any]
 
 
@@ -54,16 +55,19 @@ class Scanner:
         self._numbers = np.zeros(0, np.int32)
         self._keys, self._key_bytes = np.zeros(0, np.uint8), 0
 
-    def scan(self, documents: pa.Array, decode: Callable[[list[int]], None]) -> "Cells":
+    def scan(
+        self, documents: pa.Array, decode: Callable[[list[int]], None], templates: Array | None
+    ) -> "Cells":
         """Scans a binary column without nulls.
 
         ``decode`` gets the rows that the loops leave, in order, and adds their paths to the tree.
+        The hashes of templates are written to ``templates``, if that is given.
         """
         rows, (_, ends, data) = len(documents), documents.buffers()
         width = np.dtype(np.int32 if documents.type == pa.binary() else np.int64)
         offsets = np.frombuffer(ends, width, rows + 1, width.itemsize * documents.offset)
         size = min(int(offsets[-1] - offsets[0]), rows * self._size_max)
-        text, cells = _empty(size + 16, np.uint8), _empty(CELL * (size // 8 + 8), np.int64)
+        text, cells = _empty(size + 16, np.uint8), _empty(CELL * (size // 16 + 8), np.int64)
         given = np.frombuffer(data or b" ", np.uint8), offsets.astype(np.int64)
         progress, left = np.zeros(source.PROGRESS, np.int64), np.empty(rows, np.int64)
         while True:
@@ -81,6 +85,8 @@ class Scanner:
                 cells, done = _empty(2 * len(cells), np.int64), cells[: CELL * count]
                 cells[: len(done)] = done
         self._tree.overflow |= bool(overflow)
+        if templates is not None:
+            run(source.templates, (*given, cells, templates), count, _TEMPLATE_SEED)
         counts = np.empty(COUNTS * (1 + min(count, len(self._numbers))), np.int64)
         found = run(source.group, (cells, self._numbers, counts), count)
         return Cells(self._tree, cells, count, text, counts[: COUNTS * found].reshape(-1, COUNTS))

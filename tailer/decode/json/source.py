@@ -1,8 +1,9 @@
 """The compiled loops that validate JSON documents and turn them into Arrow arrays.
 
-:func:`scan` reads each document once, and appends a *cell* for each value. :func:`group` counts the
-cells of each column, and :func:`fill` copies them into the arrays. A document that is invalid, or
-unusual in any way, is left to the reference decoder, so the loops never decide on a rejection.
+:func:`scan` reads each document once, and appends a *cell* for each value. From the cells,
+:func:`templates` hashes each document's template, :func:`group` counts the values of each column,
+and :func:`fill` copies them into the arrays. A document that is invalid, or unusual in any way, is
+left to the reference decoder, so the loops never decide on a rejection.
 
 They follow the rules of :mod:`alder_common.compiled.library`. Tables are flat arrays of int64.
 """
@@ -14,6 +15,7 @@ import numpy as np
 
 from tailer.decode.json import token_source
 from tailer.decode.json.token_source import (
+    BACKSLASH,
     BOOL,
     DECIMAL,
     FLOAT,
@@ -28,6 +30,7 @@ from tailer.decode.json.token_source import (
     Pointer,
     byte_at,
     double,
+    is_shortest,
     minify,
     number,
     put_word,
@@ -43,8 +46,11 @@ PARENT, KEY_BEGIN, KEY_SIZE, STATUS, PATH_HASH, NODE = range(6)
 """A node of the key tree. Its key is in ``keys``, padded with zeros to whole words."""
 NO_FIELD, UNSEEN_FIELD, SEEN_FIELD = range(3)
 """The status of a node."""
-COLUMN, ROW, VALUE, SIZE, CELL = range(5)
-"""A cell. Text is ``text[VALUE:VALUE + SIZE]``. A list is followed by its SIZE elements."""
+COLUMN, ROW, VALUE, SIZE, BEGIN, END, CELL = range(7)
+"""A cell for the token ``data[BEGIN:END]``. Its text is ``text[VALUE:VALUE + SIZE]``.
+
+A list is followed by its SIZE elements.
+"""
 NEXT_ROW, CELLS, USED, OVERFLOW, LEFT, PROGRESS = range(6)
 """The progress of a scan: how many rows, cells and bytes of text it has, and rows left."""
 SEED, SERIAL, INDEXED, NODES, SLOTS, IS_FULL, DEPTH_MAX, KEYS_MAX, PATHS, DISTINCT, STATE = range(
@@ -62,7 +68,8 @@ The array of a list's elements follows that of the list.
 """
 CLOSER, OWNER, HASH, LEVEL = range(4)
 """An open object or list."""
-_COMMA, _COLON, _LIST, _OBJECT, _END = b",:[{}"
+_COMMA, _COLON, _LIST, _OBJECT, _END, _SPACE, _SLASH, _U = b",:[{} /u"
+_BILLION_BITS: Final = 0x41CDCD6500000000
 _EXACT_MAX: Final = 2**53
 _SIGN: Final = -(2**63)
 
@@ -174,7 +181,6 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
                 at, kind, value = word(data, at, end)
             if at < 0:
                 return INVALID
-            at = skip_space(data, at, end)
         while True:  # Stores the value, and then each list that ends after it.
             if cell + 2 * CELL > room:
                 return NO_SPACE
@@ -193,10 +199,13 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
             if column >= 0:
                 cells[cell + COLUMN], cells[cell + ROW] = column, progress[NEXT_ROW]
                 cells[cell + VALUE], cells[cell + SIZE] = value, size
+                # The brace that ends an empty object has not been read yet.
+                cells[cell + BEGIN], cells[cell + END] = begin, at + (data[begin] == _OBJECT)
                 if kind > LIST:
                     cell, used = cell + CELL * (size + 1), value
                 else:
                     cell, used = cell + CELL, used + size
+            at = skip_space(data, at, end)
             if is_open or byte_at(data, at, end) != stack[top + CLOSER]:
                 break
             at, kind = at + 1, none - 1
@@ -212,12 +221,12 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
                 kind = _list_kind(cells, list_cell + CELL, cell, kinds, powers)
                 if kind < 0:
                     return INVALID
-                value, size = used, (cell - list_cell) // CELL - 1
+                begin, value, size = list_at, used, (cell - list_cell) // CELL - 1
                 node, list_top, cell, used = stack[top + OWNER], none, list_cell, list_used
                 if kind <= LIST:
-                    size, is_spelt = minify(data, list_at, at, text, used)
+                    size, is_spelt = minify(data, begin, at, text, used)
                     kind, value, size = kind if is_spelt else UNSPELT_JSON, used, size - used
-            at, top = skip_space(data, at, end), top - LEVEL
+            top -= LEVEL
         if not is_open:
             if byte_at(data, at, end) != _COMMA:
                 return INVALID
@@ -290,6 +299,74 @@ def scan(
         if result == NEW_PATH:
             return NEW_PATH
     return DONE
+
+
+def _is_written_back(data: Pointer, cells: Pointer, cell: Number, kind: Number) -> bool:
+    """True if a leaf is sure to write the value of a cell exactly like its token."""
+    begin, end, size = cells[cell + BEGIN], cells[cell + END], cells[cell + SIZE]
+    if kind == STRING:
+        for at in range(begin, end - 1 if end - begin > size + 2 else begin):
+            if data[at] == BACKSLASH and (data[at + 1] == _U or data[at + 1] == _SLASH):
+                return False
+        return True
+    if kind == FLOAT:  # From ten digits before the point on, Arrow may write an exponent.
+        return is_shortest(data, begin, end) and cells[cell + VALUE] & ~_SIGN < _BILLION_BITS
+    if kind == INT:
+        return bool(cells[cell + VALUE] or data[begin] == ZERO)
+    return bool(kind == BOOL or (kind not in (NULL, UNSPELT_JSON) and end - begin == size))
+
+
+def _list_style(data: Pointer, cells: Pointer, cell: Number, kind: Number) -> Number:
+    """The bytes between the elements of a list; -1 if a leaf may not write it like its token."""
+    at, gap = cells[cell + BEGIN] + 1, np.int64(0)
+    for element in range(cell + CELL, cell + CELL * (cells[cell + SIZE] + 1), CELL):
+        begin, end = cells[element + BEGIN], cells[element + END]
+        gap = begin - at if element == cell + 2 * CELL else gap
+        is_even = begin - at == gap and (gap < 2 or (gap == 2 and data[at + 1] == _SPACE))
+        is_escaped = kind == STRING and end - begin > cells[element + SIZE] + 2
+        own = cells[element + COLUMN]
+        if not is_even or is_escaped or not _is_written_back(data, cells, element, own):
+            return np.int64(-1)
+        at = end
+    return gap if at + 1 == cells[cell + END] else np.int64(-1)
+
+
+def _with_bytes(value: Number, data: Pointer, at: Number, end: Number, seed: Number) -> Number:
+    value, rest = _mixed(value ^ end - at, seed), np.int64(0)
+    while at + 8 <= end:
+        value, at = _mixed(value ^ np.int64(word_at(data, at)), seed), at + 8
+    for place in range(at, end):
+        rest = rest << 8 | data[place]
+    return _mixed(value ^ rest, seed)
+
+
+def templates(
+    data: Pointer, offsets: Pointer, cells: Pointer, hashes: Pointer, count: int, seed: int
+) -> int:
+    """Sets the hash of each document's template, unless a leaf may write a value differently.
+
+    The hash covers the text between the values, and how each value is written.
+    """
+    cell = np.int64(0)
+    while cell < CELL * count:
+        row = cells[cell + ROW]
+        at, value, is_exact, has_escapes = offsets[row], np.int64(seed), True, False
+        while cell < CELL * count and cells[cell + ROW] == row:
+            kind, size, style = cells[cell + COLUMN] % KINDS, cells[cell + SIZE], np.int64(0)
+            if kind != LIST + FLOAT:  # Templates have no placeholder for these.
+                if kind > LIST:
+                    style = _list_style(data, cells, cell, kind - LIST)
+                is_exact &= style >= 0 and (
+                    kind > LIST or _is_written_back(data, cells, cell, kind)
+                )
+                begin, end = cells[cell + BEGIN], cells[cell + END]
+                has_escapes |= kind == STRING and end - begin > size + 2
+                value, at = _with_bytes(value, data, at, begin, seed) ^ kind ^ style << 4, end
+                value = _mixed(value, seed)
+            cell += CELL * (size + 1 if kind > LIST else 1)
+        value = _with_bytes(value, data, at, offsets[row + 1], seed)
+        hashes[row] = value ^ np.int64(has_escapes) if is_exact else 0
+    return 0
 
 
 def group(cells: Pointer, numbers: Pointer, columns: Pointer, count: int) -> int:
@@ -373,10 +450,12 @@ def fill(
 HELPERS: Final = (
     *token_source.HELPERS,
     *(_mixed, _path_hash, _child, _is_repeated, _list_kind, _document),
+    *(_is_written_back, _list_style, _with_bytes),
 )
 _I, _B = "int64", "uint8"
 POINTER_TYPES: Final[Mapping[Callable[..., int], list[tuple[str, ...]]]] = {
     scan: [(_B, _I, _I, _B, _I, _I, _I, _I, _I, "uint64", _I, _B, _I)],
+    templates: [(_B, _I, _I, _I)],
     group: [(_I, "int32", _I)],
     fill: [(_I, _B, _I, _I, _I, _B, "int32", _I)],
 }

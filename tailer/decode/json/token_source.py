@@ -225,7 +225,7 @@ def word(data: Pointer, at: Number, end: Number) -> Any:
     return after, np.int64(NULL if first == _NULL else BOOL), np.int64(first == _TRUE)
 
 
-def _is_shortest(data: Pointer, at: Number, end: Number) -> bool:
+def is_shortest(data: Pointer, at: Number, end: Number) -> bool:
     """True if a number is sure to be spelt as in stored JSON. That needs at most 15 digits."""
     if end - at == 2 and data[at] == MINUS and data[at + 1] == ZERO:
         return False
@@ -260,7 +260,7 @@ def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
             # A valid number ends at whitespace, a comma or a closing bracket.
             while data[after] > _SPACE and data[after] != 44 and data[after] | 32 != 125:
                 after += 1
-            is_spelt &= _is_shortest(data, at, after)
+            is_spelt &= is_shortest(data, at, after)
         while at < after:
             text[used] = data[at]
             at, used = at + 1, used + 1
@@ -269,5 +269,5 @@ def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
 
 HELPERS: Final = (
     *(byte_at, word_at, put_word, skip_space, _hex, escape, put_character, _character_size),
-    *(string, _product, double, _digits, number, word, _is_shortest, minify),
+    *(string, _product, double, _digits, number, word, is_shortest, minify),
 )

@@ -6,12 +6,14 @@
 import struct
 import sys
 import time
+from collections import defaultdict
 from functools import cache
 from random import Random
 
 import pyarrow as pa
 
 from alder_common.records.sparse_columns import unpack
+from leaf.format.document_templates import template_of
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.json import scanner, source
 
@@ -137,6 +139,34 @@ def outcomes(seed, fast_rows_min=1):
 def check(seed):
     for scanned, parsed in zip(outcomes(seed), outcomes(seed, 1 << 30), strict=True):
         assert scanned == parsed, f"seed {seed}"
+    check_templates(seed)
+
+
+def check_templates(seed):
+    """Documents with equal hashes differ only in values that a template writes back exactly."""
+    chance = Random(seed)
+    spaces = chance.choice(([""], ["", " "]))
+
+    def similar(kinds):
+        values = (value(chance, KEYS, spaces, 1, kind) for kind in kinds)
+        return ("{" + ",".join(f'"{n}":{one}' for n, one in enumerate(values)) + "}").encode()
+
+    kinds = chance.choices("nslwo", k=chance.randint(1, 2))
+    batch = [*(similar(kinds) for _ in range(300)), *(document(chance, KEYS) for _ in range(30))]
+    decoder = JsonDecoder(DecodeLimits(collection_fields_max=chance.choice((1, 4_000, 4_000))))
+    decoded = decoder.decode(pa.array(batch, pa.binary()), templates=True)
+    groups = defaultdict(list)
+    for row in decoded.templates.nonzero()[0]:
+        groups[decoded.templates[row]].append(row)
+    for rows in groups.values():
+        table, texts = decoded.batch.take(rows), [batch[n].decode() for n in decoded.kept[rows]]
+        names = [name for name in table.column_names if table[name][0].is_valid]
+        template = template_of(texts[0], {name.partition(":")[2]: [name] for name in names})
+        columns = {name: table[name].combine_chunks() for name in names}
+        written = template.render(columns, len(rows)).to_pylist()
+        # A comma and a space inside a string can mislead the template of a list, but not silently.
+        assert written == texts or (written[0] != texts[0] and ", " in texts[0]), f"seed {seed}"
+    return sum(map(len, groups.values()))
 
 
 @cache

@@ -94,7 +94,7 @@ def test_the_loops_are_loaded_after_enough_input(monkeypatch):
     decoder, batch = JsonDecoder(), [b'{"a":"%b"}' % (b"x" * (decoding.LOAD_BYTES_MIN // 2))]
     for calls in 0, 1:
         check(decoder.decode(binary(batch)), batch)
-        assert unloaded.load_in_background.call_count == calls
+        assert unloaded.load_if_compiled.call_count == calls
 
 
 def test_installed_loops_need_no_cache_and_no_compiler(tmp_path, monkeypatch):

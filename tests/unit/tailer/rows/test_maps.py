@@ -105,7 +105,7 @@ def test_the_limits_on_keys_are_those_of_json():
     rows, expected = from_file(pa.array(maps, TEXT_TO_INT)), from_json(maps)
     assert (rows.overflow, rows.quarantine["offset"].to_pylist()) == (True, [4_100])
     assert rows.quarantine["reason"] == expected.quarantine["reason"]
-    assert rows.table.drop_columns("_doc") == expected.table.drop_columns("_doc")
+    assert rows.table.drop_columns("_doc") == expected.table.drop_columns(["_doc", "_template"])
 
 
 @pytest.mark.parametrize("route", [from_file, from_client])
