@@ -75,6 +75,8 @@ ROWS: Final = (
     "object-storage",
     "object-storage-ingest",
     "moving-dashboard",
+    "json-kinds",
+    "load-json-kinds",
 )
 
 
@@ -92,6 +94,7 @@ class Options:
         1_000_000, "JSONBench events in most rows, and rows appended in `load-parquet`"
     )
     search_events: int = _size(10_000_000, "JSONBench events for `selective-filters` and `top-n`")
+    kind_events: int = _size(500_000, "events of each kind in `load-json-kinds`")
     start_events: int = _size(5_000_000, "JSONBench events for `startup`")
     query_processes: int = _size(
         -1, "query processes of each Alder server; -1 uses the default of `alder serve`"

@@ -1,6 +1,6 @@
 """Generates ten kinds of JSON events, each of which is awkward for a decoder in another way.
 
-All kinds are variations of one event of an online shop, of about 370 bytes.
+All kinds are variations of one event of an online shop, of about 320 bytes.
 """
 
 import json

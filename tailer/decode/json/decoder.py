@@ -25,8 +25,8 @@ from tailer.decode.json.strict_parser import StrictParser
 from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 
-# The size of a piece that is decoded at once, which bounds the memory for it.
-_PIECE_BYTES_MAX: Final = 16 << 20
+# A piece is decoded at once. At this size, its cells stay in the cache, and malloc reuses them.
+_PIECE_BYTES_MAX: Final = 2 << 20
 _PIECE_ROWS_MAX: Final = 65_536
 _REFERENCE_ROWS_MAX: Final = 1_024
 """The loops may be loaded by the next piece."""
