@@ -1,4 +1,4 @@
-"""The loops that search stored term and hash indexes.
+"""The loops that search stored term and hash indexes, and hash the strings for the latter.
 
 They follow the conventions of :mod:`leaf.compiled.page_source`.
 """
@@ -30,6 +30,10 @@ from leaf.compiled.page_source import (
 
 _POSTINGS_PER_PAGE: Final = 8192
 _TERMS_PER_PAGE: Final = 4096
+HASH_MULTIPLIER: Final = np.uint64(0x9E3779B97F4A7C15)
+HASH_SHIFT: Final = np.uint64(29)
+HASHED_WORDS_MAX: Final = 64
+"""Only this many words of eight bytes count in the hash of a string."""
 _PAGED, _OF_STRINGS, _OF_INTEGERS = b"psi"
 
 
@@ -252,6 +256,29 @@ def in_bitmaps(
     return 0
 
 
+def hash_prefixes(hashes: Pointer, offsets: Pointer, data: Pointer, rows: int, size: int) -> int:
+    """Computes :func:`leaf.format.hashing.hash_strings_wide`. ``data`` has ``size`` bytes."""
+    for row in range(rows):
+        begin, end = offsets[row], offsets[row + 1]
+        if not 0 <= begin <= end <= size:
+            return -1
+        state = np.uint64(end - begin) * HASH_MULTIPLIER
+        for at in range(begin, min(end, begin + 8 * HASHED_WORDS_MAX), 8):
+            word = np.uint64(0)
+            if at + 8 <= size:
+                for byte in range(8):  # LLVM turns this into one load.
+                    word |= np.uint64(data[np.uint64(at) + np.uint64(byte)]) << np.uint64(8 * byte)
+            else:
+                for byte in range(size - at):
+                    word |= np.uint64(data[at + byte]) << np.uint64(8 * byte)
+            beyond = np.uint64(8 * max(0, at + 8 - end))
+            state = (state ^ (word << beyond >> beyond)) * HASH_MULTIPLIER
+            state ^= state >> HASH_SHIFT
+        state *= HASH_MULTIPLIER
+        hashes[row] = state ^ (state >> HASH_SHIFT)
+    return 0
+
+
 HELPERS: Final = _search, _counts
 """The functions that loops call."""
 POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
@@ -260,4 +287,5 @@ POINTER_TYPES: Final[Mapping[Callable[..., int], tuple[str, ...]]] = {
     read_postings: ("int64", *BLOCKS, *["int64"] * 3),
     read_hashes: ("int64", "int64", *BLOCKS, "int64", "int64"),
     in_bitmaps: ("uint8", *BLOCKS, "int64"),
+    hash_prefixes: ("uint64", "int64", "uint8"),
 }
