@@ -7,12 +7,14 @@ queries.
   worker that dies is replaced.
 - No request waits for a merge, so merges run at the lowest priority. Their processes end when no
   further merge is due, which releases their memory.
-- Rows go to a worker in a memory-mapped file, because a pipe would copy them several times.
+- Rows go to a worker in a memory-mapped file, because a pipe would copy them several times. The
+  sealed segment comes back in a file too, so that the worker does not wait for the leaf to read it.
 - A worker ends by itself when its leaf is gone, even if the leaf was killed.
 """
 
 import asyncio
 import os
+import pickle
 import signal
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -69,23 +71,27 @@ class WorkerProcesses:
         """
         loop = asyncio.get_running_loop()
         paths = [chunk.file.path for chunk in tail if chunk.file]
-        rest = None
+        files: list[MappedRows] = []
         try:
             if tables := [chunk.table for chunk in tail if not chunk.file]:
                 rest = await loop.run_in_executor(threads, MappedRows, self._directory, tables)
+                files.append(rest)
                 paths.append(rest.path)
+            output = await loop.run_in_executor(threads, MappedRows, self._directory, ())
+            files.append(output)
             executor = self._given_executor or self._seal_pool()
-            return await loop.run_in_executor(
-                executor, _seal_files, paths, cluster_by, indexes, plain
+            await loop.run_in_executor(
+                executor, _seal_files, paths, output.path, cluster_by, indexes, plain
             )
+            return await loop.run_in_executor(threads, _read_segment, output.path)
         except BrokenExecutor as error:
             self._own_pool = None
             raise unavailable("the seal worker process died; it will be restarted") from error
         except OSError as error:
             raise unavailable(f"rows can't be sealed now: {error}") from error
         finally:
-            if rest is not None:
-                await loop.run_in_executor(threads, rest.remove)
+            for file in files:
+                await loop.run_in_executor(threads, file.remove)
 
     @contextmanager
     def merging(
@@ -197,8 +203,20 @@ def _do_nothing() -> None:
 
 
 def _seal_files(
-    paths: Sequence[Path], cluster_by: Sequence[str], indexes: Sequence[IndexSetting], plain: bool
-) -> SealedSegment:
-    """Seals the tables in these files into a segment. It runs in a worker process."""
+    paths: Sequence[Path],
+    output: Path,
+    cluster_by: Sequence[str],
+    indexes: Sequence[IndexSetting],
+    plain: bool,
+) -> None:
+    """Seals the tables in these files into the empty file ``output``, in a worker process."""
     tables = [table for path in paths for table in mapped_tables(path, for_seal=True)]
-    return seal(tables, cluster_by, indexes, plain)
+    with output.open("r+b") as file:
+        pickle.dump(seal(tables, cluster_by, indexes, plain), file)
+
+
+def _read_segment(path: Path) -> SealedSegment:
+    """Reads the output of :func:`_seal_files`."""
+    with path.open("rb") as file:
+        sealed: SealedSegment = pickle.load(file)
+    return sealed
