@@ -27,8 +27,11 @@ class LeafSettings:
     """The maximum number of rows in a merged segment."""
     segment_bytes_max: int = 256 << 20
     """The maximum size on disk of a merged segment."""
-    young_segments: int = 8
-    """Full segments are merged once more, by time, except for this many of the newest."""
+    young_segments: int = 16
+    """Full segments are merged once more, by time, except for this many of the newest.
+
+    That costs about half as much as sealing them did, and gains little while a shard has few.
+    """
     old_segment_factor: int = 4
     """Those merges allow this many times ``segment_rows_max`` and ``segment_bytes_max``."""
     merge_rest_s: float = 10.0
@@ -44,7 +47,10 @@ class LeafSettings:
     room_wait_s: float = 20.0
     """How long a push waits for sealing to free memory before it is rejected."""
     seal_workers: int = 1
-    """The number of worker processes that seal segments. The first one starts with the leaf."""
+    """The number of worker processes that seal segments, also of the same shard.
+
+    The first one starts with the leaf.
+    """
     merge_workers: int = 1
     """The number of processes that share the columns of a large merge, unless a seal is running."""
     cache_bytes: int = 256 << 20

@@ -42,6 +42,8 @@ _QUERY_BYTES_WANTED: Final = 768 * MIB
 """If each query would get less memory than this, fewer queries run at the same time."""
 _BUDGET_PER_WORKER_BYTES: Final = 4096 * MIB
 """A worker that seals or merges needs up to an eighth of this."""
+_BULK_SEAL_BYTES: Final = 128 * MIB
+"""The live tail of one segment in a bulk load. Each seal worker has one, while another fills."""
 _QUERY_BYTES_MIN: Final = 64 * MIB
 _PROCESS_LIMIT_BYTES_MIN: Final = 768 * MIB
 
@@ -103,11 +105,13 @@ def leaf_defaults(
     fragments_bytes = budget.share(_FRAGMENTS_WEIGHT) // copies
     threads, query_bytes = _queries(fragments_bytes, budget.cores, given, processes or 1)
     workers = max(1, min(budget.cores, budget.size_bytes // _BUDGET_PER_WORKER_BYTES) // leaves)
+    seal_workers = given.get("seal_workers", max(1, workers // 2))
+    tail_bytes = (seal_workers + 1) * _BULK_SEAL_BYTES
     return {
         **{name: budget.share(weight) // copies for name, weight in LEAF_CACHE_WEIGHTS.items()},
         "query_threads": threads,
         "scan_threads": budget.cores,
-        "seal_workers": max(1, workers // 2),
+        "seal_workers": seal_workers,
         "merge_workers": workers,
         "old_segment_factor": max(
             1, min(4, 4 * budget.size_bytes // leaves // _BUDGET_PER_WORKER_BYTES)
@@ -115,7 +119,7 @@ def leaf_defaults(
         "apply_threads": max(2, workers // 2),
         "query_memory_bytes": query_bytes,
         "scan_bytes_max": fragments_bytes,
-        "tail_bytes_max": min(256 * MIB, budget.size_bytes // 16 // leaves),
+        "tail_bytes_max": min(tail_bytes, budget.size_bytes // 16 // leaves),
         "write_buffers_bytes": min(128 * MIB, budget.size_bytes // 32 // leaves),
     }
 

@@ -1,18 +1,18 @@
 """The maintenance loop of a leaf: syncs the WALs of shards, seals live tails, merges segments.
 
-At most one seal runs per shard and one merge per leaf, while pushes and queries continue. A failed
-seal or merge changes nothing and is retried, in smaller pieces if it keeps failing. While the disk
-has too little free space, pushes are rejected and nothing is sealed or merged, but queries are
-still served.
+Each shard can have one seal, and further ones while they would keep the seal workers busy. One
+merge runs per leaf. Pushes and queries continue meanwhile. A failed seal or merge changes nothing
+and is retried, in smaller pieces if it keeps failing. While the disk has too little free space,
+pushes are rejected and nothing is sealed or merged, but queries are still served.
 """
 
 import asyncio
 import logging
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Final, TypeVar
 
 from alder.common_errors import unavailable
@@ -22,7 +22,9 @@ from alder_common.tasks.supervisor import report_failure
 from alder_common.telemetry.latency import LATENCIES, Timed
 from leaf.node.open_shards import IDLE_SHARDS_PER_ROUND, ShardKey, Shards
 from leaf.node.worker_processes import WorkerProcesses, on_build_failure
+from leaf.segment.builder import SealedSegment
 from leaf.settings import LeafSettings
+from leaf.shard.seal_plan import SealPlan
 from leaf.shard.shard import Shard
 
 T = TypeVar("T")
@@ -68,7 +70,8 @@ class Maintenance:
         self._suspect = suspect
         self._clock = clock
         self._disk_problem = ""
-        self._seals: dict[ShardKey, asyncio.Task[bool]] = {}
+        self._seals: dict[ShardKey, list[asyncio.Task[bool]]] = {}
+        """The tasks of the shards that are being sealed, oldest first."""
         self._merge: asyncio.Task[None] | None = None
         self._merge_from_s: dict[ShardKey, float] = {}
         self._reopened_s = clock()
@@ -161,18 +164,27 @@ class Maintenance:
             self._merge_if_due(key, shard)
 
     def _seal_if_due(self, key: ShardKey, shard: Shard) -> None:
-        if key in self._seals or self._disk_problem or self._draining:
+        if self._disk_problem or self._draining:
             return
-        if self._is_crowded(key, self._settings.tail_bytes_max // 2) or shard.sealing.is_due:
-            task = asyncio.create_task(self._seal(key), name=f"leaf-seal-{key}")
-            self._seals[key] = task
+        if earlier := tuple(self._seals.get(key, ())):
+            # The numbers differ while a task is planning its seal, or that seal was abandoned.
+            are_planned = len(earlier) == shard.sealing.running
+            # With one more seal than workers, no worker is idle while a segment is published.
+            has_slot = sum(map(len, self._seals.values())) <= self._settings.seal_workers
+            is_due = are_planned and has_slot and shard.sealing.is_due
+        else:
+            is_crowded = self._is_crowded(key, self._settings.tail_bytes_max // 2)
+            is_due = is_crowded or shard.sealing.is_due
+        if is_due:
+            task = asyncio.create_task(self._seal(key, earlier), name=f"leaf-seal-{key}")
+            self._seals.setdefault(key, []).append(task)
             task.add_done_callback(partial(self._seal_ended, key))
 
     async def drain(self) -> None:
         """Aborts any running merge, and waits until no seal or merge runs."""
         self._draining = True
         self._workers.stop()
-        while running := [*self._seals.values(), *([self._merge] if self._merge else [])]:
+        while running := [*chain(*self._seals.values()), *([self._merge] if self._merge else [])]:
             await asyncio.wait(running)
         self._merge_thread.shutdown()
 
@@ -247,7 +259,9 @@ class Maintenance:
         return sum(chunk.size_bytes * (1 if chunk.file else copies) for chunk in shard.view.tail)
 
     def _seal_ended(self, key: ShardKey, task: asyncio.Task[bool]) -> None:
-        del self._seals[key]
+        self._seals[key].remove(task)
+        if not self._seals[key]:
+            del self._seals[key]
         self._count_tail(key)
         self._sealed = True
         self._changed()
@@ -338,8 +352,8 @@ class Maintenance:
         await asyncio.shield(self._shards.open_missing())
         self._changed()
 
-    async def _seal(self, key: ShardKey) -> bool:
-        """Returns True if a segment was published."""
+    async def _seal(self, key: ShardKey, earlier: Sequence[asyncio.Task[bool]]) -> bool:
+        """Returns True if a segment was published, which waits for the ``earlier`` seals."""
         loop = asyncio.get_running_loop()
         with self._shards.using([key]) as shards:
             for shard in shards.values():
@@ -349,23 +363,31 @@ class Maintenance:
                 if plan.plain:
                     logger.warning("sealing rows of shard %s without indexes, after failures", key)
                 try:
-                    with (
-                        LATENCIES.timing(Timed.SEGMENT_SEAL),
-                        on_build_failure(partial(shard.sealing.note_failure, plan)),
-                    ):
-                        sealed = await self._workers.seal(
-                            plan.tail, plan.cluster_by, plan.indexes, self._threads, plan.plain
-                        )
-                    await loop.run_in_executor(self._threads, shard.sealing.publish, plan, sealed)
+                    self._seal_if_due(key, shard)
+                    with on_build_failure(partial(shard.sealing.note_failure, plan)):
+                        sealed = await self._build_segment(plan, earlier)
+                    publish = partial(shard.sealing.publish, plan, sealed)
+                    return await loop.run_in_executor(self._threads, publish)
                 except AlderError as error:
                     logger.error("shard %s could not be sealed, retrying: %s", key, error)
                     if error.reason is Reason.CORRUPT:
                         self._suspect(key)
-                else:
-                    return True
                 finally:
                     shard.sealing.end(plan)
         return False
+
+    async def _build_segment(
+        self, plan: SealPlan, earlier: Sequence[asyncio.Task[bool]]
+    ) -> SealedSegment:
+        """Builds a segment. Returns or raises only after the ``earlier`` seals have ended."""
+        try:
+            with LATENCIES.timing(Timed.SEGMENT_SEAL):
+                return await self._workers.seal(
+                    plan.tail, plan.cluster_by, plan.indexes, self._threads, plan.plain
+                )
+        finally:
+            if earlier:
+                await asyncio.wait(earlier)
 
 
 def _result(what: str, task: asyncio.Task[T], of: str = "") -> T | None:

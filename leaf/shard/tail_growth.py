@@ -27,10 +27,12 @@ BACKLOG_PAUSE_S: Final = 0.5
 _BACKLOG_ROWS_FACTOR: Final = 14
 """By default, this leaves room below ``segment_rows_max`` for the push that crosses the limit."""
 _BACKLOG_BYTES_FACTOR: Final = 2
+_NEARLY_FULL: Final = 0.8
+"""The push that fills one segment may take a part of the space that the next one needs."""
 
 
 class TailGrowth:
-    """The timing of one live tail. Except for :meth:`is_due`, callers hold the replica's lock."""
+    """The timing of one live tail. Methods that change it need the replica's lock."""
 
     def __init__(
         self, settings: LeafSettings, scratch: Path | None, clock: Callable[[], float]
@@ -99,6 +101,15 @@ class TailGrowth:
     def is_urgent(self, view: ShardView) -> bool:
         """True if the tail has blocks that must be sealed at once."""
         return bool(view.tail) and view.tail[0].first_block < self.urgent_before
+
+    def fills_segment(self, view: ShardView, can_grow: bool) -> bool:
+        """True if :meth:`begin_seal` would find enough rows for a segment of the full size.
+
+        If pushes have to wait for a seal, the tail can't grow, and nearly that size is enough.
+        """
+        rows, size_bytes = self._limits(any(chunk.file for chunk in view.tail))
+        share = 1 if can_grow else _NEARLY_FULL
+        return view.tail_rows >= share * rows or view.tail_bytes >= share * size_bytes
 
     def begin_seal(self, view: ShardView, halvings: int) -> tuple[tuple[MemtableChunk, ...], int]:
         """Returns the chunks for the next segment, and the number of the first block after them.

@@ -14,7 +14,7 @@ from unittest import mock
 
 import numpy as np
 import pyarrow as pa
-from shard_model import merge_now, offload_now, seal_now
+from shard_model import merge_now, offload_now, seal_in_parallel, seal_now
 
 from alder.catalog.model import (
     DEBEZIUM,
@@ -241,7 +241,9 @@ class Fed:
     def shake(self, chance: random.Random) -> None:
         """Randomly seals, merges, reopens, moves a segment to object storage, or does nothing."""
         what = chance.randrange(12)
-        if what == 0:
+        if what == 0 and self.shard.view.counters.block_next % 2:
+            seal_in_parallel(self.shard)
+        elif what == 0:
             seal_now(self.shard)
         elif what == 1:
             merge_now(self.shard)

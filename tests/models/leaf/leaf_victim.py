@@ -20,8 +20,8 @@ KEPT = CollectionSettings(cluster_by_paths=("s",), history_us=60 * SECOND)
 
 async def main(directory: Path) -> None:
     catalog = StillCatalog(snapshot_of(collection_of(key_path="k", settings=KEPT)))
-    settings = LeafSettings(seal_rows=100, sync_interval_s=0.01, merge_factor=3)
-    leaf = Leaf(NODE, directory, catalog, settings, ThreadPoolExecutor(1))
+    settings = LeafSettings(seal_rows=100, sync_interval_s=0.01, merge_factor=3, seal_workers=2)
+    leaf = Leaf(NODE, directory, catalog, settings, ThreadPoolExecutor(2))
     await leaf.start()
     known = await leaf.positions(leaf_pb2.PositionsRequest(collection="c", collection_id=1))
     position = PositionVector.from_proto(known.shards[0].positions)["log", 0]

@@ -7,7 +7,7 @@ from itertools import accumulate
 from pathlib import Path
 
 from leaf_model import rows_bytes
-from shard_model import merge_now, offload_now, seal_now, shared_storage
+from shard_model import merge_now, offload_now, seal_in_parallel, seal_now, shared_storage
 
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
@@ -153,7 +153,7 @@ class Replica:
     def step(self) -> None:
         self.push(25)
         if self.chance.random() < 0.4:
-            seal_now(self.shard)
+            (seal_now if sum(self.positions) % 3 else seal_in_parallel)(self.shard)
         if self.chance.random() < 0.3:
             self.shard.compaction.purge()
         while self.chance.random() < 0.5 and merge_now(self.shard):

@@ -109,6 +109,22 @@ def seal_now(shard: Shard) -> bool:
     return True
 
 
+def seal_in_parallel(shard: Shard) -> None:
+    """Seals the live tail, at first with one running seal for each of its oldest chunks.
+
+    For some numbers of rows, one of those seals fails, which abandons the later ones.
+    """
+    with patch.object(shard._tail, "_limits", lambda is_backlog: (1, 1)):
+        plans = [plan for _ in range(3) if (plan := shard.sealing.begin())]
+    failing = shard.view.tail_rows % 6
+    for at, plan in enumerate(plans):
+        if at != failing:
+            sealed = seal([chunk.table for chunk in plan.tail], plan.cluster_by, plan.indexes)
+            assert shard.sealing.publish(plan, sealed) == (at < failing)
+        shard.sealing.end(plan)
+    seal_now(shard)
+
+
 def fragment_tools() -> FragmentTools:
     """The tools for running fragments. The caller must close their engine."""
     engine, partials = Engine(1 << 28), PartialCache(1 << 20)

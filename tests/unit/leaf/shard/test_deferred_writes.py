@@ -39,9 +39,9 @@ class Clock:
         return self.now_s
 
 
-def shard_at(path: Path, clock: Clock | None = None) -> Shard:
+def shard_at(path: Path, clock: Clock | None = None, **settings: int) -> Shard:
     cache = PageCache(1 << 20)
-    return Shard(path, 1, False, LeafSettings(), cache, clock=clock or Clock())
+    return Shard(path, 1, False, LeafSettings(**settings), cache, clock=clock or Clock())
 
 
 def after_crash(path: Path) -> Shard:
@@ -198,13 +198,14 @@ def test_a_seal_takes_one_segments_worth_of_rows(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
-def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int) -> None:
+@pytest.mark.parametrize("seal_rows", [2, 65_536], ids=["parallel seals", "one seal"])
+def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int, seal_rows: int) -> None:
     chance = random.Random(seed)
     clock = Clock()
-    live, model = shard_at(tmp_path / "live", clock), {}
+    live, model = shard_at(tmp_path / "live", clock, seal_rows=seal_rows), {}
     position = dict.fromkeys(PARTITIONS, 0)
     prefixes = [(dict(position), 0, 0)]
-    plan = None
+    plans = []
     for _ in range(40):
         step = chance.random()
         if step < 0.6:
@@ -217,19 +218,19 @@ def test_a_crash_at_any_moment_leaves_a_prefix(tmp_path: Path, seed: int) -> Non
             position[partition] = end
             counters = live.view.counters
             prefixes.append((dict(position), counters.rows_born, counters.digest))
-        elif step < 0.75 and plan is None:
-            plan = live.sealing.begin()
-        elif step < 0.9 and plan is not None:
+        elif step < 0.75 and (plan := live.sealing.begin()):
+            plans += [plan, *filter(None, [live.sealing.begin()])]
+        elif step < 0.9 and plans:
+            plan = plans.pop(0)
             if chance.random() < 0.8:
                 live.sealing.publish(plan, seal([chunk.table for chunk in plan.tail]))
             live.sealing.end(plan)
-            plan = None
         else:
             clock.now_s += chance.choice([0.1, 4.0])
             live.maintain()
         if chance.random() < 0.3:
             check_prefix(tmp_path, prefixes, set(model))
-    if plan is not None:
+    for plan in plans:
         live.sealing.end(plan)
     live.close()
     whole = shard_at(tmp_path / "live")

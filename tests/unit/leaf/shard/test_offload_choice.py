@@ -14,7 +14,7 @@ def moved(sizes, limit_mb, other_mb=0, history=()):
         LocalSegment(0, SegmentEntry(at, size * 10_000, size * MB), (0, at), at in history)
         for at, size in enumerate(sizes)
     ]
-    order, settings = [], LeafSettings(disk_bytes=limit_mb * MB)
+    order, settings = [], LeafSettings(disk_bytes=limit_mb * MB, young_segments=8)
     while chosen := next_offload(left, other_mb * MB, limit_mb * MB, settings):
         left.remove(chosen)
         order.append(chosen.entry.segment)

@@ -51,6 +51,15 @@ def test_old_segments_are_merged_in_the_order_of_their_times(tmp_path, monkeypat
         assert groups == [list(range(*ends)) for ends in pairwise([0, 4, 8, 12, 13, 14])]
 
 
+@pytest.mark.parametrize(("count", "merges"), [(16, False), (21, True)])
+def test_a_shard_with_few_full_segments_is_not_rewritten(tmp_path, count, merges):
+    with opened(tmp_path, segment_rows_max=10) as shard:
+        for at in range(0, 10 * count, 10):
+            put(shard, {n: {"a": n} for n in range(at, at + 10)}, at, at + 10)
+            seal_now(shard)
+        assert merge_now(shard) == merges
+
+
 @pytest.mark.parametrize(("length", "merges"), [(10, True), (5000, False)])
 def test_old_segments_with_long_values_stay_small(tmp_path, monkeypatch, length, merges):
     monkeypatch.setattr(merge_choice, "OLD_COLUMN_BYTES_MAX", 10_000)
