@@ -17,7 +17,7 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 
 .PHONY: setup renew demo compiled test test-smoke test-all test-long test-oldest check lint \
-	types imports protos-check protos release-data release-surface bench scorecard fix clean
+	types imports protos-check protos loops release-data release-surface bench scorecard fix clean
 
 setup: $(VENV)/.installed
 
@@ -93,6 +93,9 @@ protos-check: setup
 
 protos: setup
 	$(BIN)/python protos/generate.py
+
+loops: setup
+	$(BIN)/python -m alder_server.compile --bitcode
 
 release-data: setup
 	PYTHONPATH=tests/integration/support:deploy/dev $(BIN)/python tests/releases/make.py

@@ -17,13 +17,19 @@ def main() -> None:
         action="store_true",
         help="compile for all processors of this architecture, into the Python environment",
     )
-    installs = parser.parse_args().install
+    parser.add_argument(
+        "--bitcode", action="store_true", help="update the decoder's bitcode in the source tree"
+    )
+    given = parser.parse_args()
+    if given.bitcode:
+        compiler.write_bitcode(JSON_LOOPS.source)
+        return
     for loops in JSON_LOOPS, LEAF_LOOPS:
-        if not installs:
+        if not given.install:
             compiler.write(loops.source, loops.cache_path(), loops.processor())
             continue
         INSTALLED.mkdir(parents=True, exist_ok=True)
-        has_levels = loops.uses_vectors and platform.machine() == "x86_64"
+        has_levels = loops.source.USES_VECTORS and platform.machine() == "x86_64"
         for processor in (ANY_PROCESSOR, WITH_AVX2) if has_levels else (ANY_PROCESSOR,):
             compiler.write(loops.source, INSTALLED / loops.file_name(processor), processor)
 

@@ -207,6 +207,7 @@ SHORT: Final = Options(
     events=60_000,
     search_events=120_000,
     start_events=120_000,
+    kind_events=2_000,
     load_rounds=1,
     subscribers=100,
     peer_load_s=10.0,

@@ -2,27 +2,62 @@
 
 This runs as a process of its own. In a server, numba would take over 100 MB of memory, and hold the
 interpreter's lock for seconds.
+
+Numba takes seconds even for a few loops. So a source module that is needed at once has numba's
+output beside it, as LLVM bitcode (``make loops``), which only has to be translated for the machine.
 """
 
 import fcntl
 import hashlib
 import os
 import sys
+from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
+from typing import Any
+
+import llvmlite.binding as llvm
 
 from alder_common.compiled import library
 
 
 def object_code(source: ModuleType, processor: library.Processor) -> bytes:
-    """The machine code of all loops. A pointer of the type "pages" points to pointers to bytes."""
-    # Imported late, because a process may find that another one has done the work.
-    import llvmlite.binding as llvm
-    import numba
+    """The machine code of all loops."""
+    machine = library.target_machine(processor)
+    module = shipped_module(source) or _module(source, machine)
+    module.triple, module.data_layout = machine.triple, str(machine.target_data)
+    return bytes(machine.emit_object(module))
+
+
+def shipped_module(source: ModuleType) -> Any:
+    """The bitcode beside a source module; None if it is missing, outdated or too new for LLVM."""
+    digest, content = library.source_digest(source), library.read(_bitcode_path(source)) or b""
+    with suppress(RuntimeError):
+        if content.startswith(digest):
+            return llvm.parse_bitcode(content.removeprefix(digest))
+    return None
+
+
+def write_bitcode(source: ModuleType) -> None:
+    """Updates the bitcode beside a source module. Its loops must not use vectors."""
+    module = _module(source, library.target_machine(library.ANY_PROCESSOR))
+    _write(_bitcode_path(source), library.source_digest(source) + module.as_bitcode())
+
+
+def _bitcode_path(source: ModuleType) -> Path:
+    return Path(str(source.__file__)).with_suffix(".bc")
+
+
+def _module(source: ModuleType, machine: Any) -> Any:
+    """All loops, optimised. A pointer of the type "pages" points to pointers to bytes."""
+    import numba  # It takes most of a second, and is often not needed.
     from numba.extending import register_jitable
 
-    module, machine = llvm.parse_assembly(""), library.target_machine(processor)
+    module = llvm.parse_assembly("")
+    tuning = llvm.create_pipeline_tuning_options(speed_level=3)
+    if not source.USES_VECTORS:  # Such loops run over a few bytes, and gain more from inlining.
+        numba.config.LOOP_VECTORIZE = tuning.loop_vectorization = tuning.loop_unrolling = False
     for helper in source.HELPERS:
         register_jitable(error_model="numpy")(helper)
     elements = vars(numba) | {"pages": numba.types.CPointer(numba.uint8)}
@@ -38,13 +73,21 @@ def object_code(source: ModuleType, processor: library.Processor) -> bytes:
     for function in module.functions:
         if not function.is_declaration and not function.name.startswith(library.PREFIX):
             function.linkage = "internal"
-    passes = llvm.create_pass_builder(machine, llvm.create_pipeline_tuning_options(speed_level=3))
+            if not source.USES_VECTORS:
+                function.add_function_attribute("alwaysinline")
+    passes = llvm.create_pass_builder(machine, tuning)
     passes.getModulePassManager().run(module, passes)
     # LLVM would abort the server when it loads code with an unknown symbol.
     for function in module.functions:
         if function.is_declaration and not function.name.startswith("llvm."):
             raise AssertionError(f"a loop calls {function.name}, which is not available to it")
-    return bytes(machine.emit_object(module))
+    return module
+
+
+def _write(path: Path, content: bytes) -> None:
+    temporary = path.with_suffix(".new")
+    temporary.write_bytes(hashlib.sha256(content).digest() + content)
+    temporary.replace(path)
 
 
 def write(source: ModuleType, path: Path, processor: library.Processor) -> None:
@@ -52,13 +95,12 @@ def write(source: ModuleType, path: Path, processor: library.Processor) -> None:
     with path.with_name(f"{source.__name__}.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         if library.read(path) is None:
-            code, temporary = object_code(source, processor), path.with_suffix(".new")
-            temporary.write_bytes(hashlib.sha256(code).digest() + code)
-            temporary.replace(path)
+            _write(path, object_code(source, processor))
 
 
 if __name__ == "__main__":
     name, file, cpu, features = sys.argv[1:]
-    if cpu:  # Loops for vectors take long to compile, and numpy replaces them well.
+    loops = import_module(name)
+    if loops.USES_VECTORS:  # These take long to compile, and numpy replaces them well.
         os.nice(10)
-    write(import_module(name), Path(file), (cpu, features))
+    write(loops, Path(file), (cpu, features))

@@ -3,7 +3,7 @@
 Such a *source* module has ``POINTER_TYPES``, which lists for each loop the element types of its
 pointers, and ``HELPERS``, the functions that loops call. A loop takes pointers and then integers,
 and returns an integer. It must not allocate, raise or call a library, because it is loaded without
-numba's runtime.
+numba's runtime. With ``USES_VECTORS``, the loops are vectorised for this machine's processor.
 
 An object file is cached for each user, processor and version of the loops. An installation may also
 bring object files that run on many processors, as the image does.
@@ -49,14 +49,10 @@ _DIGEST_BYTES: Final = 32
 
 
 class Library:
-    """The compiled loops of one source module in this process. Thread-safe.
+    """The compiled loops of one source module in this process. Thread-safe."""
 
-    With ``uses_vectors``, they are compiled for this machine's processor and not for any.
-    """
-
-    def __init__(self, source: ModuleType, uses_vectors: bool) -> None:
+    def __init__(self, source: ModuleType) -> None:
         self.source: Final = source
-        self.uses_vectors: Final = uses_vectors
         self.functions: dict[Hashable, Callable[..., int]] = {}
         """By loop and the types of its arrays, or by loop alone. Empty until they are loaded."""
         self._started = threading.Lock()
@@ -130,16 +126,15 @@ class Library:
     def processor(self) -> Processor:
         """The processor for which the cached code is compiled."""
         with suppress(RuntimeError):  # LLVM can't list the features on every platform.
-            if self.uses_vectors:
+            if self.source.USES_VECTORS:
                 return _llvm().get_host_cpu_name(), _llvm().get_host_cpu_features().flatten()
         return ANY_PROCESSOR
 
     def file_name(self, processor: Processor) -> str:
-        """The name of an object file. It changes with each ``*source.py`` beside the module."""
-        sources = sorted(Path(str(self.source.__file__)).parent.glob("*source.py"))
-        texts = [path.read_bytes() for path in (*sources, Path(__file__).with_name("compiler.py"))]
+        """The name of an object file."""
         target = llvmlite.__version__, sys.platform, platform.machine(), processor
-        return f"loops-{hashlib.sha256(repr((texts, target)).encode()).hexdigest()[:24]}.o"
+        digest = hashlib.sha256(source_digest(self.source) + repr(target).encode())
+        return f"loops-{digest.hexdigest()[:24]}.o"
 
     def cache_path(self) -> Path:
         """The path of the object file, where only this user can write. Raises OSError."""
@@ -164,13 +159,20 @@ class Library:
             )
 
 
+def source_digest(source: ModuleType) -> bytes:
+    """A hash of the compiler, and of each ``*source.py`` in a source module's folder."""
+    sources = sorted(Path(str(source.__file__)).parent.glob("*source.py"))
+    paths = *sources, Path(__file__).with_name("compiler.py")
+    return hashlib.sha256("".join(path.read_text("utf-8") for path in paths).encode()).digest()
+
+
 def symbol(loop: Callable[..., int], types: tuple[str, ...]) -> str:
     """The name of a compiled loop in the object file."""
     return "_".join([PREFIX, loop.__name__, *types])
 
 
 def read(path: Path) -> bytes | None:
-    """The code in an object file; None if the file is missing or damaged."""
+    """The content of a file that begins with its checksum; None if it is missing or damaged."""
     data = path.read_bytes() if path.exists() else b""
     code = data[_DIGEST_BYTES:]
     return code if hashlib.sha256(code).digest() == data[:_DIGEST_BYTES] else None

@@ -191,7 +191,9 @@ class DocumentInput:
         """Returns a batch's records in file order, including invalid records for the quarantine."""
         records = batch.records
         documents: Sequence[Document] = (
-            _rows(records, decoder) if isinstance(records, pa.Table) else Texts(records)
+            _rows(records, decoder)
+            if isinstance(records, pa.Table)
+            else Texts(records.cast(pa.binary()))
         )
         if batch.schemas is not None:
             types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))

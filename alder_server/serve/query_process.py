@@ -7,6 +7,7 @@ import asyncio
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from functools import partial
+from typing import Final
 
 from aggregator.protection.query_quotas import forget_running_queries
 from alder.v1 import log_pb2
@@ -33,6 +34,7 @@ from alder_server.nodes.parts import (
     serve,
     start,
 )
+from alder_server.nodes.processes.demand import Shards
 from alder_server.nodes.processes.in_step import InStep
 from alder_server.nodes.processes.siblings import (
     APPENDS,
@@ -47,6 +49,9 @@ from alder_server.serve.standalone import Standalone, remove_leftovers
 from leaf.following.service import FollowingLeaves
 from leaf.following.watermark import Watermark
 from leaf.node.warmup import is_large
+
+_LOADING_TAIL_BYTES: Final = 64 << 20
+"""By default, only a bulk load lets a live tail grow beyond this."""
 
 
 async def query_process(
@@ -150,8 +155,11 @@ class CaughtUp(InStep):
 
     leaves: FollowingLeaves
 
-    def _has_large_shard(self) -> bool:
-        return any(is_large(shard.view) for shard in self.leaves.shards.all().values())
+    def _shards(self) -> Shards:
+        views = [shard.view for shard in self.leaves.shards.all().values()]
+        if any(view.tail_bytes >= _LOADING_TAIL_BYTES for view in views):
+            return Shards.LOADING
+        return Shards.LARGE if any(map(is_large, views)) else Shards.SMALL
 
     def _note_shown(self) -> None:
         self.siblings.watermark.raise_to(self.process, self.leaves.shards.version)

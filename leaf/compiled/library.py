@@ -10,7 +10,7 @@ class Library(library.Library):
     """The loops of :mod:`leaf.compiled.source`."""
 
     def __init__(self) -> None:
-        super().__init__(source, uses_vectors=True)
+        super().__init__(source)
 
 
 LIBRARY: Final = Library()

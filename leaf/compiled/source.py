@@ -286,6 +286,7 @@ _REDUCED: Final = [
     for index in _INDEXES[1:]
     for value in _VALUES
 ]
+USES_VECTORS: Final = True
 _MODULES: Final = frame_source, index_source, page_source, string_source
 HELPERS: Final = [helper for module in _MODULES for helper in module.HELPERS]
 """The functions that loops call."""

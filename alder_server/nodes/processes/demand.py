@@ -8,6 +8,7 @@ import socket
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from enum import Enum, auto
 from math import inf
 from multiprocessing.connection import wait
 from typing import Final
@@ -25,6 +26,14 @@ _IDLE_SHARE: Final = 0.1
 """A process that uses less than this share of a core for PAUSE_S is idle."""
 WAIT_S_MAX: Final = 2.0
 """The longest time for which new connections wait for the second process."""
+
+
+class Shards(Enum):
+    """The state of a server's shards. A bulk load needs the memory and the cores for itself."""
+
+    SMALL = auto()
+    LOADING = auto()
+    LARGE = auto()
 
 
 class Demand:
@@ -50,10 +59,10 @@ class Demand:
         """Requests the second process, without waiting for it."""
         _signal(self._started, self.requested)
 
-    def note_query(self, has_large_shard: Callable[[], bool]) -> None:
+    def note_query(self, shards: Callable[[], Shards]) -> None:
         """Counts a query of the current caller, and requests the second process if it is needed."""
         if not self._awaits_pause:
-            self._request_in_pause(has_large_shard, -inf)
+            self._request_in_pause(shards, -inf)
         if (caller := CALLER.get()) == self._caller:
             return
         if (now_s := time.monotonic()) > self._window_end_s:
@@ -63,14 +72,15 @@ class Demand:
         if self._switches == SWITCHES_MIN:
             self.request()
 
-    def _request_in_pause(self, has_large_shard: Callable[[], bool], used_s: float) -> None:
-        """Few connections can move later, so a server with much data does not wait for the load."""
+    def _request_in_pause(self, shards: Callable[[], Shards], used_s: float) -> None:
+        """Few connections can move later, so a server with much data does not wait for clients."""
         now_s = time.process_time()
-        self._awaits_pause = now_s - used_s > PAUSE_S * _IDLE_SHARE
+        is_busy = now_s - used_s > PAUSE_S * _IDLE_SHARE
+        self._awaits_pause = is_busy or shards() is Shards.LOADING
         if self._awaits_pause:
             loop = asyncio.get_running_loop()
-            loop.call_later(PAUSE_S, self._request_in_pause, has_large_shard, now_s)
-        elif has_large_shard():
+            loop.call_later(PAUSE_S, self._request_in_pause, shards, now_s)
+        elif shards() is Shards.LARGE:
             self.request()
 
     async def start_sibling(self) -> None:

@@ -9,6 +9,7 @@ from typing import Any, Final
 from aggregator.service import Aggregator
 from alder.v1 import query_pb2
 from alder_common.cluster.membership import IN_USE_POLL_S, CatalogFollower
+from alder_server.nodes.processes.demand import Shards
 from alder_server.nodes.processes.siblings import Siblings
 
 CATALOG_WAIT_S: Final = 5.0
@@ -38,7 +39,7 @@ class InStep:
         If catching up failed, the result's trailer reports how stale the data is.
         """
         if self.siblings.demand:
-            self.siblings.demand.note_query(self._has_large_shard)
+            self.siblings.demand.note_query(self._shards)
         stale_us = round(await self._catch_up() * 1e6)
         async with aclosing(self.aggregator.execute(request, timeout_s)) as responses:
             async for response in responses:
@@ -92,8 +93,8 @@ class InStep:
             else:
                 await self.follower.changed()
 
-    def _has_large_shard(self) -> bool:
-        return False
+    def _shards(self) -> Shards:
+        return Shards.SMALL
 
     def _note_shown(self) -> None:
         self.siblings.catalog.raise_to(self.process - 1, self.follower.snapshot.revision)

@@ -23,7 +23,7 @@ from tailer.decode.json.stored_text import stored_texts
 from tailer.decode.json.token_source import BOOL, DECIMAL, POWER_MAX, POWER_MIN, STRING
 from tailer.decode.model import DecodeLimits, RowIndices
 
-LIBRARY: Final = Library(source, uses_vectors=False)
+LIBRARY: Final = Library(source)
 _SCALARS: Final = ("bool", "int", "float", "string")
 _TAGS: Final = (
     *("", *_SCALARS, "decimal(38,0)", "json", "json"),

@@ -80,12 +80,17 @@ def _mixed(value: Number, seed: Number) -> Number:
     return np.int64(mixed ^ mixed >> np.uint64(29))
 
 
-def _path_hash(parent: Number, text: Pointer, begin: Number, size: Number, seed: Number) -> Number:
-    """The hash of a key's path. The seed is secret, so that nobody can write colliding keys."""
-    value = parent ^ size
-    for at in range(begin, begin + size + 1, 8):
-        value = _mixed(value ^ np.int64(word_at(text, at)), seed)
-    return value
+def _word_before(text: Pointer, at: Number, end: Number) -> Number:
+    """Reads eight bytes, and clears those from ``end`` on."""
+    word = np.int64(word_at(text, at))
+    return word if at + 8 <= end else word & ~(-1 << 8 * (end - at))
+
+
+def _hash(value: Number, text: Pointer, at: Number, end: Number, seed: Number) -> Number:
+    """Adds text to a hash. The seed is secret, so that nobody can write colliding texts."""
+    while at + 8 <= end:
+        value, at = _mixed(value ^ np.int64(word_at(text, at)), seed), at + 8
+    return _mixed(value ^ _word_before(text, at, end) ^ end - at + 1 << 56, seed)
 
 
 def _child(
@@ -99,7 +104,8 @@ def _child(
         if nodes[own + PATH_HASH] == path:
             is_equal = nodes[own + PARENT] == parent and nodes[own + KEY_SIZE] == size
             for byte in range(0, size if is_equal else 0, 8):
-                is_equal &= word_at(keys, nodes[own + KEY_BEGIN] + byte) == word_at(text, at + byte)
+                known = np.int64(word_at(keys, nodes[own + KEY_BEGIN] + byte))
+                is_equal &= known == _word_before(text, at + byte, at + size)
             if is_equal:
                 return slots[slot]
         slot = slot + 1 & state[SLOTS]
@@ -241,8 +247,7 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
         if byte_at(data, at, end) != _COLON:
             return INVALID
         at = skip_space(data, at + 1, end)
-        put_word(text, size, np.uint64(0))
-        path = _path_hash(path, text, used, size - used, state[SEED])
+        path = _hash(path, text, used, size, state[SEED])
         is_repeated = _is_repeated(paths, state, path)
         keys += 0 if is_repeated and state[DISTINCT] else 1
         if keys > state[KEYS_MAX] or (is_repeated and not list_top):
@@ -278,7 +283,7 @@ def scan(
     for node in range(state[INDEXED] + 1, state[NODES]):
         own = NODE * node
         parent, begin = nodes[NODE * nodes[own + PARENT] + PATH_HASH], nodes[own + KEY_BEGIN]
-        slot = _path_hash(parent, keys, begin, nodes[own + KEY_SIZE], state[SEED])
+        slot = _hash(parent, keys, begin, begin + nodes[own + KEY_SIZE], state[SEED])
         nodes[own + PATH_HASH] = slot
         while slots[slot & state[SLOTS]]:
             slot = (slot & state[SLOTS]) + 1
@@ -331,13 +336,15 @@ def _list_style(data: Pointer, cells: Pointer, cell: Number, kind: Number) -> Nu
     return gap if at + 1 == cells[cell + END] else np.int64(-1)
 
 
-def _with_bytes(value: Number, data: Pointer, at: Number, end: Number, seed: Number) -> Number:
-    value, rest = _mixed(value ^ end - at, seed), np.int64(0)
-    while at + 8 <= end:
-        value, at = _mixed(value ^ np.int64(word_at(data, at)), seed), at + 8
+def _with_bytes(
+    value: Number, data: Pointer, at: Number, end: Number, stop: Number, seed: Number
+) -> Number:
+    """Adds a part of a document to a hash. It reads no byte from ``stop`` on."""
+    if end + 8 <= stop:
+        return _hash(value, data, at, end, seed)
     for place in range(at, end):
-        rest = rest << 8 | data[place]
-    return _mixed(value ^ rest, seed)
+        value = _mixed(value ^ np.int64(data[place]), seed)
+    return value
 
 
 def templates(
@@ -350,6 +357,7 @@ def templates(
     cell = np.int64(0)
     while cell < CELL * count:
         row = cells[cell + ROW]
+        stop = offsets[row + 1]
         at, value, is_exact, has_escapes = offsets[row], np.int64(seed), True, False
         while cell < CELL * count and cells[cell + ROW] == row:
             kind, size, style = cells[cell + COLUMN] % KINDS, cells[cell + SIZE], np.int64(0)
@@ -361,10 +369,10 @@ def templates(
                 )
                 begin, end = cells[cell + BEGIN], cells[cell + END]
                 has_escapes |= kind == STRING and end - begin > size + 2
-                value, at = _with_bytes(value, data, at, begin, seed) ^ kind ^ style << 4, end
-                value = _mixed(value, seed)
+                value, at = _with_bytes(value, data, at, begin, stop, seed), end
+                value = _mixed(value ^ kind ^ style << 4, seed)
             cell += CELL * (size + 1 if kind > LIST else 1)
-        value = _with_bytes(value, data, at, offsets[row + 1], seed)
+        value = _with_bytes(value, data, at, stop, stop, seed)
         hashes[row] = value ^ np.int64(has_escapes) if is_exact else 0
     return 0
 
@@ -447,9 +455,10 @@ def fill(
     return 0
 
 
+USES_VECTORS: Final = False
 HELPERS: Final = (
     *token_source.HELPERS,
-    *(_mixed, _path_hash, _child, _is_repeated, _list_kind, _document),
+    *(_mixed, _word_before, _hash, _child, _is_repeated, _list_kind, _document),
     *(_is_written_back, _list_style, _with_bytes),
 )
 _I, _B = "int64", "uint8"

@@ -11,7 +11,7 @@ import errno
 import logging
 import threading
 from collections.abc import Iterator
-from concurrent.futures import Executor
+from concurrent.futures import Executor, Future
 from dataclasses import replace
 
 import numpy as np
@@ -57,16 +57,24 @@ class FileSource(PartitionSource):
         self._format: FileFormat | None = None
         self._batches: Iterator[RawBatch] | None = None
         self._position = 0
+        self._ahead: dict[int, Future[RawBatch]] = {}
+        """The next batch, by its offset. It is read while the caller decodes the one before."""
         # A read that was cancelled may still be running in its thread.
         self._reading = threading.Lock()
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         """The next rows or lines from ``offset`` on; never waits, since a file doesn't grow."""
-        loop = asyncio.get_running_loop()
-        return await loop.run_in_executor(self._executor, self._read, offset)
+        reading, self._ahead = self._ahead.get(offset), {}
+        batch = await asyncio.wrap_future(reading or self._executor.submit(self._read, offset))
+        if batch.end > offset:
+            self._ahead = {batch.end: self._executor.submit(self._read, batch.end)}
+        return batch
 
     def close(self) -> None:
         """Discards the batch iterator, which closes the open file."""
+        for reading in self._ahead.values():
+            reading.cancel()
+        self._ahead = {}
         self._batches = None
 
     def _read(self, offset: int) -> RawBatch:

@@ -60,7 +60,7 @@ def test_csv_is_sent_as_it_arrives(pipe):
 
 def test_ambiguous_dates_wait_for_a_row_that_settles_them(pipe):
     pipe.writer.write(b"day,city\n01/02/2026,Bonn\n")
-    assert next(pipe.batches).documents == []
+    assert list(next(pipe.batches).documents) == []
     assert "--dates" in pipe.input.new_notes()[0]
     assert pipe.send(b"13/02/2026,K\xf6ln\n") == [
         {"day": "2026-02-01", "city": "Bonn"},

@@ -11,7 +11,7 @@ import pytest
 import volume
 from decode_model import check
 
-from alder_common.compiled import library
+from alder_common.compiled import compiler, library
 from bench.generators import json_kinds
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.json import decoder as decoding
@@ -97,8 +97,23 @@ def test_the_loops_are_loaded_after_enough_input(monkeypatch):
         assert unloaded.load_if_compiled.call_count == calls
 
 
+def test_the_shipped_bitcode_is_that_of_the_source(monkeypatch):
+    assert compiler.shipped_module(source), "run `make loops`"
+    monkeypatch.setattr(library, "source_digest", lambda _: b"another source")
+    assert compiler.shipped_module(source) is None
+
+
+def test_a_new_machine_needs_no_numba():
+    code = (
+        "import sys; from alder_common.compiled import compiler; "
+        "from tailer.decode.json import source; "
+        "assert compiler.object_code(source, ('', '')) and 'numba' not in sys.modules"
+    )
+    subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
+
+
 def test_installed_loops_need_no_cache_and_no_compiler(tmp_path, monkeypatch):
-    own = library.Library(source, uses_vectors=False)
+    own = library.Library(source)
     code = own.cache_path().read_bytes()
     (tmp_path / own.file_name(library.ANY_PROCESSOR)).write_bytes(code)
     monkeypatch.setattr(library, "INSTALLED", tmp_path)
