@@ -15,10 +15,11 @@ from alder.catalog.field_types import EMPTY_LIST, arrow_type
 from alder_common.compiled.library import Library
 from alder_common.records.sparse_columns import RARE_COLUMNS_MIN, RARE_SHARE, Entries
 from tailer.decode.engine import Engine
-from tailer.decode.json import source
+from tailer.decode.json import array_source, scan_source, source, template_source
+from tailer.decode.json.array_source import COUNTS
 from tailer.decode.json.columns import Columns
 from tailer.decode.json.key_tree import KeyTree
-from tailer.decode.json.source import CELL, COUNTS, KINDS, LIST, NODE, UNSPELT_JSON
+from tailer.decode.json.scan_source import CELL, KINDS, LIST, NODE, UNSPELT_JSON
 from tailer.decode.json.stored_text import stored_texts
 from tailer.decode.json.token_source import BOOL, DECIMAL, POWER_MAX, POWER_MIN, STRING
 from tailer.decode.model import DecodeLimits, RowIndices
@@ -44,13 +45,16 @@ class Scanner:
     def __init__(self, tree: KeyTree, limits: DecodeLimits, distinct_paths: bool) -> None:
         self._tree = tree
         self._size_max = limits.document_size_bytes_max
-        self._state = state = np.zeros(source.STATE, np.int64)
-        state[source.SEED], state[source.DISTINCT] = secrets.randbits(63) | 1, distinct_paths
-        state[source.DEPTH_MAX] = min(limits.depth_max, _DEPTH_MAX)
-        state[source.KEYS_MAX] = keys_max = max(0, min(limits.document_fields_max, _KEYS_MAX))
-        state[source.PATHS] = (1 << (3 * (keys_max + 2) // 2).bit_length()) - 1
-        self._paths = np.zeros(2 * state[source.PATHS] + 2, np.int64)
-        self._stack = np.zeros(source.LEVEL * _DEPTH_MAX, np.int64)
+        self._state = state = np.zeros(scan_source.STATE, np.int64)
+        state[scan_source.SEED], state[scan_source.DISTINCT] = (
+            secrets.randbits(63) | 1,
+            distinct_paths,
+        )
+        state[scan_source.DEPTH_MAX] = min(limits.depth_max, _DEPTH_MAX)
+        state[scan_source.KEYS_MAX] = keys_max = max(0, min(limits.document_fields_max, _KEYS_MAX))
+        state[scan_source.PATHS] = (1 << (3 * (keys_max + 2) // 2).bit_length()) - 1
+        self._paths = np.zeros(2 * state[scan_source.PATHS] + 2, np.int64)
+        self._stack = np.zeros(scan_source.LEVEL * _DEPTH_MAX, np.int64)
         self._nodes = self._slots = np.zeros(0, np.int64)
         self._numbers = np.zeros(0, np.int32)
         self._keys, self._key_bytes = np.zeros(0, np.uint8), 0
@@ -69,26 +73,26 @@ class Scanner:
         size = min(int(offsets[-1] - offsets[0]), rows * self._size_max)
         text, cells = _empty(size + 16, np.uint8), _empty(CELL * (size // 16 + 8), np.int64)
         given = np.frombuffer(data or b" ", np.uint8), offsets.astype(np.int64)
-        progress, left = np.zeros(source.PROGRESS, np.int64), np.empty(rows, np.int64)
+        progress, left = np.zeros(scan_source.PROGRESS, np.int64), np.empty(rows, np.int64)
         while True:
             self._copy_tree()
             tree = self._nodes, self._keys, self._slots, self._state
             work = progress, self._paths, self._stack, _powers(), cells, text, left
-            result = run(source.scan, (*given, *tree, *work), rows, self._size_max, len(cells))
+            result = run(scan_source.scan, (*given, *tree, *work), rows, self._size_max, len(cells))
             _, count, _, overflow, left_count = progress.tolist()
             if left_count:
                 decode(left[:left_count].tolist())
-                progress[source.LEFT] = 0
-            if result == source.DONE:
+                progress[scan_source.LEFT] = 0
+            if result == scan_source.DONE:
                 break
-            if result == source.NO_SPACE:
+            if result == scan_source.NO_SPACE:
                 cells, done = _empty(2 * len(cells), np.int64), cells[: CELL * count]
                 cells[: len(done)] = done
         self._tree.overflow |= bool(overflow)
         if templates is not None:
-            run(source.templates, (*given, cells, templates), count, _TEMPLATE_SEED)
+            run(template_source.templates, (*given, cells, templates), count, _TEMPLATE_SEED)
         counts = np.empty(COUNTS * (1 + min(count, len(self._numbers))), np.int64)
-        found = run(source.group, (cells, self._numbers, counts), count)
+        found = run(array_source.group, (cells, self._numbers, counts), count)
         return Cells(self._tree, cells, count, text, counts[: COUNTS * found].reshape(-1, COUNTS))
 
     def _copy_tree(self) -> None:
@@ -98,18 +102,18 @@ class Scanner:
             room = 2 << len(tree.nodes).bit_length()
             self._nodes, self._slots = np.resize(self._nodes, NODE * room), np.zeros(2 * room, "q")
             self._numbers = np.zeros(KINDS * room, np.int32)
-            state[source.INDEXED], state[source.SLOTS] = 0, 2 * room - 1
+            state[scan_source.INDEXED], state[scan_source.SLOTS] = 0, 2 * room - 1
         for node in tree.changed:
             own = NODE * node.number
-            if node.number >= state[source.NODES]:
+            if node.number >= state[scan_source.NODES]:
                 key, begin = node.key.encode(errors="surrogatepass"), self._key_bytes
                 self._key_bytes = end = begin + len(key) + 8
                 if end > len(self._keys):
                     self._keys = np.resize(self._keys, 2 * end)
                 self._keys[begin:end] = np.frombuffer(key + bytes(8), np.uint8)
-                self._nodes[own : own + source.STATUS] = node.parent, begin, len(key)
-            self._nodes[own + source.STATUS] = node.is_field + node.is_seen
-        state[source.NODES], state[source.IS_FULL] = len(tree.nodes), tree.is_full
+                self._nodes[own : own + scan_source.STATUS] = node.parent, begin, len(key)
+            self._nodes[own + scan_source.STATUS] = node.is_field + node.is_seen
+        state[scan_source.NODES], state[scan_source.IS_FULL] = len(tree.nodes), tree.is_full
         tree.changed.clear()
 
 
@@ -128,10 +132,10 @@ class Cells:
         if not self._count:
             return
         counts, layout = self._counts, _Layout()
-        kinds = counts[:, source.KEY] % KINDS
+        kinds = counts[:, array_source.KEY] % KINDS
         targets, packed, ordinary = np.empty(len(counts), np.int64), {}, [*range(len(counts))]
         if columns.packs and len(counts) >= RARE_COLUMNS_MIN:
-            rare = counts[:, source.VALUES] * RARE_SHARE < columns.rows
+            rare = counts[:, array_source.VALUES] * RARE_SHARE < columns.rows
             if np.count_nonzero(rare) >= RARE_COLUMNS_MIN:
                 ordinary, kinds = np.flatnonzero(~rare).tolist(), kinds * rare
                 for kind in np.unique(kinds[rare]).tolist():
@@ -148,12 +152,12 @@ class Cells:
             columns.add(name, layout.array(target, engine))
         if packed:
             cells = self._cells[: CELL * self._count].reshape(-1, CELL)
-            numbers = cells[:, source.COLUMN]
+            numbers = cells[:, scan_source.COLUMN]
             cell_kinds = np.append(kinds, [0, 0]).astype(np.uint8).take(numbers)
             paths = pa.array([self._nodes[key // KINDS].path for key in counts[:, 0].tolist()])
             for kind, target in packed.items():
                 own = np.flatnonzero(cell_kinds == kind)
-                where = take_rows(paths, numbers[own]), places[cells[own, source.ROW]]
+                where = take_rows(paths, numbers[own]), places[cells[own, scan_source.ROW]]
                 columns.packed[_TAGS[kind]].append(Entries(*where, layout.array(target, engine)))
 
 
@@ -166,7 +170,7 @@ class _Layout:
         self._end = 0
 
     def add(self, kind: int, length: int, first: int, values: int, elements: int, size: int) -> int:
-        """Adds an array and returns its number. ``first`` is its initial ``source.APPENDED``."""
+        """Adds an array and returns its number. ``first`` is its initial APPENDED."""
         number, bits, validity = len(self._parts), (length + 7) // 8, self._end
         width = bits if kind == BOOL else 8 * length if kind < STRING else 4 * length + 4
         buffer = validity + (bits + 15 & -16)
@@ -185,7 +189,7 @@ class _Layout:
         out, self._cut = np.frombuffer(buffer, np.uint8), buffer.slice
         out.fill(0)
         made = np.array(self._arrays, np.int64), out, out.view(np.int32), out.view(np.int64)
-        run(source.fill, (*given, *made), count, len(self._parts))
+        run(array_source.fill, (*given, *made), count, len(self._parts))
 
     def array(self, number: int, engine: Engine) -> pa.Array:
         """An array that has been filled."""

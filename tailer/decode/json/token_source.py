@@ -1,4 +1,4 @@
-"""Reads strings, numbers and words for the loops in :mod:`tailer.decode.json.source`.
+"""Reads strings, numbers and words for the loops of :mod:`tailer.decode.json.source`.
 
 A function reads ``data[at:end]`` and nothing else. It returns the position after its token first,
 or -1 if the token is not valid. Strings are copied to ``text[used:]`` without their escapes. A copy
