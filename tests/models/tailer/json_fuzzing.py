@@ -142,9 +142,8 @@ def check(seed):
     check_templates(seed)
 
 
-def check_templates(seed):
-    """Documents with equal hashes differ only in values that a template writes back exactly."""
-    chance = Random(seed)
+def similar_documents(chance):
+    """Documents of which many differ only in their values."""
     spaces = chance.choice(([""], ["", " "]))
 
     def similar(kinds):
@@ -152,7 +151,12 @@ def check_templates(seed):
         return ("{" + ",".join(f'"{n}":{one}' for n, one in enumerate(values)) + "}").encode()
 
     kinds = chance.choices("nslwo", k=chance.randint(1, 2))
-    batch = [*(similar(kinds) for _ in range(300)), *(document(chance, KEYS) for _ in range(30))]
+    return [*(similar(kinds) for _ in range(300)), *(document(chance, KEYS) for _ in range(30))]
+
+
+def check_templates(seed):
+    """Documents with equal hashes differ only in values that a template writes back exactly."""
+    batch = similar_documents(chance := Random(seed))
     decoder = JsonDecoder(DecodeLimits(collection_fields_max=chance.choice((1, 4_000, 4_000))))
     decoded = decoder.decode(pa.array(batch, pa.binary()), templates=True)
     groups = defaultdict(list)
@@ -166,7 +170,6 @@ def check_templates(seed):
         written = template.render(columns, len(rows)).to_pylist()
         # A comma and a space inside a string can mislead the template of a list, but not silently.
         assert written == texts or (written[0] != texts[0] and ", " in texts[0]), f"seed {seed}"
-    return sum(map(len, groups.values()))
 
 
 @cache

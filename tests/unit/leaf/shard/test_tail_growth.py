@@ -3,15 +3,20 @@
 from contextlib import closing
 from unittest import mock
 
+import pyarrow as pa
 import pytest
-from leaf_model import content
+from leaf_model import content, rows_bytes
 from shard_model import add, documents, seal_now
 
+from alder.conversion.arrow_ipc import from_bytes, to_bytes
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.following.view_changes import change_between, changed
+from leaf.rows.push_acceptance import PushHeader
 from leaf.segment.page_cache import PageCache
 from leaf.settings import LeafSettings
 from leaf.shard import tail_growth
 from leaf.shard.shard import Shard
+from leaf.snapshot.mapped_rows import mapped_tables
 
 LARGE = 100
 """The rows of a push that counts as part of a backlog."""
@@ -92,3 +97,14 @@ def test_rows_stay_on_the_heap_if_their_file_cannot_be_written(shard, scratch):
     scratch.rmdir()
     push(shard, LARGE)
     assert len(content(shard.view)) == LARGE
+
+
+def test_template_hashes_are_kept_for_the_seal_of_a_large_push_only(shard, scratch):
+    for begin, end in (0, 3), (3, 3 + LARGE):
+        table = from_bytes(rows_bytes(documents(begin, end), None))
+        table = table.append_column(TEMPLATE_HASHES, pa.repeat(7, len(table)))
+        header = PushHeader(1, 1, "log", 0, "t", begin, end)
+        assert shard.apply(header, 1, to_bytes(table), b"", False).accepted
+    assert not any(chunk.has(TEMPLATE_HASHES) for chunk in shard.view.tail)
+    (file,) = scratch.iterdir()
+    assert mapped_tables(file, for_seal=True)[0][TEMPLATE_HASHES].to_pylist() == [7] * LARGE

@@ -5,6 +5,7 @@ import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from file_reading import LIMITS, read_all
@@ -125,3 +126,21 @@ def test_a_file_keeps_the_rules_it_was_registered_with(
         path.write_text("[\n[],\n{}\n]")
         source = FileSource(str(path), identity_of(path.stat()), LIMITS, executor, rules=0)
         assert read_all(source) == ([(0, "["), (1, "[],"), (2, "{}"), (3, "]")], [], 4)
+
+
+def test_the_next_batch_is_read_ahead_and_dropped_for_another_offset(tmp_path) -> None:
+    path = tmp_path / "events.jsonl"
+    path.write_text("".join(f'{{"n":{n}}}\n' for n in range(1_000)))
+
+    async def read(subject: FileSource) -> list[int]:
+        first = await subject.read(0, 0)
+        second = await subject.read(first.end, 0)
+        again = await subject.read(5, 0)
+        assert (second.begin, again.begin, again.records[0].as_py()) == (first.end, 5, b'{"n":5}')
+        return [0, first.end, second.end, 5, again.end]
+
+    with ThreadPoolExecutor(1) as pool:
+        subject = FileSource(str(path), identity_of(path.stat()), LIMITS, pool)
+        subject._read = mock.Mock(wraps=subject._read)
+        expected = asyncio.run(read(subject))
+    assert [call.args[0] for call in subject._read.call_args_list] == expected
