@@ -1,7 +1,5 @@
 """The loops that turn the cells of a scan into Arrow arrays."""
 
-
-
 from tailer.decode.json.scan_source import (
     CELL,
     COLUMN,

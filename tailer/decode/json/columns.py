@@ -1,6 +1,7 @@
 """Collects the columns of a piece of input, from the scanner and from the reference decoder."""
 
 from collections import defaultdict
+from collections.abc import Iterable
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -18,10 +19,11 @@ class Columns:
         self.packed: defaultdict[str, list[Entries]] = defaultdict(list)
         """The values of rare fields, by type."""
 
-    def add(self, name: str, values: pa.Array) -> None:
-        """Adds an ordinary column, or values in the rows where it has none yet."""
-        earlier = self.ordinary.get(name)
-        self.ordinary[name] = values if earlier is None else pc.coalesce(earlier, values)
+    def add(self, named: Iterable[tuple[str, pa.Array]]) -> None:
+        """Adds ordinary columns, or values in the rows where such a column has none yet."""
+        for name, values in named:
+            earlier = self.ordinary.get(name)
+            self.ordinary[name] = values if earlier is None else pc.coalesce(earlier, values)
 
     def by_name(self) -> dict[str, pa.Array]:
         """All columns."""

@@ -69,6 +69,7 @@ class Reference:
     def add_to(self, columns: Columns, places: RowIndices) -> None:
         """Builds the arrays. ``places`` has the row in ``columns`` of each document."""
         rare: defaultdict[str, list[Node]] = defaultdict(list)
+        named = []
         packs = columns.packs and (columns.packed or len(self._values) >= RARE_COLUMNS_MIN)
         for (tag, node), own in self._values.items():
             name = column_name(tag, node.path)
@@ -76,8 +77,10 @@ class Reference:
                 rare[tag].append(node)
                 continue
             values = pa.array([*own.values()], arrow_type(tag))
-            is_whole = len(own) == columns.rows
-            columns.add(name, values if is_whole else spread(places[[*own]], values, columns.rows))
+            if len(own) < columns.rows:
+                values = spread(places[[*own]], values, columns.rows)
+            named.append((name, values))
+        columns.add(named)
         for tag, nodes in rare.items():
             every = [self._values[tag, node] for node in nodes]
             numbers = np.arange(len(nodes)).repeat([*map(len, every)])

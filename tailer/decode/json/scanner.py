@@ -148,8 +148,7 @@ class Cells:
             targets[column] = target = layout.add(kind, columns.rows, -1, values, elements, size)
             named.append((f"{_TAGS[kind]}:{self._nodes[node].path}", target))
         layout.fill((self._cells, self._text, places, targets), self._count)
-        for name, target in named:
-            columns.add(name, layout.array(target, engine))
+        columns.add([(name, layout.array(target, engine)) for name, target in named])
         if packed:
             cells = self._cells[: CELL * self._count].reshape(-1, CELL)
             numbers = cells[:, scan_source.COLUMN]
