@@ -25,6 +25,7 @@ from alder_common.catalog.slots import SLOTS
 from alder_log import EmbeddedLog, LogSettings
 from leaf.service import Leaf
 from leaf.settings import LeafSettings
+from tailer.decode.json.scanner import LIBRARY
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
 
@@ -35,6 +36,12 @@ PACKAGES = tuple(
 )
 NO_TIMERS = TailerSettings(read_wait_ms=60_000, audit_interval_s=3600, look_interval_s=3600)
 APPENDS = 8
+
+
+@pytest.fixture(autouse=True, scope="module")
+def with_json_loops() -> None:
+    """A tailer loads them after its first 256 KiB."""
+    LIBRARY.load()
 
 
 @pytest.fixture(autouse=True)

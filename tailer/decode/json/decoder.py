@@ -10,7 +10,7 @@ limit allows, the paths that this decoder saw first get the columns.
 
 from collections.abc import Iterable, Iterator
 from functools import cached_property
-from typing import Final
+from typing import ClassVar, Final
 
 import numpy as np
 import pyarrow as pa
@@ -26,12 +26,15 @@ from tailer.decode.model import Decoded, DecodeLimits, NewPath, rejected_rows
 from tailer.decode.parts import Part, join_parts
 
 # A piece is decoded at once. At this size, its cells stay in the cache, and malloc reuses them.
-_PIECE_BYTES_MAX: Final = 2 << 20
+_PIECE_BYTES_MIN: Final = 2 << 20
+# Each column of a piece has a fixed cost, so documents with many paths get larger pieces.
+_PIECE_BYTES_PER_PATH: Final = 4 << 10
+_PIECE_BYTES_MAX: Final = 16 << 20
 _PIECE_ROWS_MAX: Final = 65_536
 _REFERENCE_ROWS_MAX: Final = 1_024
 """The loops may be loaded by the next piece."""
 LOAD_BYTES_MIN: Final = 256 << 10
-"""A decoder loads the loops after this much input. Samples and idle streams need none."""
+"""A process loads the loops after this much input. Samples and idle streams need none."""
 
 
 class JsonDecoder:
@@ -42,6 +45,8 @@ class JsonDecoder:
     fewer than ``fast_rows_min`` rows go to the reference decoder. ``distinct_paths`` is the rule of
     that name in :class:`alder.catalog.capabilities.Capabilities`.
     """
+
+    _slow_bytes: ClassVar[int] = 0
 
     def __init__(
         self,
@@ -56,7 +61,6 @@ class JsonDecoder:
         self._fast_rows_min = fast_rows_min
         self._tree = KeyTree(self._limits.collection_fields_max, known_paths)
         self._parser = StrictParser(self._limits, distinct_paths)
-        self._slow_bytes = 0
         self.engine: Final = Engine()
         """The decoder's connection to DuckDB, which its thread may use between two calls."""
 
@@ -117,16 +121,17 @@ class JsonDecoder:
         for rest in _binary_chunks(values):
             rest = rest.fill_null(b"") if rest.null_count else rest
             if may_scan and not LIBRARY.functions:
-                self._slow_bytes += rest.nbytes
+                JsonDecoder._slow_bytes += rest.nbytes
                 if self._slow_bytes >= LOAD_BYTES_MIN:
                     LIBRARY.load_if_compiled()
             while len(rest):
                 is_scanned = may_scan and bool(LIBRARY.functions)
                 rows_max = _PIECE_ROWS_MAX if is_scanned else _REFERENCE_ROWS_MAX
                 piece = rest.slice(0, rows_max) if len(rest) > rows_max else rest
-                if piece.get_total_buffer_size() > _PIECE_BYTES_MAX:
+                size = min(_PIECE_BYTES_PER_PATH * len(self._tree.nodes), _PIECE_BYTES_MAX)
+                if piece.get_total_buffer_size() > (size := max(size, _PIECE_BYTES_MIN)):
                     total = np.cumsum(pc.binary_length(piece).to_numpy(), dtype=np.int64)
-                    piece = piece[: max(1, total.searchsorted(_PIECE_BYTES_MAX, side="right"))]
+                    piece = piece[: max(1, total.searchsorted(size, side="right"))]
                 yield piece, is_scanned
                 rest = rest.slice(len(piece))
 

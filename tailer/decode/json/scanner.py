@@ -35,7 +35,7 @@ _TYPES: Final = [pa.null(), *map(arrow_type, _TAGS[1:])]
 _DEPTH_MAX: Final = 200
 _KEYS_MAX: Final = 1 << 16
 """Beyond these, documents go to the reference decoder, whatever the limits allow."""
-_TEMPLATE_SEED: Final = secrets.randbits(63) | 1
+_SEED: Final = secrets.randbits(63) | 1
 Array = NDArray[Any]
 
 
@@ -46,10 +46,8 @@ class Scanner:
         self._tree = tree
         self._size_max = limits.document_size_bytes_max
         self._state = state = np.zeros(scan_source.STATE, np.int64)
-        state[scan_source.SEED], state[scan_source.DISTINCT] = (
-            secrets.randbits(63) | 1,
-            distinct_paths,
-        )
+        state[scan_source.SEED] = _SEED
+        state[scan_source.DISTINCT] = distinct_paths
         state[scan_source.DEPTH_MAX] = min(limits.depth_max, _DEPTH_MAX)
         state[scan_source.KEYS_MAX] = keys_max = max(0, min(limits.document_fields_max, _KEYS_MAX))
         state[scan_source.PATHS] = (1 << (3 * (keys_max + 2) // 2).bit_length()) - 1
@@ -90,7 +88,7 @@ class Scanner:
                 cells[: len(done)] = done
         self._tree.overflow |= bool(overflow)
         if templates is not None:
-            run(template_source.templates, (*given, cells, templates), count, _TEMPLATE_SEED)
+            run(template_source.templates, (*given, cells, templates), count, _SEED)
         counts = np.empty(COUNTS * (1 + min(count, len(self._numbers))), np.int64)
         found = run(array_source.group, (cells, self._numbers, counts), count)
         return Cells(self._tree, cells, count, text, counts[: COUNTS * found].reshape(-1, COUNTS))
@@ -100,8 +98,12 @@ class Scanner:
         tree, state = self._tree, self._state
         if NODE * len(tree.nodes) > len(self._nodes):
             room = 2 << len(tree.nodes).bit_length()
-            self._nodes, self._slots = np.resize(self._nodes, NODE * room), np.zeros(2 * room, "q")
-            self._numbers = np.zeros(KINDS * room, np.int32)
+            # One assignment, because a MemoryError must not leave arrays of different sizes.
+            self._nodes, self._slots, self._numbers = (
+                np.resize(self._nodes, NODE * room),
+                np.zeros(2 * room, np.int64),
+                np.zeros(KINDS * room, np.int32),
+            )
             state[scan_source.INDEXED], state[scan_source.SLOTS] = 0, 2 * room - 1
         for node in tree.changed:
             own = NODE * node.number

@@ -79,6 +79,15 @@ def test_documents_beyond_the_limits_are_refused_before_they_are_parsed(opening,
     assert [reason.split()[0] for reason in decoded.rejected.reasons] == ["nested", "document"]
 
 
+@pytest.mark.parametrize(("paths", "pieces"), [(10, 4), (3_000, 1)])
+def test_documents_with_many_paths_are_decoded_in_larger_pieces(paths, pieces):
+    document = b"{%b}" % b",".join(b'"k%d":"some value"' % n for n in range(paths))
+    decoder = JsonDecoder()
+    decoder.decode(binary([document]))
+    decoded = decoder.decode(binary([document] * ((7 << 20) // len(document))))
+    assert decoded.batch["string:k0"].num_chunks == pieces
+
+
 def test_paths_beyond_the_limit_need_no_reference():
     decoder = JsonDecoder(DecodeLimits(collection_fields_max=1))
     decoder.decode(binary([b'{"a":0}']))
@@ -91,9 +100,10 @@ def test_paths_beyond_the_limit_need_no_reference():
 def test_the_loops_are_loaded_after_enough_input(monkeypatch):
     unloaded = mock.Mock(functions={})
     monkeypatch.setattr(decoding, "LIBRARY", unloaded)
-    decoder, batch = JsonDecoder(), [b'{"a":"%b"}' % (b"x" * (decoding.LOAD_BYTES_MIN // 2))]
+    monkeypatch.setattr(JsonDecoder, "_slow_bytes", 0)
+    batch = [b'{"a":"%b"}' % (b"x" * (decoding.LOAD_BYTES_MIN // 2))]
     for calls in 0, 1:
-        check(decoder.decode(binary(batch)), batch)
+        check(JsonDecoder().decode(binary(batch)), batch)
         assert unloaded.load_if_compiled.call_count == calls
 
 
