@@ -162,7 +162,7 @@ class DocumentInput:
             with Path(self._path).open("rb") as stream:
                 yield from self._piped(stream)
         else:
-            file = self._file
+            file, before = self._file, os.stat(self._path) if self._path else None
             self._format = choose_format(file, time_us_of(file.identity()), _LIMITS, self._options)
             origin = origin_of(self.name)
             if self._path:  # Links are not resolved, because their names may describe pods.
@@ -172,6 +172,8 @@ class DocumentInput:
                 if adds_origin(self._format, self._options):
                     records = with_origin(records, origin)
                 yield replace(batch, records=records), file.position_bytes
+            if before and _has_shrunk(self._path, before):
+                self._damages.append(f"{self.name} was truncated while it was read")
 
     def _readable_batches(self) -> Iterator[Batch]:
         decoder = TableDecoder()
@@ -220,6 +222,15 @@ class DocumentInput:
         elif not self.refused:
             is_placed = self.name in reason
             self.refused = reason if is_placed else f"record {entry.offset}: {reason}"
+
+
+def _has_shrunk(path: str, before: os.stat_result) -> bool:
+    """A file that was renamed or deleted instead has been read to its end all the same."""
+    try:
+        now = os.stat(path)
+    except OSError:
+        return False
+    return os.path.samestat(now, before) and now.st_size < before.st_size
 
 
 def _rows(table: pa.Table, decoder: TableDecoder) -> list[Document]:
