@@ -83,8 +83,12 @@ def load(world: World) -> Row:
                     runs["peak", version][kind].append(peak_mb)
         for name in _PEERS:
             if peer := world.fresh_peer(name, world.scratch / "peer"):
-                taken_s, _ = figures.timed_s(partial(peer.load, file))
-                runs[_WAYS[0], name][kind].append(events / taken_s)
+                try:
+                    taken_s, _ = figures.timed_s(partial(peer.load, file))
+                    runs[_WAYS[0], name][kind].append(events / taken_s)
+                except Exception as error:  # noqa: BLE001 - each peer has errors of its own
+                    cause = str(error).rpartition(": ")[2]
+                    row.notes.append(f"{name} could not load {kind}, and has no mean: {cause}")
                 peer.close()
                 shutil.rmtree(world.scratch / "peer")
     for way in (*_WAYS, "peak"):
@@ -95,7 +99,7 @@ def load(world: World) -> Row:
             if measure == way
         }
         for kind, ours in found.pop(OURS).items():
-            others = {name: own[kind] for name, own in found.items()}
+            others = {name: own[kind] for name, own in found.items() if kind in own}
             if way == "peak":
                 row.compare(f"peak memory (PSS), {kind}", "MB", ours, others)
                 continue
@@ -111,7 +115,8 @@ def _file(world: World, kind: str, events: int) -> Path:
 
 
 def _with_mean(by_kind: Mapping[str, float]) -> dict[str, float]:
-    return {**by_kind, _ALL: geometric_mean(by_kind.values())}
+    is_whole = by_kind.keys() == json_kinds.KINDS.keys()
+    return {**by_kind, _ALL: geometric_mean(by_kind.values())} if is_whole else dict(by_kind)
 
 
 def _environment(checkout: Path) -> dict[str, str]:

@@ -101,7 +101,7 @@ class JsonDecoder:
             if cells:
                 cells.add_to(columns, places, self.engine)
             reference.add_to(columns, places)
-            parts.append(Part(kept + start, columns.by_name()))
+            parts.append(Part(kept + start if start else kept, columns.by_name()))
             reasons |= reference.reasons
             repaired |= reference.repaired
             first_seen += reference.first_seen
@@ -133,7 +133,7 @@ class JsonDecoder:
                     total = np.cumsum(pc.binary_length(piece).to_numpy(), dtype=np.int64)
                     piece = piece[: max(1, total.searchsorted(size, side="right"))]
                 yield piece, is_scanned
-                rest = rest.slice(len(piece))
+                rest = () if piece is rest else rest.slice(len(piece))
 
 
 def _binary_chunks(values: pa.Array | pa.ChunkedArray) -> list[pa.Array]:

@@ -35,6 +35,7 @@ _TYPES: Final = [pa.null(), *map(arrow_type, _TAGS[1:])]
 _DEPTH_MAX: Final = 200
 _KEYS_MAX: Final = 1 << 16
 """Beyond these, documents go to the reference decoder, whatever the limits allow."""
+_OFFSETS: Final = {pa.binary().id: np.dtype(np.int32), pa.large_binary().id: np.dtype(np.int64)}
 _SEED: Final = secrets.randbits(63) | 1
 Array = NDArray[Any]
 
@@ -66,10 +67,10 @@ class Scanner:
         The hashes of templates are written to ``templates``, if that is given.
         """
         rows, (_, ends, data) = len(documents), documents.buffers()
-        width = np.dtype(np.int32 if documents.type == pa.binary() else np.int64)
+        width = _OFFSETS[documents.type.id]
         offsets = np.frombuffer(ends, width, rows + 1, width.itemsize * documents.offset)
         size = min(int(offsets[-1] - offsets[0]), rows * self._size_max)
-        text, cells = _empty(size + 16, np.uint8), _empty(CELL * (size // 16 + 8), np.int64)
+        text, cells = np.empty(size + 16, np.uint8), np.empty(CELL * (size // 16 + 8), np.int64)
         given = np.frombuffer(data or b" ", np.uint8), offsets.astype(np.int64)
         progress, left = np.zeros(scan_source.PROGRESS, np.int64), np.empty(rows, np.int64)
         while True:
@@ -84,7 +85,7 @@ class Scanner:
             if result == scan_source.DONE:
                 break
             if result == scan_source.NO_SPACE:
-                cells, done = _empty(2 * len(cells), np.int64), cells[: CELL * count]
+                cells, done = np.empty(2 * len(cells), np.int64), cells[: CELL * count]
                 cells[: len(done)] = done
         self._tree.overflow |= bool(overflow)
         if templates is not None:
@@ -134,18 +135,20 @@ class Cells:
         if not self._count:
             return
         counts, layout = self._counts, _Layout()
-        kinds = counts[:, array_source.KEY] % KINDS
         targets, packed, ordinary = np.empty(len(counts), np.int64), {}, [*range(len(counts))]
         if columns.packs and len(counts) >= RARE_COLUMNS_MIN:
             rare = counts[:, array_source.VALUES] * RARE_SHARE < columns.rows
             if np.count_nonzero(rare) >= RARE_COLUMNS_MIN:
-                ordinary, kinds = np.flatnonzero(~rare).tolist(), kinds * rare
+                ordinary, kinds = (
+                    np.flatnonzero(~rare).tolist(),
+                    counts[:, array_source.KEY] % KINDS * rare,
+                )
                 for kind in np.unique(kinds[rare]).tolist():
                     _, *sizes = counts[kinds == kind].sum(axis=0).tolist()
                     targets[kinds == kind] = packed[kind] = layout.add(kind, sizes[0], 0, *sizes)
-        named = []
+        named, listed = [], counts.tolist()
         for column in ordinary:
-            key, values, elements, size = counts[column].tolist()
+            key, values, elements, size = listed[column]
             node, kind = divmod(key, KINDS)
             targets[column] = target = layout.add(kind, columns.rows, -1, values, elements, size)
             named.append((f"{_TAGS[kind]}:{self._nodes[node].path}", target))
@@ -155,7 +158,7 @@ class Cells:
             cells = self._cells[: CELL * self._count].reshape(-1, CELL)
             numbers = cells[:, scan_source.COLUMN]
             cell_kinds = np.append(kinds, [0, 0]).astype(np.uint8).take(numbers)
-            paths = pa.array([self._nodes[key // KINDS].path for key in counts[:, 0].tolist()])
+            paths = pa.array([self._nodes[key // KINDS].path for key, *_ in listed])
             for kind, target in packed.items():
                 own = np.flatnonzero(cell_kinds == kind)
                 where = take_rows(paths, numbers[own]), places[cells[own, scan_source.ROW]]
@@ -212,16 +215,9 @@ class _Layout:
 
 def run(loop: Callable[..., int], arrays: tuple[Any, ...], *integers: int) -> int:
     """Runs a loop without the interpreter's lock. No array may be empty."""
-    addresses = [
-        addressof(c_char.from_buffer(one)) if one.flags.writeable else one.ctypes.data
-        for one in arrays
-    ]
-    return LIBRARY.functions[loop,](*addresses, *integers)
-
-
-def _empty(length: int, kind: type[np.integer[Any]]) -> Array:
-    """Arrow's allocator reuses large blocks, whereas numpy's would take page faults each time."""
-    return np.frombuffer(pa.allocate_buffer(length * np.dtype(kind).itemsize), kind)
+    # Only the first array may be read-only. The quicker way to an address needs a writable one.
+    others = map(addressof, map(c_char.from_buffer, arrays[1:]))
+    return LIBRARY.functions[loop,](arrays[0].ctypes.data, *others, *integers)
 
 
 @cache
