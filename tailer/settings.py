@@ -108,7 +108,9 @@ class TailerSettings:
         ``partitions`` is the number of busy partitions, which share the read-ahead memory.
         """
         share = self.read_ahead_bytes_max // (RANGES_MAX * max(1, partitions))
-        return min(self.batch_size_bytes_max, max(share, LOG_READ_BYTES_MIN))
+        # Each batch is copied several times on its way, and full ones would be no faster.
+        most = self.batch_size_bytes_max if partitions <= 1 else -(-self.batch_size_bytes_max // 2)
+        return min(most, max(share, LOG_READ_BYTES_MIN))
 
     def listing_delay_s(self, failures: int) -> float:
         """The delay after ``failures`` (at least 1) consecutive failed listings."""

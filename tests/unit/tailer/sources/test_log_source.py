@@ -50,7 +50,7 @@ def test_busy_partitions_share_one_read_ahead_limit() -> None:
         held_bytes = RANGES_MAX * busy[0] * log.asked_bytes[-1]
         assert held_bytes <= settings.read_ahead_bytes_max or busy[0] == 1_000_000
     assert log.asked_bytes == sorted(log.asked_bytes, reverse=True)
-    assert log.asked_bytes[1] == settings.batch_size_bytes_max
+    assert log.asked_bytes[1] == settings.batch_size_bytes_max == 2 * log.asked_bytes[2]
     assert log.asked_bytes[-1] == LOG_READ_BYTES_MIN
 
 
