@@ -35,7 +35,10 @@ _TYPES: Final = [pa.null(), *map(arrow_type, _TAGS[1:])]
 _DEPTH_MAX: Final = 200
 _KEYS_MAX: Final = 1 << 16
 """Beyond these, documents go to the reference decoder, whatever the limits allow."""
-_OFFSETS: Final = {pa.binary().id: np.dtype(np.int32), pa.large_binary().id: np.dtype(np.int64)}
+_OFFSETS: Final[dict[int, np.dtype[Any]]] = {
+    pa.binary().id: np.dtype(np.int32),
+    pa.large_binary().id: np.dtype(np.int64),
+}
 _SEED: Final = secrets.randbits(63) | 1
 Array = NDArray[Any]
 
