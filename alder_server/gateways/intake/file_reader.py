@@ -120,7 +120,8 @@ class FileReader:
     def _readable_batches(self) -> Iterator[Batch]:
         try:
             for batch in self._input.batches():
-                yield from batches(batch.documents)
+                # Each document is checked in Python, so the batches must be lists.
+                yield from batches(list(batch.documents))
         except DamagedInputError as error:
             self._damage = one_line(error.message)
 
