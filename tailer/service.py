@@ -40,7 +40,6 @@ from alder_common.interfaces.tiers import (
 from alder_common.records.erasures import RecordSet
 from alder_common.tasks.supervisor import Supervisor
 from tailer.connectors import Connectors
-from tailer.decode.json.scanner import LIBRARY as JSON_LOOPS
 from tailer.discovery.discoveries import Discoveries, DiscoveryId
 from tailer.discovery.end_offsets import EndOffsets
 from tailer.discovery.reach import gaps_of
@@ -130,7 +129,6 @@ class Tailer:
 
     async def start(self) -> None:
         """Begins to follow the catalog; returns at once."""
-        JSON_LOOPS.compile_in_background()
         self._loops.supervise("partition assignment", self._follow)
         self._loops.supervise("position audit", self._audit_forever)
         self._loops.supervise("source problems", self._log_problems_forever)

@@ -76,11 +76,6 @@ class Library:
                 self._try_to_load(pauses=False)
         self.load_in_background(pauses=False)
 
-    def compile_in_background(self) -> None:
-        """Starts to compile the loops if there is no object file, so that they are ready sooner."""
-        if self.stored_code() is None:
-            self.load_in_background(pauses=False)
-
     def load(self) -> None:
         """Loads the loops. Raises OSError, ImportError or SubprocessError."""
         code, llvm = self.compile(), _llvm()

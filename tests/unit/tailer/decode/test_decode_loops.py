@@ -133,10 +133,10 @@ def test_installed_loops_need_no_cache_and_no_compiler(tmp_path, monkeypatch):
     assert own.functions.keys() == scanner.LIBRARY.functions.keys()
 
 
-def test_a_tailer_with_an_object_file_starts_without_llvm():
+def test_a_few_documents_need_no_llvm():
     code = (
-        "import sys, threading; from tailer.decode.json.scanner import LIBRARY; "
-        "LIBRARY.compile_in_background(); "
+        "import sys, threading, pyarrow; from tailer.decode import JsonDecoder; "
+        "JsonDecoder().decode(pyarrow.array(['{}'])); "
         "assert threading.active_count() == 1 and 'llvmlite.binding' not in sys.modules"
     )
     subprocess.run([sys.executable, "-c", code], check=True, timeout=60)
