@@ -31,7 +31,7 @@ from tailer.decode.json.token_source import (
     word_at,
 )
 
-UNSPELT_JSON, EMPTY_LIST, LIST, KINDS = 7, 8, 8, 13
+RAW_JSON, EMPTY_LIST, LIST, KINDS = 7, 8, 8, 13
 """More kinds of values. ``LIST + INT`` is a list of integers, and so on up to STRING."""
 PARENT, KEY_BEGIN, KEY_SIZE, STATUS, PATH_HASH, NODE = range(6)
 """A node of the key tree. Its key is in ``keys``, padded with zeros to whole words."""
@@ -214,8 +214,8 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
                 begin, value, size = list_at, used, (cell - list_cell) // CELL - 1
                 node, list_top, cell, used = stack[top + OWNER], none, list_cell, list_used
                 if kind <= LIST:
-                    size, is_spelt = minify(data, begin, at, text, used)
-                    kind, value, size = kind if is_spelt else UNSPELT_JSON, used, size - used
+                    size, is_normalized = minify(data, begin, at, text, used)
+                    kind, value, size = kind if is_normalized else RAW_JSON, used, size - used
             top -= LEVEL
         if not is_open:
             if byte_at(data, at, end) != _COMMA:

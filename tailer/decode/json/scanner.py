@@ -19,7 +19,7 @@ from tailer.decode.json import array_source, scan_source, source, template_sourc
 from tailer.decode.json.array_source import COUNTS
 from tailer.decode.json.columns import Columns
 from tailer.decode.json.key_tree import KeyTree
-from tailer.decode.json.scan_source import CELL, KINDS, LIST, NODE, UNSPELT_JSON
+from tailer.decode.json.scan_source import CELL, KINDS, LIST, NODE, RAW_JSON
 from tailer.decode.json.stored_text import stored_texts
 from tailer.decode.json.token_source import BOOL, DECIMAL, POWER_MAX, POWER_MIN, STRING
 from tailer.decode.model import DecodeLimits, RowIndices
@@ -211,7 +211,7 @@ class _Layout:
         if kind < STRING:
             return pa.Array.from_buffers(_TYPES[kind], length, buffers, nulls)
         texts = pa.Array.from_buffers(_TYPES[STRING], length, [*buffers, cut(data, size)], nulls)
-        if kind == UNSPELT_JSON:
+        if kind == RAW_JSON:
             return stored_texts(texts, engine)
         return texts.cast(_TYPES[kind]) if kind == DECIMAL else texts
 

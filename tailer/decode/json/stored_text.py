@@ -1,4 +1,4 @@
-"""Spells the JSON that columns keep as text: minified, with DuckDB's numbers and escapes."""
+"""Normalizes the JSON that columns keep as text: minified, with DuckDB's numbers and escapes."""
 
 import json
 import math
@@ -23,21 +23,21 @@ _PYTHON_BYTES_MAX: Final = 4 << 10
 
 def stored_text(value: Json) -> str:
     """The text of one value."""
-    return _TOKEN.sub(lambda token: _respelt(token[0]), text_of(value))
+    return _TOKEN.sub(lambda token: _normalize_token(token[0]), text_of(value))
 
 
 def stored_texts(texts: pa.Array, engine: Engine) -> pa.Array:
-    """Respells a column of valid JSON."""
+    """Normalizes a column of valid JSON."""
     if texts.nbytes > _PYTHON_BYTES_MAX:
         try:
             return engine.map("from_json(v::JSON, '\"JSON\"')", texts).cast(pa.string())
         except duckdb.Error:
             engine.reset()
-    respelt = [text and stored_text(_PARSER.decode(text)) for text in texts.to_pylist()]
-    return pa.array(respelt, pa.string())
+    normalized = [text and stored_text(_PARSER.decode(text)) for text in texts.to_pylist()]
+    return pa.array(normalized, pa.string())
 
 
-def _respelt(token: str) -> str:
+def _normalize_token(token: str) -> str:
     if token[0] == '"':
         return _ESCAPE.sub(lambda one: f"\\u{one[1].upper()}" if one[1] else one[0], token)
     if token.removeprefix("-").isdigit() or not math.isfinite(real := float(token)):

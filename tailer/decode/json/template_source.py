@@ -14,9 +14,9 @@ from tailer.decode.json.scan_source import (
     END,
     KINDS,
     LIST,
+    RAW_JSON,
     ROW,
     SIZE,
-    UNSPELT_JSON,
     VALUE,
     mixed,
     text_hash,
@@ -51,7 +51,7 @@ def _is_written_back(data: Pointer, cells: Pointer, cell: Number, kind: Number) 
         return is_shortest(data, begin, end) and cells[cell + VALUE] & ~_SIGN < _BILLION_BITS
     if kind == INT:
         return bool(cells[cell + VALUE] or data[begin] == ZERO)
-    return bool(kind == BOOL or (kind not in (NULL, UNSPELT_JSON) and end - begin == size))
+    return bool(kind == BOOL or (kind not in (NULL, RAW_JSON) and end - begin == size))
 
 
 def _list_style(data: Pointer, cells: Pointer, cell: Number, kind: Number) -> Number:

@@ -226,7 +226,7 @@ def word(data: Pointer, at: Number, end: Number) -> Any:
 
 
 def is_shortest(data: Pointer, at: Number, end: Number) -> bool:
-    """True if a number is sure to be spelt as in stored JSON. That needs at most 15 digits."""
+    """True if a number is sure to be written as in stored JSON. That needs at most 15 digits."""
     if end - at == 2 and data[at] == MINUS and data[at + 1] == ZERO:
         return False
     at += np.int64(data[at] == MINUS)
@@ -241,9 +241,9 @@ def is_shortest(data: Pointer, at: Number, end: Number) -> bool:
 def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) -> Any:
     """Copies valid JSON without whitespace and needless escapes.
 
-    Returns the end of the copy, and whether its numbers and escapes are spelt as in stored JSON.
+    Returns the end of the copy, and whether its numbers and escapes are already normalized.
     """
-    is_spelt, in_string = True, False
+    is_normalized, in_string = True, False
     while at < end:
         byte, after = data[at], at + 1
         if byte == BACKSLASH:
@@ -251,7 +251,7 @@ def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
             if code >= _SPACE and code not in (QUOTE, BACKSLASH):
                 at, used = after, put_character(text, used, code)
                 continue
-            is_spelt &= after == at + 2
+            is_normalized &= after == at + 2
         elif byte == QUOTE:
             in_string = not in_string
         elif not in_string and byte <= _SPACE:
@@ -260,11 +260,11 @@ def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
             # A valid number ends at whitespace, a comma or a closing bracket.
             while data[after] > _SPACE and data[after] != 44 and data[after] | 32 != 125:
                 after += 1
-            is_spelt &= is_shortest(data, at, after)
+            is_normalized &= is_shortest(data, at, after)
         while at < after:
             text[used] = data[at]
             at, used = at + 1, used + 1
-    return used, is_spelt
+    return used, is_normalized
 
 
 HELPERS: Final = (

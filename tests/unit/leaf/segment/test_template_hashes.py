@@ -78,7 +78,7 @@ def test_each_kind_of_events_is_returned_exactly(kind, tmp_path):
         ("[1.5]", "[2.5]|null"),
     ],
 )
-def test_a_few_documents_with_other_spellings_are_returned_exactly(usual, others, tmp_path):
+def test_a_few_documents_in_another_format_are_returned_exactly(usual, others, tmp_path):
     values = [usual] * 3_000
     for at, other in enumerate(others.split("|")):
         values[1_001 + at] = other  # The sample has none of these rows.
