@@ -21,7 +21,8 @@ from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
 from leaf.snapshot.memtable import MemtableChunk, appended
 from leaf.snapshot.view import ShardView
 
-BACKLOG_PUSH_BYTES: Final = 2 << 20
+BACKLOG_PUSH_BYTES: Final = 1 << 20
+"""A tailer that keeps up with a loading client pushes its messages one by one, and each counts."""
 BACKLOG_PAUSE_S: Final = 0.5
 """After this time without a large push, the live tail is sealed at its usual size again."""
 _BACKLOG_ROWS_FACTOR: Final = 14
