@@ -12,8 +12,9 @@ Most rows of a bulk load come with the hash of their template
 group is compared.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -25,7 +26,7 @@ from alder.arrow_take import take_rows
 from alder.catalog.field_types import split_column_name
 from alder_common.arrays.buffers import single_array, validity
 from leaf.format.dictionary import Encoded
-from leaf.format.document_templates import Template, template_of
+from leaf.format.document_templates import Slot, Template, template_of
 from leaf.format.sorting import run_starts, sorted_pairs
 
 TEMPLATES_MAX: Final = 256
@@ -124,24 +125,33 @@ class _Search:
         for rows in skipped:
             is_candidate[rows] = False
         candidates = np.flatnonzero(is_candidate)
-        for rows in _groups(self._fields, candidates, self._hashes):
+        groups = _groups(self._fields, candidates, self._hashes)
+        samples = list(map(_sample, groups))
+        compared = np.concatenate([candidates[:0], *samples])
+        comparison, begin = _Comparison(self._documents, self._fields, compared), 0
+        for rows, count in zip(groups, map(len, samples), strict=True):
             if not self._within_limits():
                 break
-            self._search(rows)
+            self._search(rows, partial(comparison.equal, begin=begin, count=count))
+            begin += count
         return self._numbers, list(self._templates)
 
-    def _search(self, rows: Rows) -> None:
-        """Finds templates for a group of rows that have values in the same columns."""
+    def _search(self, rows: Rows, fits: Callable[[Template], NDArray[np.bool_]]) -> None:
+        """Finds templates for a group of rows that have values in the same columns.
+
+        ``fits`` compares a template with the sample of these rows.
+        """
         columns: dict[str, list[str]] = {}
         for name, values in self._fields.items():
             if values[rows[0].item()].is_valid:
                 columns.setdefault(split_column_name(name)[1], []).append(name)
-        for _ in range(TRIES_MAX):
+        for tried in range(TRIES_MAX):
             if len(rows) < GROUP_ROWS_MIN or not self._within_limits():
                 return
             template = template_of(self._documents[rows[0].item()].as_py(), columns)
-            sample = rows[:: max(1, len(rows) // SAMPLE_ROWS)]
-            if template is None or not (equal := self._equal(template, sample))[1:].any():
+            if tried:
+                fits = partial(self._equal, rows=_sample(rows))
+            if template is None or not (equal := fits(template))[1:].any():
                 rows = rows[1:]
                 self._failures += 1
                 continue
@@ -162,18 +172,39 @@ class _Search:
         return has_space and self._failures < FAILURES_MAX
 
     def _equal(self, template: Template, rows: Rows) -> NDArray[np.bool_]:
-        """For each row, whether filling in the template reproduces the row's document exactly."""
-        if len(rows) == len(self._documents):
-            chosen, documents = dict(self._fields), self._documents
-        else:
-            places = pa.array(rows)
-            chosen = {name: self._fields[name].take(places) for name in template.columns}
-            documents = _taken(self._documents, rows)
-        given = template.render(chosen, len(rows))
-        equal: NDArray[np.bool_] = (
-            pc.equal(given, documents).fill_null(False).to_numpy(zero_copy_only=False)
-        )
-        return equal
+        return _Comparison(self._documents, self._fields, rows).equal(template, 0, len(rows))
+
+
+class _Comparison:
+    """Compares the documents of some rows with what templates make of their columns.
+
+    Arrow's cost for each call exceeds that for a sample's values. So the samples of all groups
+    share one comparison, which takes and formats each column once.
+    """
+
+    def __init__(
+        self, documents: pa.ChunkedArray, fields: Mapping[str, pa.Array], rows: Rows
+    ) -> None:
+        self._fields = fields
+        self._rows = pa.array(rows)
+        self._texts: dict[Slot, pa.Array] = {}
+        ascending = np.sort(rows)
+        self._documents = _taken(documents, ascending)
+        if (rows != ascending).any():
+            self._documents = self._documents.take(ascending.searchsorted(rows))
+
+    def equal(self, template: Template, begin: int, count: int) -> NDArray[np.bool_]:
+        """For ``count`` rows from ``begin`` on, whether the template reproduces the document."""
+        for slot in template.slots:
+            if slot not in self._texts:
+                self._texts[slot] = slot.texts(self._fields[slot.column].take(self._rows))
+        texts = {slot: self._texts[slot].slice(begin, count) for slot in template.slots}
+        equal = pc.equal(template.filled(texts, count), self._documents.slice(begin, count))
+        return np.asarray(equal.fill_null(False), np.bool_)
+
+
+def _sample(rows: Rows) -> Rows:
+    return rows[:: max(1, len(rows) // SAMPLE_ROWS)]
 
 
 def _taken(documents: pa.ChunkedArray, rows: Rows) -> pa.ChunkedArray:

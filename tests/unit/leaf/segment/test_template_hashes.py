@@ -14,7 +14,7 @@ from alder_common.records.template_hashes import TEMPLATE_HASHES
 from alder_common.store.rocksdb import Store
 from bench.generators import json_kinds
 from leaf.format import keyspace
-from leaf.format.document_templates import Template
+from leaf.format.document_templates import Slot, Template
 from leaf.segment import template_search
 from leaf.segment.builder import seal
 from leaf.segment.files import SegmentFiles
@@ -53,10 +53,21 @@ def stored_documents(tmp_path, table, cluster_by=()):
 
 def test_only_a_sample_of_the_documents_is_compared():
     table = table_of(json_kinds.documents("regular", 5_000))
-    with mock.patch.object(Template, "render", autospec=True, side_effect=Template.render) as built:
+    with mock.patch.object(Template, "filled", autospec=True, side_effect=Template.filled) as built:
         sealed = seal([table])
     assert sum(call.args[2] for call in built.call_args_list) <= 2 * template_search.SAMPLE_ROWS
     assert sealed.size_bytes <= 1.01 * seal([table.drop_columns(TEMPLATE_HASHES)]).size_bytes
+
+
+def test_a_column_is_formatted_once_for_the_samples_of_all_templates():
+    table = table_of([b'{"n":%d%s}' % (n, b" " * (n % 50)) for n in range(2_000)])
+    table = table.filter(table[TEMPLATE_HASHES].to_numpy() != 0)
+    with mock.patch.object(Slot, "texts", autospec=True, side_effect=Slot.texts) as formatted:
+        documents = template_search.templated(
+            table["_doc"], {"int:n": table["int:n"]}, hashes=table[TEMPLATE_HASHES].to_numpy()
+        )
+    assert (len(documents.templates.terms), documents.texts) == (50, None)
+    assert formatted.call_count == 1
 
 
 @pytest.mark.parametrize("kind", json_kinds.KINDS)
