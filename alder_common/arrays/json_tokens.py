@@ -23,6 +23,7 @@ Numbers = NDArray[np.int64]
 Bytes = NDArray[np.uint8]
 Mask = NDArray[np.bool_]
 _SPACE: Final = ord(" ")
+_SHORT_ESCAPES: Final = {one: orjson.dumps(one)[1:-1].decode() for one in '"\\\b\f\n\r\t'}
 _WORD_BITS: Final = 64
 _PADDING: Final = 8
 
@@ -220,6 +221,21 @@ def slices(data: Bytes, begins: Numbers, ends: Numbers) -> pa.Array:
     buffers = [None, pa.py_buffer(offsets), pa.py_buffer(data)]
     every = pa.Array.from_buffers(pa.string(), len(offsets) - 1, buffers)
     return pc.take(every, np.arange(1, len(every), 2, dtype=np.int32), boundscheck=False)
+
+
+def escaped(strings: pa.Array, control: str = "\\u{:04x}") -> pa.Array:
+    """Strings as they are written in JSON, without the quotes.
+
+    ``control`` is the format of a control character that has no short escape.
+    """
+    offsets, data = string_parts(strings)
+    data = data[offsets[0] : offsets[-1]]
+    is_special = (data < _SPACE) | (data == ord('"')) | (data == ord("\\"))
+    # The backslash sorts last, and must be replaced first.
+    for code in np.flatnonzero(np.bincount(data[is_special]))[::-1].tolist():
+        escape = _SHORT_ESCAPES.get(chr(code), control.format(code))
+        strings = pc.replace_substring(strings, chr(code), escape)
+    return strings
 
 
 def unescaped(strings: pa.Array) -> pa.Array:

@@ -21,6 +21,7 @@ import pyarrow.compute as pc
 from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.paths import child
 from alder.common_errors import corrupt
+from alder_common.arrays.json_tokens import escaped
 from alder_common.records.row_layout import LAYOUT_START
 from leaf.format.frame import BASE_VERSION, LAYOUTS_VERSION, TYPED_VERSION
 
@@ -28,9 +29,6 @@ _SPACE: Final = re.compile(r"[ \t\n\r]*")
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*"')
 _SCALAR: Final = re.compile(r"[^\s,\]}]+")
 _UTC: Final = re.compile(r"(?:Z|\+00)\Z")
-_ESCAPED: Final = r'["\\\x00-\x1f]'
-_SHORT_ESCAPES: Final = {"\n": "\\n", "\r": "\\r", "\t": "\\t", "\b": "\\b", "\f": "\\f"}
-_CONTROLS: Final = r"[\x00-\x1f]"
 _JSON: Final = JSONDecoder()
 SHORT_DIGITS_MAX: Final = 15
 
@@ -288,24 +286,6 @@ def _shortened(slot: Slot) -> Slot:
     kind = arrow_type(split_column_name(slot.column)[0])
     is_short = pa.types.is_decimal(kind) and kind.precision <= SHORT_DIGITS_MAX
     return Slot(slot.column, Style.SHORT_DECIMAL) if is_short else slot
-
-
-def escaped(values: pa.Array, control: str = "\\u{:04x}") -> pa.Array:
-    """Strings as they are written in JSON, without the quotes.
-
-    ``control`` is the format of a control character that has no short escape.
-    """
-    needs = pc.match_substring_regex(values, _ESCAPED).fill_null(False)
-    if not pc.any(needs).as_py():
-        return values
-    some = values.filter(needs)
-    for plain, escape in (("\\", "\\\\"), ('"', '\\"')):
-        some = pc.replace_substring(some, plain, escape)
-    if pc.any(pc.match_substring_regex(some, _CONTROLS)).as_py():
-        for code in range(32):
-            escape = _SHORT_ESCAPES.get(chr(code), control.format(code))
-            some = pc.replace_substring(some, chr(code), escape)
-    return pc.replace_with_mask(values, needs, some)
 
 
 def _number(values: pa.Array) -> pa.Array:

@@ -24,12 +24,13 @@ from alder_common.arrays.json_tokens import (
     Bytes,
     Mask,
     Numbers,
+    escaped,
     padded,
     slices,
     stable_order,
     text_parts,
 )
-from leaf.format.document_templates import Style, escaped
+from leaf.format.document_templates import Style
 from leaf.format.shredding import Found
 from leaf.format.value_texts import common_texts, string_bytes, strings_from
 
@@ -194,10 +195,7 @@ def _written_bytes(values: pa.Array) -> Sequence[bytes]:
 def _written(values: pa.Array) -> pa.Array:
     """Scalars as JSON, but strings without quotes. Plain strings are returned as they are."""
     if values.type == pa.string():
-        bounds, data = string_parts(values)
-        data = data[bounds[0] : bounds[-1]]
-        is_special = (data < ord(" ")) | (data == ord('"')) | (data == ord("\\"))
-        return escaped(values) if is_special.any() else values
+        return escaped(values)
     if values.type != pa.float64():
         return values.cast(pa.string())
     distinct = values.view(pa.int64()).dictionary_encode()

@@ -21,8 +21,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.arrays.buffers import single_array, validity
+from alder_common.arrays.json_tokens import escaped
 from alder_common.records.row_layout import LAYOUTS, Entry, Layout, columns_of, decode_layout
-from leaf.format.document_templates import SHORT_DIGITS_MAX, escaped, float_texts, time_texts
+from leaf.format.document_templates import SHORT_DIGITS_MAX, float_texts, time_texts
 from leaf.format.pages import PAGE_ROWS
 
 _CONTROL: Final = "\\u{:04X}"

@@ -7,6 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.arrays.json_tokens import escaped
 from tailer.decode.engine import Engine
 from tailer.decode.model import Mask, RowIndices
 from tailer.sources.files.logs import json_values
@@ -63,7 +64,7 @@ def cri_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
     fields = {
         "timestamp": iso_timestamps(prefix["timestamp"], FIXED_TIME, calendar),
         "stream": prefix["stream"],
-        "message": json_values.escaped(text),
+        "message": escaped(text),
         "partial": pc.if_else(matches(lines, "^[^ ]+ [^ ]+ P"), "true", None),
     }
     is_object = matches(text, r'^\s*\{\s*".*\}\s*$')

@@ -8,6 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.arrays.json_tokens import escaped
 from tailer.decode.model import RowIndices
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.application import application_fields
@@ -57,7 +58,7 @@ def documents(records: Records, written_us: int) -> tuple[pa.Array, Counter[str]
         return texts[0].cast(pa.binary()), counts
     left = pc.binary_join_element_wise(records.heads, records.tails, "").filter(is_left)
     counts["text"] = len(left)
-    texts.append(json_values.objects({"message": json_values.escaped(left)}))
+    texts.append(json_values.objects({"message": escaped(left)}))
     order = np.argsort(np.concatenate([*rows, np.flatnonzero(is_left)]), kind="stable")
     return pa.concat_arrays(texts).take(order).cast(pa.binary()), +counts
 
@@ -110,7 +111,7 @@ def _objects(log: LogFormat, groups: Mapping[str, pa.Array], tails: pa.Array) ->
     typed = (NUMBERS if is_built_in else frozenset(fields)).difference(log.text_fields)
     return json_values.objects(
         {
-            name: json_values.inferred(texts) if name in typed else json_values.escaped(texts)
+            name: json_values.inferred(texts) if name in typed else escaped(texts)
             for name, texts in fields.items()
         },
         typed,

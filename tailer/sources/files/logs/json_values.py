@@ -7,7 +7,8 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
-_PLAIN_BYTES: Final = bytes(set(range(0x20, 0x100)) - set(b'"\\'))
+from alder_common.arrays.json_tokens import escaped
+
 # Leading zeros, exponents and more digits than 64 bits hold indicate an id, which must stay text.
 _LITERAL: Final = r"^(?:-?(?:0|[1-9]\d{0,17}|[1-8]\d{18})(?:\.\d+)?|true|false)$"
 
@@ -16,15 +17,6 @@ def present(texts: pa.Array) -> pa.Array:
     """Replaces empty strings and hyphens, which logs write for a missing value, by null."""
     is_absent = pc.or_(pc.equal(texts, ""), pc.equal(texts, "-"))
     return pc.if_else(is_absent, None, texts) if is_absent.true_count else texts
-
-
-def escaped(texts: pa.Array) -> pa.Array:
-    """Each string as it is written between the quotes of a JSON string."""
-    special = set(bytes(texts.buffers()[2] or b"").translate(None, _PLAIN_BYTES).decode())
-    # The backslash sorts last, and must be replaced first.
-    for character in sorted(special, reverse=True):
-        texts = pc.replace_substring(texts, character, encode_basestring(character)[1:-1])
-    return texts
 
 
 def strings(texts: pa.Array) -> pa.Array:

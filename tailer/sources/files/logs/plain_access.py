@@ -10,6 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.arrays.json_tokens import escaped
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.patterns import MONTH
 from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
@@ -44,7 +45,7 @@ def plain_access_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
             "bytes": present(size),
             "referer": present(pc.ascii_trim(referer, '"')),
             "user_agent": present(agent),
-            "extra": json_values.escaped(present(pc.binary_replace_slice(extra, 0, 1, ""))),
+            "extra": escaped(present(pc.binary_replace_slice(extra, 0, 1, ""))),
         },
         typed={"status", "bytes"},
     )
