@@ -60,7 +60,7 @@ def test_only_a_sample_of_the_documents_is_compared():
 
 
 def test_a_column_is_formatted_once_for_the_samples_of_all_templates():
-    table = table_of([b'{"n":%d%s}' % (n, b" " * (n % 50)) for n in range(2_000)])
+    table = table_of([b'{"n":%d%s}' % (n, b" " * (n % 50)) for n in range(1_000, 3_000)])
     table = table.filter(table[TEMPLATE_HASHES].to_numpy() != 0)
     with mock.patch.object(Slot, "texts", autospec=True, side_effect=Slot.texts) as formatted:
         documents = template_search.templated(
