@@ -14,11 +14,11 @@ key is never served.
 """
 
 import struct
-import zlib
 from dataclasses import dataclass
 from typing import Final
 
 import pyarrow as pa
+from zlib_ng.zlib_ng import crc32
 
 from alder.conversion import arrow_ipc
 from alder.errors import AlderError, Reason
@@ -154,4 +154,4 @@ def _place(topic: str, partition: int, offset: int) -> dict[str, str]:
 
 
 def _checksum(key: bytes, header: bytes, payload: bytes | memoryview) -> int:
-    return zlib.crc32(payload, zlib.crc32(header, zlib.crc32(key)))
+    return crc32(payload, crc32(header, crc32(key)))

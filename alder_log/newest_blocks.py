@@ -16,8 +16,8 @@ from alder_log.place import PlacedBlock, ReadRange
 from alder_log.records import as_response, with_timestamps
 
 KEPT_BYTES_MAX: Final = 8 << 20
-RESPONSE_BYTES_MAX: Final = 1 << 20
-"""The size of the largest read that the cache serves.
+RESPONSE_BYTES_MAX: Final = 3 << 19
+"""The size of the largest read that the cache serves: a client's full message, with timestamps.
 
 Cached reads run on the event loop, and copying more data would stall the loop.
 """

@@ -7,6 +7,7 @@ from log_scenario import append, create, message, read, stream, use
 
 from alder.conversion import log_records
 from alder.conversion.arrow_ipc import from_bytes
+from alder.conversion.documents import MESSAGE_BYTES_MAX
 from alder.v1 import log_pb2
 from alder_log import EmbeddedLog
 from alder_log.newest_blocks import KEPT_BYTES_MAX
@@ -48,5 +49,18 @@ def test_old_blocks_leave_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         for _ in range(16):
             await append(log, message("x" * (KEPT_BYTES_MAX // 16), partition=1))
         assert (await read(log, 0)).records == b"from the disk"
+
+    use(tmp_path, scenario)
+
+
+def test_a_full_message_is_read_from_memory(tmp_path, monkeypatch):
+    monkeypatch.setattr(LogStorage, "read", lambda *_: b"from the disk")
+    documents = ["x" * 128] * (MESSAGE_BYTES_MAX // 128)
+
+    async def scenario(log):
+        await create(log)
+        await append(log, message(*documents))
+        request = log_pb2.ReadRequest(topic="t", size_bytes_max=4 << 20)
+        assert len(from_bytes((await log.read(request)).records)) == len(documents)
 
     use(tmp_path, scenario)
