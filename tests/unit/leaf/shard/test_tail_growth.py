@@ -9,6 +9,7 @@ from leaf_model import content, rows_bytes
 from shard_model import add, documents, seal_now
 
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
+from alder.conversion.documents import MESSAGE_BYTES_MAX
 from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.following.view_changes import change_between, changed
 from leaf.rows.push_acceptance import PushHeader
@@ -108,3 +109,10 @@ def test_template_hashes_are_kept_for_the_seal_of_a_large_push_only(shard, scrat
     assert not any(chunk.has(TEMPLATE_HASHES) for chunk in shard.view.tail)
     (file,) = scratch.iterdir()
     assert mapped_tables(file, for_seal=True)[0][TEMPLATE_HASHES].to_pylist() == [7] * LARGE
+
+
+def test_the_rows_of_one_full_append_message_count_as_a_backlog(shard, monkeypatch):
+    monkeypatch.undo()
+    rows = {offset: {"text": "x" * 100} for offset in range(MESSAGE_BYTES_MAX // 200)}
+    add(shard, rows, 0)
+    assert shard.view.tail[0].file
