@@ -2,7 +2,7 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-EXTRAS := dev,demo,dataframes,sqlalchemy,traces
+EXTRAS := dev,demo,dataframes,lake,sqlalchemy,traces
 # The versions that checks and tests passed with. pip reads the second name for what it builds with.
 CONSTRAINTS := deploy/constraints.txt
 export PIP_CONSTRAINT := $(CONSTRAINTS)
