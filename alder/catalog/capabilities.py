@@ -76,6 +76,9 @@ class FileCapabilities:
         self.mixed_logs: Final = rules >= 5
         """A log's lines may have several formats, more formats are known, and rows name their
         file."""
+        self.lake_files: Final = rules >= 6
+        """Hadoop's compressions, the legacy calendar of Spark and Hive, and MongoDB's Extended
+        JSON are read."""
 
 
 @cache

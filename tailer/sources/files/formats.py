@@ -38,7 +38,7 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 5
+RULES: Final = 6
 """The version of the reading rules for newly registered files; see :class:`FileCapabilities`."""
 _HEAD_BYTES: Final = 1 << 16
 _SUFFIXES: Final = {
