@@ -54,6 +54,8 @@ class Capabilities:
         part of the key."""
         self.template_hashes: Final = rules >= 8
         """Pushes may have the hashes of their documents' templates. This changes no row."""
+        self.plain_exports: Final = rules >= 8
+        """The documents of MongoDB's exports lose their type wrappers."""
         self.slot_hash: Final = 8 if self.hashes_normal_form else min(rules, 3)
         """Collections with the same number here give equal strings the same slot."""
 

@@ -35,6 +35,7 @@ from alder_server.ingest.event_times import TimeCheck, TimeOptions, choose_time_
 from alder_server.ingest.file_options import file_options
 from alder_server.ingest.resuming import Uploads
 from alder_server.ingest.sent_records import Before, SentFile, count_refused
+from tailer.sources.files.json.mongodb_exports import keeps_wrappers, names_wrapper
 
 WAIT_S: Final = 600
 LAG_EVERY_S: Final = 1.0
@@ -90,6 +91,8 @@ def ingest(
     detected only with --wait. An empty FILE is not an error.
     """
     inputs = [DocumentInput(file, options) for file in files]
+    for source in inputs:
+        source.keeps_wrappers = names_wrapper(time_path or "")
     if dry_run:
         for source in inputs:
             preview.show(source)
@@ -97,7 +100,7 @@ def ingest(
         return
     with connect(server) as connection:
         wanted = TimeOptions(time_path, time_zone)
-        times = TimeCheck(_ensure_collection(connection, name, create, wanted, inputs[0]))
+        times = TimeCheck(_ensure_collection(connection, name, create, wanted, inputs))
         wait_s = timeout_s if wait else 0
         send_files(connection, name, inputs, wait_s, start_over=start_over, times=times)
 
@@ -152,16 +155,22 @@ def create_for(
 
 
 def _ensure_collection(
-    connection: Connection, name: str, create: bool, wanted: TimeOptions, first: DocumentInput
+    connection: Connection,
+    name: str,
+    create: bool,
+    wanted: TimeOptions,
+    inputs: Sequence[DocumentInput],
 ) -> Collection:
     known = {collection.name: collection for collection in connection.collections()}
     if name in known:
         wanted.check(known[name])
+        for source in inputs:
+            source.keeps_wrappers = keeps_wrappers(known[name])
         return known[name]
     if create:
         with ignoring(Reason.ALREADY_EXISTS):
-            return create_for(connection, name, wanted, first)
-        return _ensure_collection(connection, name, False, wanted, first)
+            return create_for(connection, name, wanted, inputs[0])
+        return _ensure_collection(connection, name, False, wanted, inputs)
     near = difflib.get_close_matches(name, known, n=1)
     meant = f" (did you mean {near[0]}?)" if near else ""
     raise CommandError(f"there is no collection {name}{meant}; create it first, or add --create")

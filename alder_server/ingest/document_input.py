@@ -34,9 +34,11 @@ from alder_server.ingest.local_file import LocalFile, MemoryFile
 from alder_server.ingest.pipe import Pipe
 from alder_server.ingest.piped_records import PipedRecords
 from tailer.decode.connect_values import types_by_schemas, value_schema
+from tailer.decode.engine import Engine
 from tailer.decode.typed.tables import TableDecoder
 from tailer.sources.files.damage import BEFORE_IS_KEPT
 from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
+from tailer.sources.files.json.mongodb_exports import without_wrappers
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.storage import time_us_of
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
@@ -85,6 +87,8 @@ class DocumentInput:
         self.name = "stdin" if name == STDIN else self._file.name
         self.refused = ""
         self.is_growing = False
+        self.keeps_wrappers = False
+        """Set for a collection that needs MongoDB's Extended JSON as it is."""
         self._shown: set[str] = set()
         self._options = options
         self._format: FileFormat | None = None
@@ -156,6 +160,11 @@ class DocumentInput:
 
     def records(self) -> Iterator[tuple[RawBatch, int]]:
         """Yields batches of undecoded records, each with the number of bytes read so far."""
+        engine = Engine()
+        for batch, position_bytes in self._written_records():
+            yield batch if self.keeps_wrappers else without_wrappers(batch, engine), position_bytes
+
+    def _written_records(self) -> Iterator[tuple[RawBatch, int]]:
         if self._path == STDIN:
             yield from self._piped(cast("io.BufferedReader", sys.stdin.buffer))
         elif self._path and Path(self._path).is_fifo():
@@ -197,11 +206,12 @@ class DocumentInput:
             if isinstance(records, pa.Table)
             else Texts(records.cast(pa.binary()))
         )
+        types = batch.types
         if batch.schemas is not None:
             types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))
-            if types is not None:
-                texts = records.cast(pa.string()).to_pylist()
-                documents = list(map(TypedDocument, texts, types.to_pylist()))
+        if types is not None:
+            pairs = zip(records.cast(pa.binary()).to_pylist(), types.to_pylist(), strict=True)
+            documents = [TypedDocument(text.decode(), one) if one else text for text, one in pairs]
         if not batch.quarantined:
             return documents
         numbered = list(zip(batch.offsets.tolist(), documents, strict=True))

@@ -142,6 +142,13 @@ def create(
 
     A PATH is the name of a field; nested keys are joined by dots, as in actor.login.
     """
+    if "," in (key or ""):
+        raise click.BadParameter(
+            f"{key!r} names several fields, but it takes one path. For two fields, use --key A "
+            "--shard-by B; for more, name an object that has them all, or use --key _key for the "
+            "key of a Kafka record",
+            param_hint="--key",
+        )
     with connect(server) as connection:
         made = connection.create_collection(
             name,

@@ -34,6 +34,7 @@ from alder_server.gateways.intake import collections
 from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.intake.file_reader import FileReader
 from alder_server.ingest.event_times import describe_time
+from tailer.sources.files.json.mongodb_exports import keeps_wrappers, names_wrapper
 
 PARAMETERS: Final = ("filename", "modified_ms", "option")
 FILE_BYTES_MAX: Final = 100 << 20
@@ -150,7 +151,9 @@ async def _receive(call: Call, reader: _Reader) -> None:
     if not size_bytes:
         raise invalid("the file is empty")
     options = dict(one.partition("=")[::2] for one in given.getlist("option"))
-    await reader("open", given.get("filename") or "the file", int(modified_ms), options)
+    known = call.backend.follower.snapshot.collections.get(call.name)
+    keeps = keeps_wrappers(known) if known else names_wrapper(call.time.path or "")
+    await reader("open", given.get("filename") or "the file", int(modified_ms), options, keeps)
 
 
 @asynccontextmanager

@@ -50,10 +50,13 @@ class FileReader:
         """Adds the next bytes of the file."""
         self._data += piece
 
-    def open(self, name: str, modified_ms: int, options: Mapping[str, str]) -> None:
+    def open(
+        self, name: str, modified_ms: int, options: Mapping[str, str], keeps_wrappers: bool = False
+    ) -> None:
         """Chooses how to read the received bytes."""
         file = MemoryFile(name, self._data, modified_ms)
         self._input = DocumentInput(file, ReadOptions.parse(options))
+        self._input.keeps_wrappers = keeps_wrappers
 
     def preview(self) -> dict[str, object]:
         """Describes the first records."""

@@ -14,6 +14,7 @@ from typing import Final, Protocol
 from alder.catalog.capabilities import FileCapabilities
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
+from tailer.sources.files.compressions import CompressedFile, compressed_file, may_be_compressed
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
 from tailer.sources.files.json.json_lines import JsonLines
 from tailer.sources.files.json.json_lists import list_path
@@ -65,6 +66,8 @@ _MAGIC: Final = {
     b"Obj\x01": "avro",
     b"\xd0\xcf\x11\xe0": "xlsx",
 }
+_UNCOMPRESSED: Final = {"parquet", "orc", "xlsx"}
+"""These formats need random access, so they are never read from a compressed file."""
 _LINE_FORMATS: Final = {"csv", "jsonl"}
 NO_OPTIONS: Final = ReadOptions()
 _DELIMITERS: Final = (b",", b";", b"\t", b"|")
@@ -113,10 +116,17 @@ def choose_format(
     chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
     head, chosen = b"", "json" if options.records else chosen
     can = FileCapabilities(rules)
-    if can.detects_formats and (
-        not chosen or options.records or format_suffix(file.name) == ".zip"
-    ):
+    needs_head = not chosen or options.records or format_suffix(file.name) == ".zip"
+    if can.detects_formats and needs_head:
         head = _head(file, options.encoding)
+    # Opening a file once more is a large part of what a small file costs.
+    is_plain = (
+        head and not (options.encoding or may_be_compressed(head))
+    ) or chosen in _UNCOMPRESSED
+    may_unpack = can.lake_files and not (is_plain or isinstance(file, CompressedFile))
+    if may_unpack and (compressed := compressed_file(file)):
+        return choose_format(compressed, log_time_us, limits, options, rules)
+    if can.detects_formats and needs_head:
         if head.startswith(ZIP) and is_spreadsheet(file):
             chosen = "xlsx"
         elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
@@ -139,10 +149,10 @@ def choose_format(
 
 def _typed_readers(can: FileCapabilities) -> dict[str, Runs]:
     return {
-        "parquet": partial(parquet_runs, far_times=can.far_parquet_times),
+        "parquet": partial(parquet_runs, far_times=can.far_parquet_times, rebases=can.lake_files),
         "arrow": arrow_runs,
-        "orc": partial(orc_runs, far_times=can.all_orc_and_avro_values),
-        "avro": partial(avro_runs, all_values=can.all_orc_and_avro_values),
+        "orc": partial(orc_runs, far_times=can.all_orc_and_avro_values, rebases=can.lake_files),
+        "avro": partial(avro_runs, all_values=can.all_orc_and_avro_values, rebases=can.lake_files),
     }
 
 
@@ -199,7 +209,7 @@ def json_reader(
 
 def streamed_format(head: bytes, options: ReadOptions, now_us: int) -> LogFormat | str:
     """The format of input that starts with these bytes; empty if it must be converted first."""
-    if is_compressed(head) or b"\0" in head or _ends_lines_with_cr(head):
+    if is_compressed(head) or may_be_compressed(head) or b"\0" in head or _ends_lines_with_cr(head):
         return ""
     if options.records:
         return "json"

@@ -5,12 +5,12 @@ and then ends; ``broken`` says why. The bytes returned don't depend on the read 
 """
 
 import io
-import zlib
 from pathlib import PurePath
-from typing import Final, Protocol
+from typing import Final
 
 import pyarrow as pa
 
+from tailer.sources.files.compressions import CompressedFile, Opened, gunzip
 from tailer.sources.files.storage import StoredFile, is_damage
 
 _GZIP: Final = b"\x1f\x8b"
@@ -19,7 +19,6 @@ _SUFFIXES: Final = {".gz", ".zst"}
 _SKIP_BYTES: Final = 1 << 20
 _READ_BYTES_MAX: Final = 16 << 20
 _SMALLER: Final = 64
-_COMPRESSED_BYTES: Final = 1 << 18
 
 
 def is_compressed(head: bytes) -> bool:
@@ -33,13 +32,8 @@ def format_suffix(path: str) -> str:
     return (pure.with_suffix("") if pure.suffix.lower() in _SUFFIXES else pure).suffix.lower()
 
 
-class _Opened(Protocol):
-    def read(self, size: int) -> bytes: ...
-    def close(self) -> None: ...
-
-
 class ByteStream(io.RawIOBase):
-    """Reads a file sequentially, and decompresses gzip and zstd.
+    """Reads a file sequentially, and decompresses gzip, zstd and any CompressedFile.
 
     Raises OSError if the file can't be accessed. Damaged content ends the stream and sets
     ``broken``.
@@ -52,7 +46,7 @@ class ByteStream(io.RawIOBase):
         self._position = 0
         self._step = 0
         # Python calls close() even if the file fails to open, and prints any error of that call.
-        self._stream: _Opened = io.BytesIO()
+        self._stream: Opened = io.BytesIO()
         self._stream = self._open()
 
     def read(self, size: int = -1) -> bytes:
@@ -111,16 +105,17 @@ class ByteStream(io.RawIOBase):
         self._position += len(data)
         return data
 
-    def _open(self) -> _Opened:
+    def _open(self) -> Opened:
         opened = self._file.open()
+        if isinstance(self._file, CompressedFile):
+            return self._file.decompress(opened)
         head = opened.read(len(_ZSTD))
         opened.seek(0)
-        self._is_compressed = is_compressed(head)
         if head.startswith(_GZIP):
-            return _Gunzipped(opened)
-        if self._is_compressed:
+            return gunzip(opened)
+        if is_compressed(head):
             opened = pa.CompressedInputStream(opened, "zstd")
-        stream: _Opened = opened
+        stream: Opened = opened
         return stream
 
     def _narrow(self, failed_size: int, reason: str) -> None:
@@ -137,46 +132,3 @@ class ByteStream(io.RawIOBase):
         left = self._position
         while left:
             left -= len(self._stream.read(min(left, _SKIP_BYTES)))
-
-
-class _Gunzipped:
-    """Decompresses gzip data.
-
-    Unlike pyarrow, it accepts files that have several gzip members with zero padding. Corrupt data
-    raises an OSError without an errno.
-    """
-
-    def __init__(self, opened: pa.NativeFile) -> None:
-        self._opened = opened
-        self._engine = zlib.decompressobj(wbits=31)
-        self._waiting = b""
-
-    def read(self, size: int) -> bytes:
-        """Returns up to ``size`` bytes; empty only at the end."""
-        while True:
-            waiting = self._waiting or self._opened.read(_COMPRESSED_BYTES)
-            is_end = not waiting
-            if self._engine.eof:
-                waiting = waiting.lstrip(b"\0")
-                if is_end:
-                    return b""
-                if waiting:
-                    self._engine = zlib.decompressobj(wbits=31)
-            self._waiting = waiting
-            data = self._decompressed(size) if not self._engine.eof else b""
-            if data:
-                return data
-            if is_end and not self._engine.eof:
-                raise OSError("it is cut off")
-
-    def close(self) -> None:
-        """Closes the file."""
-        self._opened.close()
-
-    def _decompressed(self, size: int) -> bytes:
-        try:
-            data = self._engine.decompress(self._waiting, size)
-        except zlib.error as error:
-            raise OSError(str(error)) from error
-        self._waiting = self._engine.unused_data or self._engine.unconsumed_tail
-        return data

@@ -9,7 +9,8 @@ bytes, decimals and NaN are strings; the types of times and decimals are declare
 import decimal
 import struct
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from functools import partial
 from typing import IO, Final, cast
 
@@ -22,6 +23,7 @@ from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
 from tailer.sources.files.typed.avro_far_times import read_far_block
 from tailer.sources.files.typed.avro_schema import UntypedError, row_type
+from tailer.sources.files.typed.legacy_calendar import calendar_of, rebase_batch
 from tailer.sources.files.typed.typed_files import DescribedTexts, Records, Run
 from tailer.sources.json_floats import with_floats_named
 from tailer.sources.model import ReadLimits
@@ -41,36 +43,52 @@ _DAMAGE: Final = (
 """The exceptions that fastavro raises for invalid data."""
 
 
-def avro_runs(file: StoredFile, limits: ReadLimits, *, all_values: bool = True) -> Iterator[Run]:
+def avro_runs(
+    file: StoredFile, limits: ReadLimits, *, all_values: bool = True, rebases: bool = True
+) -> Iterator[Run]:
     """Yields the whole Avro file as a single :class:`Run`, which is read block by block.
 
     ``all_values`` is false for files that were registered under earlier reading rules. A time
-    outside Python's range then counts as damage, and NaN becomes null in JSON documents.
+    outside Python's range then counts as damage, and NaN becomes null in JSON documents. With
+    ``rebases``, values in the legacy calendar of Spark and Hive are converted.
     """
-    yield Run(None, partial(_read, file, all_values))
+    yield Run(None, partial(_read, file, all_values, rebases))
 
 
-def _read(file: StoredFile, all_values: bool) -> Iterator["Records | DescribedTexts"]:
+def _read(
+    file: StoredFile, all_values: bool, rebases: bool
+) -> Iterator["Records | DescribedTexts"]:
     with ByteStream(file) as stream:
         try:
             blocks = fastavro.block_reader(cast("IO[bytes]", stream), return_record_name=False)
             schema = blocks.writer_schema
             kind = _row_type(schema)
             described = avro_types_schema(schema) if kind is None else ""
+            calendar = replace(calendar_of(blocks.metadata if rebases else {}), wall_times=False)
+            text = blocks.metadata["avro.schema"]
             for block in blocks:
-                try:
-                    rows: list[object] = list(block)
-                except (OverflowError, ValueError):
-                    if not all_values:
-                        raise
-                    rows = read_far_block(block, blocks.metadata["avro.schema"])
+                if calendar and kind is None:
+                    rows = read_far_block(block, text, calendar)
+                else:
+                    rows = _rows(block, text, all_values)
                 records = _records(rows, kind, all_values)
+                if calendar and kind is not None:
+                    records = rebase_batch(records, calendar.rebase)
                 yield DescribedTexts(records, described) if described else records
         except _DAMAGE as error:
             why = stream.broken or f"{type(error).__name__}: {error}"
             raise pa.ArrowInvalid(f"not valid Avro: {why}") from error
         if stream.broken:
             raise pa.ArrowInvalid(stream.broken)
+
+
+def _rows(block: Iterable[object], schema_text: str, all_values: bool) -> list[object]:
+    try:
+        return list(block)
+    except (OverflowError, ValueError):
+        if not all_values:
+            raise
+        return read_far_block(block, schema_text)
 
 
 def _row_type(schema: object) -> pa.StructType | None:

@@ -9,36 +9,43 @@ import pyarrow as pa
 from pyarrow import orc
 
 from tailer.sources.files.storage import StoredFile, is_damage
+from tailer.sources.files.typed.orc_calendar import rebase_stripe
 from tailer.sources.files.typed.typed_files import Run
 from tailer.sources.model import ReadLimits
 
 T = TypeVar("T")
 
 
-def orc_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
+def orc_runs(
+    file: StoredFile, limits: ReadLimits, *, far_times: bool = True, rebases: bool = True
+) -> Iterator[Run]:
     """Yields one :class:`Run` per stripe. A stripe's row count is known only after it is read.
 
     If ``far_times`` is true, times outside the range of nanosecond timestamps are read correctly.
-    Otherwise such a time makes the stripe count as damaged.
+    Otherwise such a time makes the stripe count as damaged. With ``rebases``, values in the legacy
+    calendar are converted.
     """
     with file.open() as opened:
         watched = _Watched(opened)
         stripes = watched.checked(partial(orc.ORCFile, pa.PythonFile(watched, "r")))
         for index in range(stripes.nstripes):
-            yield Run(None, partial(_read, watched, stripes, index, far_times))
+            read = partial(_read, watched, stripes, index, far_times, rebases)
+            yield Run(None, read)
 
 
 def _read(
-    watched: "_Watched", stripes: orc.ORCFile, index: int, far_times: bool
+    watched: "_Watched", stripes: orc.ORCFile, index: int, far_times: bool, rebases: bool
 ) -> Iterator[pa.RecordBatch]:
+    file = cast(BinaryIO, watched)
     try:
-        yield watched.checked(partial(stripes.read_stripe, index))
+        batch = watched.checked(partial(stripes.read_stripe, index))
     except pa.ArrowInvalid as error:
         if not far_times or "out of range for nanosecond" not in str(error):
             raise
         from tailer.sources.files.typed.orc_far_times import read_far_stripe  # Rarely needed.
 
-        yield watched.checked(partial(read_far_stripe, cast(BinaryIO, watched), stripes, index))
+        batch = watched.checked(partial(read_far_stripe, file, stripes, index, rebases))
+    yield watched.checked(partial(rebase_stripe, batch, file, stripes, index)) if rebases else batch
 
 
 class _Watched(io.RawIOBase):

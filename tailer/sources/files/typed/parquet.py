@@ -5,8 +5,9 @@ smaller range: 9999-12-31 would become a day in 1816. So a row group with such a
 microseconds, except in files that were registered under earlier reading rules.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -15,6 +16,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from tailer.sources.files.storage import StoredFile
+from tailer.sources.files.typed.legacy_calendar import LegacyCalendar, calendar_of, rebase_batch
 from tailer.sources.files.typed.typed_files import Run
 from tailer.sources.model import ReadLimits
 
@@ -22,10 +24,13 @@ _NANOSECONDS_US: Final = (1 << 63) // 1_000
 """The largest distance from 1970 that a nanosecond timestamp can hold, in microseconds."""
 
 
-def parquet_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True) -> Iterator[Run]:
+def parquet_runs(
+    file: StoredFile, limits: ReadLimits, *, far_times: bool = True, rebases: bool = True
+) -> Iterator[Run]:
     """Yields one :class:`Run` per row group. Page checksums are verified if the file has them.
 
-    With ``far_times``, times outside the range of nanosecond timestamps are read correctly.
+    With ``far_times``, times outside the range of nanosecond timestamps are read correctly. With
+    ``rebases``, values in the legacy calendar of Spark and Hive are converted.
     """
     with ExitStack() as stack:
         opened = partial(pq.ParquetFile, page_checksum_verification=True)
@@ -37,10 +42,33 @@ def parquet_runs(file: StoredFile, limits: ReadLimits, *, far_times: bool = True
         far = parquet
         if old_times:
             far = stack.enter_context(opened(file.open(), coerce_int96_timestamp_unit="us"))
+        marks = (parquet.metadata.metadata or {}).items() if rebases else ()
+        calendar = calendar_of(
+            {key.decode("latin-1"): text.decode("latin-1") for key, text in marks}
+        )
         for index in range(parquet.num_row_groups):
             group = parquet.metadata.row_group(index)
             size = limits.rows_per_read(group.total_byte_size, group.num_rows)
-            yield Run(group.num_rows, partial(_read, parquet, far, old_times, index, size))
+            read = partial(_read, parquet, far, old_times, index, size)
+            yield Run(
+                group.num_rows, partial(_rebase, read, calendar, columns) if calendar else read
+            )
+
+
+def _rebase(
+    read: Callable[[], Iterator[pa.RecordBatch]],
+    calendar: LegacyCalendar,
+    columns: list[pq.ColumnSchema],
+) -> Iterator[pa.RecordBatch]:
+    """In Arrow, INT96 looks like a timestamp without a zone, but those are never converted."""
+    others = replace(calendar, wall_times=False)
+    by_column = [calendar if column.physical_type == "INT96" else others for column in columns]
+
+    def rebase(calendars: Iterator[LegacyCalendar], values: pa.Array) -> pa.Array:
+        return next(calendars).rebase(values)
+
+    for batch in read():
+        yield rebase_batch(batch, partial(rebase, iter(by_column)))
 
 
 def _read(

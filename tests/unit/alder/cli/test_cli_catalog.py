@@ -16,6 +16,12 @@ def run(server: tuple[str, Model], *arguments: str, stdin: str | None = None) ->
     return CliRunner().invoke(cli, [*arguments, "--server", server[0]], input=stdin)
 
 
+def test_a_key_of_several_fields_is_refused(server: tuple[str, Model], model: Model) -> None:
+    result = run(server, "collection", "create", "new", "--key", "a, b")
+    assert (result.exit_code, model.requests) == (2, [])
+    assert "--key A --shard-by B" in result.stderr
+
+
 def test_create_with_every_option(server: tuple[str, Model], model: Model) -> None:
     options = ["--key", "id", "--time", "at", "--shard-by", "user"]
     options += ["--shards", "3", "--partitions", "2", "--cluster-by", "kind, a.b"]
