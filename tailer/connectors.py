@@ -164,8 +164,14 @@ class Connectors:
         assert self._log is not None
         topic_id, name = target_id(collection, source.name)
         log = ConnectorLog(self._log, collection.name, topic_id, name)
+        declare = partial(self._declare, collection.name, topic_id, name)
+        request = catalog_pb2.AllowDeletionsRequest(collection=collection.name)
         return Target(
-            collection, source, log, partial(self._declare, collection.name, topic_id, name)
+            collection,
+            source,
+            log,
+            declare,
+            lambda: self._catalog.allow_deletions(request, _CATALOG_S_MAX),
         )
 
     async def _declare(self, name: str, topic_id: str, source: str, table: TableCopy) -> Collection:

@@ -5,12 +5,13 @@ positions in one response. So the planner knows every field of the rows in the c
 never causes a retry.
 """
 
+import asyncio
 import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
-from functools import partial, reduce
+from dataclasses import dataclass, field, replace
+from functools import cached_property, partial, reduce
 from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
@@ -19,6 +20,7 @@ from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, lef
 from aggregator.execution.recent_inserts import Needs, RecentInserts
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.execution.table_copies import check_in_copy
+from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
@@ -26,7 +28,7 @@ from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.reads.plan import State
-from aggregator.statement.table_name import STORED, TableName
+from aggregator.statement.table_name import STORED, TIMESTAMP, TableName
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
@@ -42,6 +44,7 @@ CATCH_UP_S_MAX: Final = 5.0
 """How long a query waits for a replica to catch up with the cut of an earlier result."""
 LAG_S_MAX: Final = 1.0
 _CUTS_MAX: Final = 64
+_COMMIT_POLL_S: Final = 0.05
 _STRICT: Final = Policy()
 
 
@@ -82,7 +85,7 @@ class CutSelector:
         count_lookup(Cache.CUTS, found is not None)
         while found is None:
             found = await self._try_select(run, collections, inserted)
-            if found and stamps and len(found.followed_tables()) == len(names):
+            if found and found.is_final and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, found))
         run.scatter_us += since_us(begin)
         return self.begin(run, found)
@@ -103,6 +106,19 @@ class CutSelector:
         if collection.initial_ends:
             wanted.append(log_positions(collection.initial_ends))
         return reduce(PositionVector.merged, wanted)
+
+    @cached_property
+    def _commits(self) -> WholeCommits:
+        return WholeCommits(self.log, self.wall_clock_us)
+
+    async def _wait_for_commit(self, run: Run, collection: Collection) -> None:
+        if left_s(run, self.settings.margin_s) < self.settings.margin_s + 2 * _COMMIT_POLL_S:
+            raise AlderError(
+                Reason.DEADLINE,
+                f"the statement must wait until {collection.name} has loaded a commit of its "
+                "table, which did not happen in time; see `alder status`",
+            )
+        await asyncio.sleep(_COMMIT_POLL_S)
 
     def _stamps(self, run: Run, collections: Mapping[str, Collection]) -> list[object] | None:
         """All that the cut depends on, if that is the newest one and needs no call to be known."""
@@ -135,7 +151,8 @@ class CutSelector:
         """Makes one attempt to select the cut. ``inserted``: the end of each table's inserts.
 
         Returns None if some replicas lag more than the query allows. These replicas are then
-        excluded, so that the next attempt uses other replicas.
+        excluded, so that the next attempt uses other replicas. Also returns None, after a pause, if
+        the query needs records that follow the start of an incomplete commit.
         """
         as_of_cuts = await self._as_of_cuts(run, collections)
         chosen_by_user = () if run.writes_to else tuple(as_of_cuts)
@@ -184,7 +201,17 @@ class CutSelector:
             key: decisions.choose_cut([shard.shard for shard in one.shards], states[key].positions)
             for key, one in by_id.items()
         }
-        served = self.scatter.served
+        served, warnings, is_final = self.scatter.served, [], True
+        for key, one in by_id.items():
+            if one.has_lake_sources and key in newest_of:
+                whole = await self._commits.cut(one, newest[key], left_s(run, 0.0))
+                needed = wanted[key].merged(served[key].front)[LOG_SOURCE, 0]
+                is_held = whole.positions != newest[key]
+                if not whole.is_known or (is_held and whole.positions[LOG_SOURCE, 0] < needed):
+                    await self._wait_for_commit(run, one)
+                    return None
+                newest[key], is_final = whole.positions, is_final and whole.is_final
+                warnings += whole.warnings
         for key, one in by_id.items():
             served[key] = served[key].with_cut(one, newest[key], not states[key].missing)
         own_end = None
@@ -200,6 +227,11 @@ class CutSelector:
             for name, one in covered.items()
         }
         for name in as_of_cuts:
+            as_of = TableName.decode(name).as_of
+            if covered[name].has_lake_sources and as_of and as_of.kind == TIMESTAMP:
+                whole = await self._commits.cut(covered[name], positions[name], left_s(run, 0.0))
+                positions[name] = whole.positions
+                warnings += [old_commit_warning(covered[name])] * (not whole.is_known)
             check_in_copy(covered[name], positions[name], as_of_cuts[name].except_at)
         earlier = frozenset(
             name
@@ -208,8 +240,11 @@ class CutSelector:
         )
         shares = all(map(self.scatter.shares_memory, covered.values()))
         late = () if run.writes_to else _unindexed(positions, inserted)
-        return Cut(
+        at = Cut(
             covered, routes, states, positions, missing, lags_us, own_end, earlier, shares, late
+        )
+        return (
+            at if is_final and not warnings else replace(at, warnings=(*warnings,), is_final=False)
         )
 
     async def _log_ends(

@@ -108,7 +108,9 @@ class EarlyPlans:
         is_latest = request.consistency == query_pb2.CONSISTENCY_LATEST
         if request.as_of or request.min_lsn or is_latest or coverage.failed or coverage.suspects:
             return None
-        if any(TableName.decode(name).as_of for name in needed):
+        if any(
+            TableName.decode(name).as_of or one.has_lake_sources for name, one in needed.items()
+        ):
             return None
         routes = self.scatter.router.routes(needed.values(), coverage)
         chosen = {name: routes[one.collection_id].collection for name, one in needed.items()}

@@ -170,6 +170,8 @@ class Cut:
     because the query could not wait any longer. ``narrowed``: the collections of which only the
     shards that can match are listed, each with the number of all its shards. ``assumed``: the
     collections whose cut the first fragment confirms or chooses; that also updates ``positions``.
+    ``warnings``: about the commits of Delta and Iceberg tables that it lacks. ``is_final``: false
+    if selecting it again may give another result although no leaf has changed.
     """
 
     collections: Mapping[str, Collection]
@@ -184,6 +186,8 @@ class Cut:
     unindexed: tuple[str, ...] = ()
     narrowed: Mapping[int, int] = field(default_factory=dict)
     assumed: Mapping[int, AssumedCut] = field(default_factory=dict)
+    warnings: tuple[str, ...] = ()
+    is_final: bool = True
 
     def of(self, names: Sequence[str]) -> "Cut":
         """Returns the same cut, restricted to the given collections."""
@@ -253,7 +257,7 @@ class Answered:
         plan, at = self.prepared.plan, self.prepared.at
         found = [*plan.warnings, *copy_warnings(at.collections, at.positions, at.states)]
         found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
-        found += [unindexed_warning(name) for name in at.unindexed]
+        found += [*map(unindexed_warning, at.unindexed), *at.warnings]
         if not at.earlier:
             return found
         reads = (read for read in plan.reads if read.collection in at.earlier)

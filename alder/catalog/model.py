@@ -314,6 +314,11 @@ class Collection:
         return any(one.kind.is_external for one in self.sources)
 
     @property
+    def has_lake_sources(self) -> bool:
+        """True if it follows a Delta or Iceberg table."""
+        return any(one.kind.is_lake for one in self.sources)
+
+    @property
     def unused_shard(self) -> int:
         """The number for the next shard that a split or merge makes."""
         return max(self.next_shard, *(one.shard + 1 for one in self.shards))

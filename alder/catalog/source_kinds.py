@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final
 
-from alder.catalog import kafka_url, postgres_url
+from alder.catalog import kafka_url, lake_url, postgres_url
 from alder.catalog.file_url import FileUrl, check_options
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from alder.common_errors import invalid
@@ -48,6 +48,8 @@ class SourceKind:
     """It can't be replayed, so a tailer appends its records to the log. It has no partitions."""
     is_database: bool = False
     """It sends the change events of a table, has LSNs, and must be released when it is removed."""
+    is_lake: bool = False
+    """It is a table whose commits queries see whole. Its connector reads the log's old records."""
 
     @property
     def is_external_stream(self) -> bool:
@@ -56,8 +58,8 @@ class SourceKind:
 
 
 def is_file_url(url: str) -> bool:
-    """True if the URL names files, on disk or in S3."""
-    return url.startswith(("file://", "s3://"))
+    """True if the URL names files, on disk or in S3, and not a table that consists of files."""
+    return url.startswith(("file://", "s3://")) and not lake_url.is_lake_url(url)
 
 
 def _is_followed(url: str) -> bool:
@@ -94,6 +96,14 @@ def _check_followed(url: str) -> None:
 
 KINDS: Final = (
     SourceKind("log", "log", lambda url: url == "log", is_stream=True),
+    SourceKind(
+        "lake",
+        "file",
+        lake_url.is_lake_url,
+        lake_url.LakeUrl.parse,
+        is_connector=True,
+        is_lake=True,
+    ),
     SourceKind("followed", "file", _is_followed, _check_followed, is_connector=True),
     SourceKind("files", "file", is_file_url, _check_files, is_external=True),
     SourceKind(

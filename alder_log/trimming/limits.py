@@ -52,6 +52,8 @@ def period_us(collection: Collection, grace_us: int = 0) -> int:
 def kept_by_choice(collection: Collection) -> str:
     """Why the collection's settings keep all records; empty if they allow trimming."""
     name, trimming = collection.name, collection.log_trimming
+    if collection.has_lake_sources:
+        return "its Delta or Iceberg source finds the rows of removed files in the log"
     if trimming is LogTrimming.CHECKPOINTED:
         return ""
     if not collection.settings.retain_us:

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterator, Sequence
 from typing import Final
 
+from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
@@ -49,6 +50,9 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
     if old and any(kind_of(url).is_connector for url in urls):
         raise unsupported(f"{min(old)} runs a release without such sources; upgrade all nodes")
+    if urls and collection.has_lake_sources:
+        _check_lake_tables(collection)
+        check_upgraded(snapshot)
     if not any(one.kind.is_database for one in collection.sources):
         return
     kept = collection.settings
@@ -61,6 +65,25 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
         other = next(_sharing_slot(snapshot, collection, source.name), source.url)
         if not TableUrl.parse(other).shares_slot_with(TableUrl.parse(source.url)):
             raise invalid("the URLs of a mirror may differ only in the options table and exclude")
+
+
+def _check_lake_tables(collection: Collection) -> None:
+    if collection.builds_on_earlier or collection.settings.envelope:
+        raise invalid(
+            "a Delta or Iceberg table has whole rows, and they can be deleted, so it can't be a "
+            "source of patches or change events; give the table a collection of its own, and "
+            "combine the two in a view"
+        )
+    if collection.key_path == _RECORD_KEY:
+        raise invalid(f"the rows of a Delta or Iceberg table have no {_RECORD_KEY}; name a column")
+    has_stream = any(one.kind.is_external_stream for one in collection.sources)
+    if has_stream and collection.keyed and not collection.settings.version_path:
+        for table in (one for one in collection.sources if one.kind.is_lake):
+            if not LakeUrl.parse(table.url).is_history:
+                raise invalid(
+                    f"the rows of {table.url} would replace newer records of the Kafka topic; add "
+                    "the option history=true to its URL, or order the rows with --version"
+                )
 
 
 def check_upgraded(snapshot: Snapshot) -> None:

@@ -60,6 +60,8 @@ def _from_offset(collection: Collection, begin: int) -> Collection:
     log = collection.source(LOG_SOURCE)
     partitions = tuple(
         replace(one, skipped=tuple(joined([*one.skipped, SkippedRange(0, begin)])))
+        if one.partition == 0
+        else one
         for one in log.partitions
     )
     sources = (replace(log, partitions=partitions) if s is log else s for s in collection.sources)

@@ -8,6 +8,7 @@ from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.rows.erased_records import WithoutErased, erased_records
 from tailer.rows.failing_records import QuarantiningBuilder
+from tailer.rows.lake_records import LakeRecords
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
 from tailer.rows.rules import rules_of
@@ -79,6 +80,6 @@ def builder_of(
 def _of_source(collection: Collection, source: str, partition: int, builder: Builder) -> Builder:
     """Only the log can delete rows, because no privileges apply to files and topics."""
     if source == LOG_SOURCE:
-        return DeletingBuilder(builder)
+        return LakeRecords(DeletingBuilder(builder))
     erased, key = erased_records(collection.erasures), (source, partition)
     return WithoutErased(builder, erased, key) if key in erased.offsets else builder

@@ -15,8 +15,10 @@ import pyarrow as pa
 from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.catalog.table_copy import TableCopy
-from alder.common_errors import unsupported
-from alder.conversion.arrow_ipc import to_bytes
+from alder.common_errors import unavailable, unsupported
+from alder.conversion import log_records
+from alder.conversion.arrow_ipc import from_bytes, to_bytes
+from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, tailer_pb2
 from alder_common.interfaces.tiers import LogClient
 
@@ -36,12 +38,38 @@ class ConnectorLog:
         self._sequence = 0
         self.state = b""
         """The state of the last append; empty before the first."""
+        self.end = 0
+        """The offset after the last append."""
 
     async def load(self) -> None:
         """Fetches the stored state. Raises AlderError."""
         request = log_pb2.ProducerRequest(topic=self._topic, producer=self._source, connector=True)
         stored = await self._log.producer(request, _TIMEOUT_S)
         self._sequence, self.state = stored.next_sequence, stored.connector_state
+        self.end = max((one.next_offset for one in stored.token.positions), default=0)
+
+    async def read(self, offset: int) -> bytes:
+        """The value of a record that this connector has appended. Raises AlderError."""
+        request = log_pb2.ReadRequest(
+            topic=self._topic, topic_id=self._topic_id, offset=offset, size_bytes_max=1
+        )
+        try:
+            response = await self._log.read(request, _TIMEOUT_S)
+        except AlderError as error:
+            if error.reason is not Reason.OUT_OF_RANGE:
+                raise
+        else:
+            if response.offset == offset and (records := response.records):
+                return bytes(from_bytes(records)[log_records.VALUE][0].as_py())
+        raise unavailable(
+            f"the log has lost the record at offset {offset}, which the source needs in order to "
+            "continue; create the collection again"
+        )
+
+    async def has_other_partitions(self) -> bool:
+        """True if a partition to which no connector appends has had records. Raises AlderError."""
+        found = await self._log.offsets(log_pb2.OffsetsRequest(topic=self._topic), _TIMEOUT_S)
+        return any(one.partition and one.end_offset for one in found.partitions)
 
     async def append(self, records: pa.Table | None, state: bytes) -> int:
         """Stores records and state durably, and returns the next offset of the log's partition 0.
@@ -61,7 +89,8 @@ class ConnectorLog:
 
         response = await self._log.append(messages(), _TIMEOUT_S)
         self._sequence, self.state = self._sequence + 1, state
-        return response.token.positions[0].next_offset
+        self.end = response.token.positions[0].next_offset
+        return self.end
 
 
 @dataclass(eq=False, slots=True)
@@ -79,6 +108,8 @@ class Target:
 
     That replaces the serving one once it has indexed the snapshot. Raises AlderError.
     """
+    allow_deletions: Callable[[], Awaitable[object]]
+    """Prepares the collection for its first deletion record. Raises AlderError."""
     problem: str = ""
     """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
     warning: str = ""

@@ -1,0 +1,1 @@
+"""Delta and Iceberg tables, which a connector copies into the log and then follows."""

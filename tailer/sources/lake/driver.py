@@ -1,0 +1,125 @@
+"""The connector of a Delta or Iceberg table."""
+
+import asyncio
+import time
+from collections.abc import Callable, Set
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from importlib.util import find_spec
+from typing import Any, Final
+
+from alder.catalog.lake_url import DELTA, LakeUrl
+from alder.catalog.table_copy import TableCopy
+from alder.common_errors import unavailable, unsupported
+from alder.errors import AlderError
+from tailer.sources.connector import Connector, Target
+from tailer.sources.driver import SourceDriver
+from tailer.sources.lake.folder import Folder
+from tailer.sources.lake.follower import Follower
+from tailer.sources.lake.ledger import Ledger
+from tailer.sources.lake.model import LakeTable
+from tailer.sources.lake.records import RecordWriter
+from tailer.sources.model import ReadLimits
+
+_MESSAGE_CHARACTERS_MAX: Final = 400
+
+
+class Driver(SourceDriver):
+    """The driver of Delta and Iceberg tables."""
+
+    def connector(self, targets: Set[Target]) -> Connector:
+        return TableConnector(next(iter(targets)), self.limits, self.settings.discovery_interval_s)
+
+
+def open_table(url: LakeUrl, is_confined: bool) -> LakeTable:
+    """Imports the library of a table. Raises AlderError(UNSUPPORTED) if it is not installed."""
+    if find_spec(library := "deltalake" if url.format == DELTA else "pyiceberg") is None:
+        raise unsupported(
+            f"it needs the package {library}; install Alder with the extra `lake` on the tailers, "
+            "as in `pip install '.[lake]'`"
+        )
+    folder = Folder(url.location, url.links, is_confined)
+    if url.format == DELTA:
+        from tailer.sources.lake.delta import DeltaTable
+
+        return DeltaTable(folder)
+    from tailer.sources.lake.iceberg import CatalogTable, FolderTable
+
+    return CatalogTable(url) if url.catalog else FolderTable(folder)
+
+
+class TableConnector(Connector):
+    """Looks for a new version of its table every ``interval_s``."""
+
+    def __init__(self, target: Target, limits: ReadLimits, interval_s: float) -> None:
+        self._target = target
+        self._limits = limits
+        self._interval_s = interval_s
+
+    async def run(self) -> None:
+        target = self._target
+        if target.source.paused:
+            return
+        url, ledger = LakeUrl.parse(target.source.url), Ledger(target.log)
+        thread = ThreadPoolExecutor(1, "lake-table")
+        run = partial(self._run_blocking, thread)
+        try:
+            table = await run(open_table, url, target.source.confined)
+            await ledger.load()
+            writer = await run(RecordWriter, self._limits, url.is_history)
+            follower, name = Follower(target, ledger, writer, run), ""
+            while True:
+                begun_s = time.monotonic()
+                if version := await run(table.newer_than, name):
+                    target.backlog_bytes = None
+                    await follower.apply(version)
+                    name, version = version.name, None
+                target.problem, target.activity = "", ""
+                target.current_at_s, target.backlog_bytes = begun_s, 0
+                await self._drop_old_columns(ledger)
+                await asyncio.sleep(self._interval_s)
+        finally:
+            thread.shutdown(wait=False)
+
+    async def _run_blocking(
+        self, thread: ThreadPoolExecutor, function: Callable[..., Any], *arguments: object
+    ) -> Any:
+        try:
+            return await asyncio.wrap_future(thread.submit(function, *arguments))
+        except Exception as error:
+            # The libraries have no common base class for what is wrong with a table.
+            raise unavailable(
+                f"{self._target.source.url} can't be read: {_cause(error)}"
+            ) from error
+
+    async def _drop_old_columns(self, ledger: Ledger) -> None:
+        """Swaps in a copy without the earlier generations, since a collection keeps its fields.
+
+        The copy is built from the end of the log, so the table must be all that the collection has.
+        """
+        target, begin = self._target, ledger.state.copy_from
+        collection = target.collection
+        target.warning = ""
+        if begin <= collection.copy_begin or len(collection.sources) > 2:
+            return
+        if await target.log.has_other_partitions():
+            return
+        try:
+            # Later commits wait, or the swap could take queries back to an earlier one.
+            while (await target.declare(TableCopy(begin, target.log.end))).topic:
+                target.activity = "indexing a copy with the table's new columns"
+                await asyncio.sleep(self._interval_s / 4)
+        except AlderError as error:
+            target.warning = f"the table's former columns are still listed: {error.message}"
+        target.activity = ""
+
+
+def _cause(error: Exception) -> str:
+    """The start of an error's message. The body of a store's response may repeat credentials."""
+    if isinstance(error, AlderError):
+        return error.message
+    text = str(error) or type(error).__name__
+    if isinstance(error, OSError) and error.strerror:
+        text = f"{error.strerror}: {error.filename}" if error.filename else error.strerror
+    text = text.partition("<?xml")[0].partition("<Error")[0]
+    return " ".join(text.split())[:_MESSAGE_CHARACTERS_MAX]

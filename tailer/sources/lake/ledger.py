@@ -1,0 +1,153 @@
+"""Remembers in the log which records belong to which data file.
+
+The ledger maps each file to the offsets of the notes that list its rows. It is too large for the
+connector's state, so the state has only the newest changes, and the offset of a chain of notes with
+the earlier ones. Every change takes effect atomically with an append.
+"""
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final
+
+import orjson
+import pyarrow as pa
+
+from alder.conversion import log_records
+from alder_common.records.lake_commits import NOTE, Commits, decode_state, encode_state
+from tailer.sources.connector import ConnectorLog
+
+Changes = Mapping[str, list[int] | None]
+"""New entries of the ledger; None removes one."""
+_STATE_BYTES_MAX: Final = 8 << 10
+_NOTE_ENTRIES_MAX: Final = 10_000
+_LOOSE: Final = "loose "
+"""It starts the name of an entry whose notes and deletion records belong to no file."""
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """Where the connector resumes.
+
+    - ``version``: the version of the table that the log has, or is getting; empty if an incomplete
+      commit has rows of several.
+    - ``columns``, ``width``: a digest of the table's columns, and their number.
+    - ``generation``: increases when the columns change so that all rows are appended again.
+    - ``records``: counts the connector's records, to find out whether the log has others.
+    - ``copy_from``: where the generation begins, if the collection needs no earlier record.
+    - ``chain``, ``chained``: the offset of the chain's newest note, and its entries in all.
+    - ``recent``: the changes that the chain lacks.
+    - ``ends_loose``: the last appended record is loose, and no entry has its offset yet.
+    """
+
+    version: str = ""
+    columns: str = ""
+    width: int = 0
+    generation: int = 0
+    records: int = 0
+    copy_from: int = 0
+    chain: int | None = None
+    chained: int = 0
+    recent: Changes = field(default_factory=dict)
+    ends_loose: bool = False
+
+
+class Ledger:
+    """The durable state of one connector. Methods raise AlderError; then load a new ledger.
+
+    Changes of ``state`` and of entries become durable with the next append.
+    """
+
+    def __init__(self, log: ConnectorLog) -> None:
+        self._log = log
+        self._entries: dict[str, list[int]] = {}
+        self._unstored: dict[str, list[int] | None] = {}
+        self.commits, self._stored = Commits(), State()
+        self.state = self._stored
+
+    async def load(self) -> None:
+        """Reads the state and the chain."""
+        await self._log.load()
+        self.commits, fields = decode_state(self._log.state, self._log.end)
+        self.state = self._stored = State(**fields)
+        entries, offset = dict(self.state.recent), self.state.chain
+        while offset is not None:
+            offset, earlier = orjson.loads((await self._log.read(offset)).removeprefix(NOTE))
+            for name, notes in earlier:
+                entries.setdefault(name, notes)
+        self._entries = {name: notes for name, notes in entries.items() if notes is not None}
+        if self.state.ends_loose:
+            self._add_loose(self._log.end - 1)
+
+    def files(self) -> set[str]:
+        """The files whose rows are all in the log."""
+        return {name for name in self._entries if not name.startswith(_LOOSE)}
+
+    def loose(self) -> list[int]:
+        """The offsets of the notes that belong to no file, and of the open commit's deletions."""
+        loose = (notes for name, notes in self._entries.items() if name.startswith(_LOOSE))
+        return sorted(offset for notes in loose for offset in notes)
+
+    def release(self, file: str) -> None:
+        """Makes the notes of a removed file loose."""
+        for offset in self._entries[file]:
+            self._add_loose(offset)
+        self._set(file, None)
+
+    def settle(self, file: str, notes: list[int]) -> None:
+        """Gives loose notes to a file."""
+        for offset in notes:
+            self._set(f"{_LOOSE}{offset}", None)
+        self._set(file, notes)
+
+    async def append(self, records: pa.Table) -> int:
+        """Appends a part of a commit. Returns the offset of the last record, which is loose."""
+        commits = self.commits
+        if commits.open_from is None:
+            commits = replace(commits, open_from=-len(records), opened_us=time.time_ns() // 1_000)
+        await self._store(records, commits, ends_loose=True)
+        self._add_loose(self._log.end - 1)
+        return self._log.end - 1
+
+    async def commit(self) -> None:
+        """Completes a commit, whose deletions have removed all rows that are still loose."""
+        for offset in self.loose():
+            self._set(f"{_LOOSE}{offset}", None)
+        # The record moves the positions of the shards, which tells queries to look again.
+        commits = self.commits.closed(self._log.end)
+        await self._store(log_records.table_of([NOTE]), commits, ends_loose=False)
+
+    def _add_loose(self, offset: int) -> None:
+        self._set(f"{_LOOSE}{offset}", [offset])
+
+    def _set(self, name: str, notes: list[int] | None) -> None:
+        if notes is not None:
+            self._entries[name] = self._unstored[name] = notes
+        elif self._entries.pop(name, None) is not None:
+            self._unstored[name] = None
+
+    async def _store(self, records: pa.Table, commits: Commits, ends_loose: bool) -> None:
+        state = replace(self.state, recent={**self.state.recent, **self._unstored})
+        if len(orjson.dumps(state.recent)) > _STATE_BYTES_MAX:
+            state = await self._extend_chain(state)
+        state = replace(state, records=self._stored.records + len(records), ends_loose=ends_loose)
+        end = await self._log.append(records, encode_state(commits, state))
+        self.commits, self._unstored = commits.appended_at(end), {}
+        self.state = self._stored = state
+
+    async def _extend_chain(self, state: State) -> State:
+        """Appends notes with the recent changes. They count only once the result is stored."""
+        chain, chained, entries = state.chain, state.chained, list(state.recent.items())
+        if chained > 3 * len(self._entries) + _NOTE_ENTRIES_MAX:
+            chain, chained, entries = None, 0, list(self._entries.items())
+        if self._stored.ends_loose:
+            # That record is about to stop being the last one.
+            last = self._log.end - 1
+            recent = {**self._stored.recent, f"{_LOOSE}{last}": [last]}
+            self._stored = replace(self._stored, recent=recent, ends_loose=False)
+        for begin in range(0, len(entries), _NOTE_ENTRIES_MAX):
+            note = NOTE + orjson.dumps([chain, entries[begin : begin + _NOTE_ENTRIES_MAX]])
+            self._stored = replace(self._stored, records=self._stored.records + 1)
+            stored = encode_state(self.commits, self._stored)
+            chain = await self._log.append(log_records.table_of([note]), stored) - 1
+        return replace(state, chain=chain, chained=chained + len(entries), recent={})

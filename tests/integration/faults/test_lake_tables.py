@@ -1,0 +1,195 @@
+"""Collections that follow Delta and Iceberg tables equal their libraries' reads, despite kills."""
+
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import deltalake
+import pyarrow as pa
+import pytest
+import volume
+from catalog_stores import SeaweedFS
+from deployment import cluster, standalone
+from lake_tables import STEPS, new_table, rows_of
+from topics import errors
+from waiting import eventually
+
+import alder
+from alder.catalog.model import CollectionSettings
+
+TAILER = {"discovery_interval_s": 0.05}
+FORMATS = ["delta", "iceberg"]
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    root = tmp_path_factory.mktemp("server")
+    deployment = standalone(root, {}, tailer_settings=TAILER | {"batch_rows_max": 200})
+    deployment.start()
+    yield deployment
+    deployment.stop()
+
+
+def rows(db, sql, **options):
+    return db.execute(sql, **options).fetchall()
+
+
+def wait_until_equal(db, name, table, step="the snapshot"):
+    wanted = table.read()
+
+    def is_equal():
+        cursor = db.execute(f"SELECT * FROM {name}")
+        found = cursor.fetch_arrow_table()
+        assert not cursor.trailer.warnings
+        assert rows_of(found) == rows_of(wanted)
+        assert {one for one in found.column_names if one[0] != "_"} <= {*wanted.column_names}
+        return True
+
+    eventually(is_equal, f"equal rows after {step}", (AssertionError, alder.OperationalError), 60)
+
+
+def follow_commits(deployment, name, table, steps, kills):
+    table.commit("append")
+    with deployment.connect() as db:
+        db.create_collection(
+            name, source_urls=[table.url], key_path="id" * table.is_keyed, shards=2
+        )
+        wait_until_equal(db, name, table)
+        for number, step in enumerate(steps):
+            step = table.commit(step)
+            if number in kills:
+                time.sleep(table.random.uniform(0.0, 0.15))  # Chooses the moment of the kill.
+                deployment.restart(table.random.choice(list(deployment.processes)))
+            wait_until_equal(db, name, table, f"commit {number} ({step})")
+        assert not errors(db, name)
+
+
+@pytest.mark.parametrize(("kind", "is_keyed"), [("delta", False), ("iceberg", True)])
+def test_each_kind_of_commit_is_followed(server, tmp_path, kind, is_keyed):
+    table = new_table(kind, tmp_path / "table", tmp_path, is_keyed=is_keyed)
+    steps = ["append", "compact", "update", "undo", "add", "append", "rename", "vacuum", "delete"]
+    assert set(steps) == set(STEPS)
+    follow_commits(server, f"steps_{kind}", table, steps, [2] * is_keyed)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("store", ["folder", "seaweedfs"])
+@pytest.mark.parametrize("kind", FORMATS)
+def test_a_hundred_commits_with_kills(tmp_path, monkeypatch, request, kind, store):
+    root, seed = tmp_path / "table", random.randrange(1 << 30)
+    print(f"seed {seed}")
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    if store == "seaweedfs":
+        request.getfixturevalue("catalog_stores")
+        seaweed = SeaweedFS(tmp_path / "seaweed")
+        seaweed.start()
+        request.addfinalizer(seaweed.kill)
+        for name, value in seaweed.environment.items():
+            monkeypatch.setenv(name, value)
+        root = f"{seaweed.url}/table"
+    is_keyed, settings = (kind == "delta") == (store == "folder"), TAILER | {"batch_rows_max": 8}
+    if store == "folder":
+        deployment = cluster(tmp_path, {}, leaves=2, tailer_settings=settings)
+    else:
+        deployment = standalone(tmp_path, {}, tailer_settings=settings)
+    request.addfinalizer(deployment.stop)
+    deployment.start()
+    table = new_table(kind, root, tmp_path, seed, is_keyed)
+    follow_commits(deployment, "t", table, [""] * 100, table.random.sample(range(100), 10))
+
+
+def test_a_query_sees_whole_commits_and_its_own_writes(server, tmp_path):
+    table, count = new_table("delta", tmp_path / "table", tmp_path, is_keyed=True), 4_000
+    table.append(table.new_rows(count))
+    table.update("true")
+    last = volume.size(2, 20)
+
+    def write():
+        with server.connect() as own:
+            for table.changes in range(1, last + 1):
+                table.update("true")
+                time.sleep(0.2)  # Lets the connector begin that commit.
+                token = own.append("whole", [{"note": table.changes}])
+                found = rows(own, "SELECT count(note), count(id) FROM whole", min_positions=token)
+                assert found == [(table.changes, count)]
+
+    with server.connect() as db, ThreadPoolExecutor(1) as pool:
+        db.create_collection("whole", source_urls=[table.url], shards=2)
+
+        def version():
+            cursor = db.execute("SELECT count(*) FROM whole")
+            [(seen,)] = cursor.fetchall()
+            if not seen:
+                assert "not loaded yet" in cursor.trailer.warnings[0]
+                return None
+            [(ratio, same)] = rows(db, "SELECT ratio, count(*) FROM whole WHERE id >= 0 GROUP BY 1")
+            assert same == count
+            return ratio
+
+        eventually(version, "the snapshot")
+        writing, seen = pool.submit(write), [0.5]
+        while seen[-1] != last + 0.5:
+            seen.append(version())
+            assert not (writing.done() and writing.exception())
+        writing.result()
+        assert seen == sorted(seen)
+        for (moment,) in rows(db, "SELECT max(_log_time) FROM whole GROUP BY _offset // 1000"):
+            sql = f"SELECT count(id), count(DISTINCT ratio) FROM whole AS OF TIMESTAMP '{moment}'"
+            assert rows(db, sql) == [(count, 1)]
+
+
+@pytest.mark.parametrize("version_path", ["", "version"])
+def test_history_never_overrides_other_writers(server, tmp_path, version_path):
+    def archive(ids, mode="append"):
+        new = pa.table({"id": ids, "state": ["old"] * len(ids), "version": [5] * len(ids)})
+        deltalake.write_deltalake(tmp_path, new, mode=mode)
+
+    def wait_for(*wanted):
+        sql = f"SELECT id, state FROM {name} ORDER BY id"
+        eventually(lambda: rows(db, sql) == [*wanted], f"the rows {wanted}", wait_s_max=60)
+
+    name = f"history_{version_path}"
+    with server.connect() as db:
+        settings = CollectionSettings(version_path=version_path)
+        db.create_collection(name, key_path="id", settings=settings)
+        token = db.append(name, [{"id": one, "state": "new", "version": 5} for one in (1, 2)])
+        db.execute(f"DELETE FROM {name} WHERE id = 2", min_positions=token)
+        archive([1, 2, 3, 4])
+        db.change_sources(name, add_urls=[f"file://{tmp_path}?format=delta&history=true"])
+        wait_for((1, "new"), (3, "old"), (4, "old"))
+        db.append(name, [{"id": 3, "state": "new", "version": 5}])
+        archive([2, 5], "overwrite")
+        wait_for((1, "new"), (3, "new"), (5, "old"))
+
+
+def test_a_rewritten_file_brings_back_no_deleted_or_erased_row(server, tmp_path):
+    table = new_table("delta", tmp_path / "table", tmp_path, is_keyed=True)
+    table.append(table.new_rows(5))
+    table.append(table.new_rows(5))
+    with server.connect() as db:
+        db.create_collection("rewritten", source_urls=[table.url])
+        wait_until_equal(db, "rewritten", table)
+        db.execute("DELETE FROM rewritten WHERE id = 0")
+        db.execute("ERASE FROM rewritten WHERE id = 1")
+        table.compact()
+        table.delete("id > 2")
+        eventually(lambda: rows(db, "SELECT id FROM rewritten") == [(2,)], "the deletion")
+        assert server.alder("rebuild", "rewritten").returncode == 0
+        table.append(table.new_rows(1))
+        sql = "SELECT id FROM rewritten ORDER BY id"
+        eventually(lambda: rows(db, sql) == [(2,), (10,)], "the append")
+
+
+@pytest.mark.parametrize(
+    ("options", "others", "message"),
+    [
+        ({"key_path": "id", "settings": CollectionSettings(merge=True)}, [], "patches"),
+        ({"key_path": "_key"}, [], "name a column"),
+        ({"key_path": "id"}, ["kafka://127.0.0.1:1/orders"], "history=true"),
+    ],
+)
+def test_combinations_that_would_be_wrong_are_refused(server, tmp_path, options, others, message):
+    with server.connect() as db, pytest.raises(alder.ProgrammingError, match=message):
+        db.create_collection(
+            "no", source_urls=[f"file://{tmp_path}?format=delta", *others], **options
+        )
