@@ -48,7 +48,8 @@ class Folder:
 
     def open(self, path: str) -> pa.NativeFile:
         """Opens a file of the table."""
-        identity = stored_file(self.checked(path)).identity() if path.startswith(S3_SCHEME) else ""
+        self.checked(path)
+        identity = stored_file(path).identity() if path.startswith(S3_SCHEME) else ""
         return stored_file(path, identity, self._links).open()
 
     def identity(self, name: str) -> str:
