@@ -21,6 +21,7 @@ from aggregator.commands.ambiguous_views import AmbiguousViews
 from aggregator.commands.dry_run import describe_statement
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
+from aggregator.commands.parts import Parts
 from aggregator.commands.registry import command_of
 from aggregator.commands.rules import check_privileges
 from aggregator.commands.saved_queries import Execute, execute_request
@@ -175,13 +176,15 @@ class Aggregator:
         limit_s = time_limit_s(self._limit(timeout_s))
         client = CALLER.get()
         leaves_until_s = time.monotonic() + limit_s * LEAVES_SHARE
-        run = Run(self._query_id(request), request, request.sql, leaves_until_s)
+        run = Run(
+            self._query_id(request), request, request.parts.sql or request.sql, leaves_until_s
+        )
         run.progress.revision = self._follower.snapshot.revision
         with (
             observed(run),
             self._running.listed(run.query_id, run.sql, client, run.progress) as query,
         ):
-            check_size(request.sql)
+            check_size(run.sql)
             run.now_us = _fixed_now_us(request)
             plain = self._quick_inserts.recognize(request)
             command = self._checked(plain.command) if plain else self._command(request)
@@ -355,6 +358,8 @@ class Aggregator:
 
     def _command(self, request: query_pb2.ExecuteRequest) -> Command | None:
         """The request's command; None for a SELECT. Raises AlderError: SYNTAX, FORBIDDEN."""
+        if request.HasField("parts"):
+            return self._checked(Parts())
         if request.HasField("saved_query"):
             return execute_request(request)
         command = None if self._queries.knows(request.sql) else command_of(request.sql)
@@ -470,4 +475,5 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         warnings=() if run.lent_by else answer.warnings,
         now_us=run.prepared.plan.now_us if run.prepared and not run.lent_by else None,
         inserted=run.inserted,
+        parts=answer.parts,
     )

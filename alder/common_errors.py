@@ -13,6 +13,7 @@ from alder.errors import AlderError, Reason
 BEFORE_HISTORY_KEY: Final = "before_history"
 """In the metadata of OUT_OF_RANGE if the cause is a cut that is too old, and not a value."""
 MEMORY_LIMIT_KEY: Final = "memory_limit_bytes"
+SPARK_ADVICE: Final = "for a larger join or sort, read the collections with Spark (alder.spark)"
 
 
 def invalid(message: str) -> AlderError:

@@ -63,6 +63,7 @@ class Answer:
     reads: Sequence[query_pb2.CollectionRead] = ()
     references: Sequence[query_pb2.ReferenceRead] = ()
     warnings: Sequence[str] = ()
+    parts: query_pb2.PlannedParts | None = None
 
     @classmethod
     def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> "Answer":

@@ -9,6 +9,7 @@ from aggregator.commands.erasure.statements import Erase, ShowErasures
 from aggregator.commands.explain import Explain
 from aggregator.commands.explain_change import ExplainChange
 from aggregator.commands.model import Command
+from aggregator.commands.parts import Parts
 from aggregator.commands.replicas import SetReplicas
 from aggregator.commands.running import Cancel, Release, ShowQuarantined, ShowQueries
 from aggregator.commands.saved_queries import CreateQuery, Execute, ShowSavedQueries
@@ -52,7 +53,7 @@ def _needs(command: Command) -> list[tuple[Right, str]]:
             return []  # These list only what the caller may see.
         case ShowQueries() | Cancel():
             return []  # Only operators see the queries of other users.
-        case Explain() | Diff() | Execute() | ReplayAlert():
+        case Explain() | Diff() | Execute() | ReplayAlert() | Parts():
             return []  # The query that these run is checked instead.
         case ShowAlerts() | ShowAlertHistory():
             return []  # The controller lists only what the caller may see.

@@ -24,7 +24,7 @@ from aggregator.engine.conversions import converted, result_type
 from aggregator.engine.copies import Copies
 from aggregator.engine.tables import with_tables
 from alder.catalog.field_types import quote
-from alder.common_errors import unsupported
+from alder.common_errors import SPARK_ADVICE, unsupported
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.errors import AlderError, Reason
 from alder_common.engine.duckdb_pool import Database, Pool
@@ -400,6 +400,8 @@ def translated(
     """Converts a DuckDB error to an AlderError of one sentence, with the user's column names."""
     general = query_error(error, settings.memory_bytes_max, "the server")
     message = in_user_names(general.message, user_names)
+    if isinstance(error, duckdb.OutOfMemoryException):
+        message += f"; {SPARK_ADVICE}"
     return AlderError(general.reason, message, None, **general.metadata)
 
 

@@ -26,9 +26,11 @@ class Authorized:
     """A statement that has passed the privilege check, with its views expanded.
 
     ``collections``: the collections that the statement may read; None if it may read all.
+    ``pinned``: the views that were expanded.
     """
 
     statement: ParsedStatement
+    pinned: views.Views
     collections: Set[str] | None = None
 
     def check(self, collections: Iterable[Collection]) -> None:
@@ -53,7 +55,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
         parsed = await statements.attach_bindings(parsed, run.version)
     if run.rights.node:
         pinned = await _views(run, parsed, metadata)
-        return Authorized(await _expanded(run, statements, parsed, pinned))
+        return Authorized(await _expanded(run, statements, parsed, pinned), pinned)
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
         note_names([privileges.resolved(table.name, metadata.snapshot) for table in tables])
@@ -81,7 +83,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     parsed = await _expanded(run, statements, parsed, pinned)
     if lending and parsed.open_pivot is not None and run.zone:
         utc_views.check_pivots(parsed.statement.node)
-    return Authorized(parsed, check.collections)
+    return Authorized(parsed, pinned, check.collections)
 
 
 def _inner_views(keys: Iterable[str], reads: Mapping[str, Sequence[TableName]]) -> set[str]:

@@ -1,7 +1,7 @@
 """The aggregator's settings, and the state of a running query: request, cut, plan and result."""
 
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import Final
@@ -28,7 +28,7 @@ from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
-from alder.v1 import query_pb2
+from alder.v1 import leaf_pb2, query_pb2
 from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax.nodes import Query
@@ -116,6 +116,10 @@ class Run:
     """
     inserted: query_pb2.Inserted | None = None
     """What an INSERT has stored, if later queries wait for its rows by themselves."""
+    adjust_cut: "Callable[[Cut], Cut] | None" = None
+    """Replaces the selected cut before planning. A query with it must not skip shards."""
+    record_ranges: Mapping[str, leaf_pb2.RecordRange] = field(default_factory=dict)
+    """By table name, the only records whose rows a part reads."""
 
     @property
     def zone(self) -> str:

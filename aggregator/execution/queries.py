@@ -96,6 +96,7 @@ class Queries:
     ) -> None:
         """``spill``: a directory for data that does not fit into memory, if the node has one."""
         self._settings = settings
+        self.wall_clock_us = wall_clock_us
         self.scatter = Scatter(directory, lambda: follower.snapshot, settings.hedging)
         self.poison_statements = PoisonStatements(settings.killers_refused_s)
         self._planning = PlanningThreads()
@@ -235,7 +236,10 @@ class Queries:
         request.CopyFrom(run.request)
         request.plan_class = PlanClass.GATHER
         prepared = await self.prepare(replace(run, request=request), skips_shards)
-        plan = prepared.plan
+        return prepared, await self.result_columns(run, prepared.plan)
+
+    async def result_columns(self, run: Run, plan: Plan) -> pa.Schema:
+        """The columns of the result of a plan that was requested in the class `gather`."""
         inputs = [
             Input(read.table, read.columns, pa.table({n: pa.nulls(0) for n, _ in read.columns}))
             for read in plan.reads
@@ -243,7 +247,7 @@ class Queries:
         result = await combine(
             self._engine, self._finishing, plan.sql, inputs, plan.user_names, run.zone, True
         )
-        return prepared, in_zone(result, plan.instants, run.zone).schema
+        return in_zone(result, plan.instants, run.zone).schema
 
     async def in_planner(self, call: Callable[[], T]) -> T:
         """Calls a function on a planning thread, with its limits. It must have no side effects."""
@@ -411,7 +415,8 @@ class Queries:
             if outline and outline.needed != collections:
                 with _unless_outdated():
                     return await run_at(narrowed(await select(outline.needed), collections))
-            return await run_at(await select(collections))
+            at = await select(collections)
+            return await run_at(run.adjust_cut(at) if run.adjust_cut else at)
 
         async def prepare_at(at: Cut) -> Prepared:
             try:

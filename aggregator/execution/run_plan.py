@@ -349,6 +349,8 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
     if as_of is not None and as_of.except_at is not None:
         except_at = positions_of(vectors_of_text(as_of.except_at), collection)
         request.except_at.CopyFrom(except_at.to_proto())
+    if read.collection in run.record_ranges:
+        request.record_range.CopyFrom(run.record_ranges[read.collection])
     if colocated is not None:
         request.joined.CopyFrom(_joined_rows(run, at, colocated))
     return request

@@ -147,7 +147,7 @@ class Scatter:
             {entry.shard: entry.opening for entry in entries},
             {entry.shard: entry.incomplete for entry in entries if entry.incomplete},
             self.spellings.of(collection.collection_id) if checked else None,
-            tuple(sorted(entry.rewrites for entry in entries if entry.rewrites)),
+            {entry.shard: entry.rewrites for entry in entries if entry.rewrites},
             all(entry.only_appended for entry in entries),
             sum(entry.quarantined for entry in entries),
         )

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import reduce
 from typing import Final
 
-from alder.catalog.model import Collection, DeclaredColumn
+from alder.catalog.model import Collection, CollectionSettings, DeclaredColumn
 from alder.catalog.table_copy import TableCopy
 from alder.v1 import leaf_pb2
 from alder_common.catalog.schema import Schema
@@ -84,10 +84,7 @@ class Schemas:
         union = known.unions.get(tuple(parts))
         if union is None:
             merged = reduce(Schema.merged, (one.schema for one in parts), Schema())
-            if known.declared and not settings.converts_records:  # They describe the records.
-                merged = merged.with_declared({one.name: one.sql_type for one in known.declared})
-            if known.table.columns:
-                merged = merged.with_followed(known.table.columns)
+            merged = add_declared_columns(merged, settings, known.table)
             if _columns(merged) != _columns(known.newest):
                 known.newest = replace(merged, version=next(self._versions))
             union = known.newest
@@ -98,6 +95,13 @@ class Schemas:
         """Drops the cached schemas of all collections except the given ones."""
         for key in self._known.keys() - collection_ids:
             del self._known[key]
+
+
+def add_declared_columns(schema: Schema, settings: CollectionSettings, table: TableCopy) -> Schema:
+    """The schema as queries see it, with the columns of CREATE TABLE or of a followed table."""
+    if settings.columns and not settings.converts_records:  # They describe the records.
+        schema = schema.with_declared({one.name: one.sql_type for one in settings.columns})
+    return schema.with_followed(table.columns) if table.columns else schema
 
 
 def _columns(schema: Schema) -> object:

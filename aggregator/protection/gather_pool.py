@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from aggregator.protection.running import Progress
-from alder.common_errors import over_limit, over_memory
+from alder.common_errors import SPARK_ADVICE, over_limit, over_memory
 from alder.errors import AlderError, Reason
 
 _SMALL_DIVISOR: Final = 64
@@ -56,7 +56,8 @@ class Budget:
         if self.taken_bytes > self.bytes_max + self.disk_bytes_max:
             raise over_limit(
                 f"the query gathers more than {self.disk_bytes_max >> 20} MiB on disk, the "
-                "server's limit (result_bytes_max); filter more, aggregate, or read fewer columns"
+                "server's limit (result_bytes_max); filter more, aggregate, or read fewer columns; "
+                f"{SPARK_ADVICE}"
             )
         return self.directory
 
@@ -69,7 +70,7 @@ class Budget:
         if self.memory_bytes > self.bytes_max:
             return over_memory(
                 "the query gathers more data than the server allows; "
-                "filter more, aggregate, or read fewer columns",
+                f"filter more, aggregate, or read fewer columns; {SPARK_ADVICE}",
                 self.bytes_max,
             )
         return self.pool.refusal(self.memory_bytes) if self.pool else None

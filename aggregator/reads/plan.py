@@ -239,7 +239,7 @@ class State:
     at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
     ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
     remembered of the collection's strings; None if a leaf is too old to check spellings.
-    ``rewrites``, ``only_appended`` and ``quarantined``: see ShardPositions in ``leaf.proto``.
+    ``rewrites`` by shard, ``only_appended``, ``quarantined``: see ShardPositions in ``leaf.proto``.
     """
 
     positions: Mapping[int, PositionVector]
@@ -249,6 +249,6 @@ class State:
     openings: Mapping[int, int] = field(default_factory=dict)
     incomplete: Mapping[int, str] = field(default_factory=dict)
     spellings: KnownSpellings | None = None
-    rewrites: tuple[int, ...] = ()
+    rewrites: Mapping[int, int] = field(default_factory=dict)
     only_appended: bool = False
     quarantined: int = 0

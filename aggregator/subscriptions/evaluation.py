@@ -94,7 +94,7 @@ class Evaluation:
         columns = {
             (one.path, one.sql_type) for read in self._plan.reads for one in read.fragment.columns
         }
-        rewrites = [at.states[key].rewrites for key, _ in ids]
+        rewrites = [tuple(sorted(at.states[key].rewrites.values())) for key, _ in ids]
         self.basis = _hash(origin, sorted(columns), rewrites, *_assumptions(self._plan))
         self._position = Position(at.followed_positions(), origin, self.basis, self._plan.now_us)
 

@@ -22,6 +22,7 @@ from alder.client.model import (
     Redriven,
     RunningQuery,
 )
+from alder.client.parts import Part
 from alder.client.results import CollectionInfo, ResultInfo
 from alder.client.settings import Settings
 from alder.client.subscriptions import Changes, Subscription
@@ -90,6 +91,7 @@ __all__ = [
     "JobState",
     "NotSupportedError",
     "OperationalError",
+    "Part",
     "PartitionLag",
     "ProgrammingError",
     "QuarantinedRecord",

@@ -11,6 +11,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from alder import dbapi_errors as errors
+from alder.catalog.field_types import quote
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot
 from alder.catalog.positions import PositionVector
@@ -29,12 +30,13 @@ from alder.client.model import (
     Redriven,
     RunningQuery,
 )
+from alder.client.parts import Part, plan_parts
 from alder.client.producers import Producer
 from alder.client.quarantine import QuarantineCalls
 from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
 from alder.client.subscriptions import Subscription
-from alder.client.token import Token
+from alder.client.token import Token, merged
 from alder.client.write_buffer import BUFFER_BYTES, TIMEOUT_S, WriteBuffer, close_buffers
 from alder.client.writer import Writer
 from alder.conversion.documents import Document, Target
@@ -178,6 +180,51 @@ class Connection(CollectionCalls, QuarantineCalls):
         request.query_id = request.query_id or secrets.token_hex(16)
         with client_span(request):
             return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
+
+    def parts(
+        self,
+        sql: str,
+        params: Parameters = None,
+        *,
+        count: int | None = None,
+        cut: str | None = None,
+        min_positions: Token | Iterable[Token] | None = None,
+        as_of: Token | str | None = None,
+        min_lsn: str | None = None,
+        timeout_s: float | None = None,
+    ) -> list[Part]:
+        """Divides the result of a SELECT into disjoint parts, which :meth:`read_part` reads.
+
+        All parts read one cut, and a part has the same rows whenever and wherever it is read.
+        ``count`` is the largest number of parts; by default each has about 500,000 rows before any
+        WHERE. A statement that groups, sorts or limits its rows has only one part. ``cut`` is a
+        result of :meth:`cut`. The other arguments are those of :meth:`execute`.
+        """
+        if count is not None and not 0 < count < 1 << 31:
+            raise errors.invalid_argument(f"the number of parts must be positive, not {count}")
+        request = request_of(self._settings, params, as_of=as_of, min_lsn=min_lsn)
+        request.min_positions.extend(merged(min_positions).to_proto())
+        request.parts.CopyFrom(query_pb2.PartsRequest(sql=sql, cut=cut, count=count))
+        limit_s = self._settings.timeout_s if timeout_s is None else timeout_s
+        return plan_parts(self.run, request, limit_s)
+
+    def cut(
+        self,
+        *tables: str,
+        min_positions: Token | Iterable[Token] | None = None,
+        as_of: Token | str | None = None,
+        min_lsn: str | None = None,
+    ) -> str:
+        """Takes one cut of these collections and views, for several calls of :meth:`parts`."""
+        if not tables:
+            raise errors.invalid_argument("a cut needs the name of at least one collection or view")
+        sql = " UNION ALL ".join(f"SELECT 1 FROM {quote(name)}" for name in tables)
+        parts = self.parts(sql, count=1, min_positions=min_positions, as_of=as_of, min_lsn=min_lsn)
+        return parts[0].cut
+
+    def read_part(self, part: Part, timeout_s: float | None = None) -> Cursor:
+        """Reads one of :meth:`parts` in a new cursor; see :meth:`Cursor.read_part`."""
+        return self.cursor().read_part(part, timeout_s)
 
     def subscribe(
         self,

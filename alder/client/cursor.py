@@ -16,6 +16,7 @@ import pyarrow as pa
 from alder.catalog.definitions import unpinned
 from alder.catalog.index_settings import ACCESS_KINDS
 from alder.client import frames
+from alder.client.parts import Part, start_part
 from alder.client.results import ResultInfo, ResultStream
 from alder.client.settings import Change, Settings, leading, lsn_of, plan_class_of, policy_of
 from alder.client.token import Token
@@ -159,6 +160,18 @@ class Cursor:
         self._result = self.connection.run(request, settings.timeout_s)
         self._rows = self._result.rows()
         return params
+
+    def read_part(self, part: Part, timeout_s: float | None = None) -> "Cursor":
+        """Reads one of :meth:`Connection.parts`, and returns this cursor to fetch its rows.
+
+        ``timeout_s`` limits the time for the query and for fetching. Raises a subclass of Error.
+        """
+        self._check_open()
+        self._forget()
+        limit_s = self.connection.settings.timeout_s if timeout_s is None else timeout_s
+        self._result = start_part(self.connection.run, part, limit_s)
+        self._rows = self._result.rows()
+        return self
 
     def executemany(self, sql: str, params: Sequence[parameters.Parameters]) -> None:
         """Runs a write once for each set of values.

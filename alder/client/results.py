@@ -238,6 +238,12 @@ class ResultStream:
             self._info = ResultInfo.from_proto(self._trailer)
         return self._info
 
+    def planned_parts(self) -> tuple[query_pb2.PlannedParts, tuple[str, ...]]:
+        """Reads the response to a request that plans parts. Returns these and the warnings."""
+        if sum(map(len, self._batches)) or self._trailer is None or not self._trailer.parts.parts:
+            raise self._broken()
+        return self._trailer.parts, tuple(self._trailer.warnings)
+
     def __iter__(self) -> Iterator[pa.RecordBatch]:
         return (with_schema(batch, self.schema) for batch in self._batches)
 

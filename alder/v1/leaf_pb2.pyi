@@ -488,7 +488,7 @@ class AssumedState(_message.Message):
     def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained", "shape_id", "hands_over_only_few", "assumed")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained", "shape_id", "hands_over_only_few", "assumed", "record_range")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -512,6 +512,7 @@ class FragmentRequest(_message.Message):
     SHAPE_ID_FIELD_NUMBER: _ClassVar[int]
     HANDS_OVER_ONLY_FEW_FIELD_NUMBER: _ClassVar[int]
     ASSUMED_FIELD_NUMBER: _ClassVar[int]
+    RECORD_RANGE_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -535,10 +536,19 @@ class FragmentRequest(_message.Message):
     shape_id: int
     hands_over_only_few: bool
     assumed: AssumedState
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ...) -> None: ...
+    record_range: RecordRange
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ...) -> None: ...
+
+class RecordRange(_message.Message):
+    __slots__ = ("begin", "end")
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    begin: _common_pb2.Position
+    end: _common_pb2.Position
+    def __init__(self, begin: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.Position, _Mapping]] = ...) -> None: ...
 
 class ShardScan(_message.Message):
-    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments", "storage_requests", "storage_bytes", "storage_hits")
+    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments", "storage_requests", "storage_bytes", "storage_hits", "in_record_range")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -559,6 +569,7 @@ class ShardScan(_message.Message):
     STORAGE_REQUESTS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     STORAGE_HITS_FIELD_NUMBER: _ClassVar[int]
+    IN_RECORD_RANGE_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_total: int
@@ -579,7 +590,8 @@ class ShardScan(_message.Message):
     storage_requests: int
     storage_bytes: int
     storage_hits: int
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ...) -> None: ...
+    in_record_range: bool
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ..., in_record_range: _Optional[bool] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
     __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members", "knows_assumed")

@@ -29,15 +29,15 @@ from alder.v1 import quarantine_pb2 as alder_dot_v1_dot_quarantine__pb2
 from alder.v1 import tailer_pb2 as alder_dot_v1_dot_tailer__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14\x61lder/v1/query.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x13\x61lder/v1/leaf.proto\x1a\x19\x61lder/v1/quarantine.proto\x1a\x15\x61lder/v1/tailer.proto\"\xf1\x02\n\tParameter\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\nnull_value\x18\x02 \x01(\x08H\x00\x12\x14\n\nbool_value\x18\x03 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x04 \x01(\x03H\x00\x12\x15\n\x0b\x66loat_value\x18\x05 \x01(\x01H\x00\x12\x16\n\x0cstring_value\x18\x06 \x01(\tH\x00\x12\x15\n\x0b\x62ytes_value\x18\x07 \x01(\x0cH\x00\x12\x1c\n\x12timestamp_us_value\x18\x08 \x01(\x03H\x00\x12\x14\n\ndate_value\x18\t \x01(\x05H\x00\x12\x17\n\rdecimal_value\x18\n \x01(\tH\x00\x12\x17\n\rtime_us_value\x18\x0b \x01(\x03H\x00\x12-\n\nlist_value\x18\x0c \x01(\x0b\x32\x17.alder.v1.ParameterListH\x00\x12\x1b\n\x11interval_us_value\x18\r \x01(\x03H\x00\x12\x14\n\njson_value\x18\x0e \x01(\tH\x00\x42\x07\n\x05value\"6\n\rParameterList\x12%\n\x08\x65lements\x18\x01 \x03(\x0b\x32\x13.alder.v1.Parameter\"O\n\x0cMinPositions\x12\x12\n\ncollection\x18\x01 \x01(\t\x12+\n\tpositions\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\"h\n\x06Policy\x12\x19\n\x0c\x63overage_min\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12\x1d\n\x10staleness_us_max\x18\x02 \x01(\x03H\x01\x88\x01\x01\x42\x0f\n\r_coverage_minB\x13\n\x11_staleness_us_max\"+\n\nSavedQuery\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x05\"\x87\x05\n\x0e\x45xecuteRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12-\n\rmin_positions\x18\x03 \x03(\x0b\x32\x16.alder.v1.MinPositions\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x15.alder.v1.Consistency\x12\x12\n\nplan_class\x18\x05 \x01(\t\x12\x1c\n\x14no_memoised_partials\x18\x06 \x01(\x08\x12\x17\n\x0fno_code_kernels\x18\x07 \x01(\x08\x12\x18\n\x10no_direct_lookup\x18\x08 \x01(\x08\x12\x16\n\x0eno_index_kinds\x18\t \x03(\t\x12 \n\x06policy\x18\x1e \x01(\x0b\x32\x10.alder.v1.Policy\x12%\n\x05\x61s_of\x18\x14 \x03(\x0b\x32\x16.alder.v1.MinPositions\x12)\n\x0bsaved_query\x18( \x01(\x0b\x32\x14.alder.v1.SavedQuery\x12\x15\n\rjoin_strategy\x18\x37 \x01(\t\x12\x10\n\x08query_id\x18< \x01(\t\x12\x13\n\x0btraceparent\x18_ \x01(\t\x12\x11\n\ttime_zone\x18` \x01(\t\x12\x1a\n\x12return_when_stored\x18\x61 \x01(\x08\x12\x0f\n\x07min_lsn\x18\x62 \x01(\x04\x12\x0e\n\x06now_us\x18\x63 \x01(\x03\x12\x11\n\texact_lsn\x18\x64 \x01(\x08\x12\x30\n\x0fmore_parameters\x18\x65 \x03(\x0b\x32\x17.alder.v1.ParameterList\x12 \n\x18inserted_replaces_result\x18\x66 \x01(\x08\";\n\x0cMissingShard\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x0c\n\x04leaf\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x95\x02\n\x0e\x43ollectionRead\x12\x12\n\ncollection\x18\x01 \x01(\t\x12+\n\tpositions\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x14\n\x0cshards_asked\x18\x03 \x03(\x05\x12\x17\n\x0fshards_answered\x18\x04 \x03(\x05\x12\"\n\x05scans\x18\x05 \x03(\x0b\x32\x13.alder.v1.ShardScan\x12.\n\x0eshards_missing\x18\x1e \x03(\x0b\x32\x16.alder.v1.MissingShard\x12\x10\n\x08\x63overage\x18\x1f \x01(\x01\x12\x13\n\x06lag_us\x18  \x01(\x03H\x00\x88\x01\x01\x12\r\n\x05\x61s_of\x18\x14 \x01(\tB\t\n\x07_lag_us\"\x87\x01\n\rReferenceRead\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x12\n\nread_class\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x03\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x13\n\x0binput_bytes\x18\x37 \x01(\x03\x12\x17\n\x0fslowest_leaf_us\x18\x38 \x01(\x03\"\xb2\x02\n\x0e\x45xecuteTrailer\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12-\n\x0b\x63ollections\x18\x02 \x03(\x0b\x32\x18.alder.v1.CollectionRead\x12\x12\n\nplan_class\x18\x03 \x01(\t\x12\x0c\n\x04rows\x18\x04 \x01(\x03\x12\x0f\n\x07plan_us\x18\x05 \x01(\x03\x12\x12\n\nscatter_us\x18\x06 \x01(\x03\x12\x11\n\tfinish_us\x18\x07 \x01(\x03\x12+\n\nreferences\x18\x32 \x03(\x0b\x32\x17.alder.v1.ReferenceRead\x12\x10\n\x08stale_us\x18\x33 \x01(\x03\x12\x10\n\x08warnings\x18\x34 \x03(\t\x12\x0e\n\x06now_us\x18\x35 \x01(\x03\x12$\n\x08inserted\x18\x36 \x01(\x0b\x32\x12.alder.v1.Inserted\"8\n\x08Inserted\x12\x0c\n\x04rows\x18\x01 \x01(\x03\x12\x10\n\x08position\x18\x02 \x01(\t\x12\x0c\n\x04sets\x18\x03 \x01(\x05\"K\n\x0f\x45xecuteResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12)\n\x07trailer\x18\x02 \x01(\x0b\x32\x18.alder.v1.ExecuteTrailer\"\x99\x01\n\x10SubscribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x18\n\x10without_snapshot\x18\x04 \x01(\x08\x12\x11\n\ttime_zone\x18\x05 \x01(\t\x12\x10\n\x08query_id\x18\x06 \x01(\t\"F\n\x11SubscribeResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12\x10\n\x08position\x18\x02 \x01(\t\x12\x10\n\x08snapshot\x18\x03 \x01(\x08\"c\n\x18\x44\x65scribeStatementRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12\x11\n\ttime_zone\x18` \x01(\t\"/\n\rParameterType\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08sql_type\x18\x02 \x01(\t\"W\n\x19\x44\x65scribeStatementResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12+\n\nparameters\x18\x02 \x03(\x0b\x32\x17.alder.v1.ParameterType\"<\n\x12ListQueriesRequest\x12\x14\n\x0cthis_process\x18\x01 \x01(\x08\x12\x10\n\x08query_id\x18\x02 \x01(\t\"\x80\x02\n\x0cRunningQuery\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x0b\n\x03sql\x18\x02 \x01(\t\x12\x0e\n\x06\x63lient\x18\x03 \x01(\t\x12\x12\n\nstarted_us\x18\x04 \x01(\x03\x12\r\n\x05stage\x18\x05 \x01(\t\x12\x15\n\rrows_gathered\x18\x06 \x01(\x03\x12\x1b\n\x13size_bytes_gathered\x18\x07 \x01(\x03\x12\x0c\n\x04user\x18\x08 \x01(\t\x12\x13\n\x0bshards_done\x18\t \x01(\x05\x12\x14\n\x0cshards_total\x18\n \x01(\x05\x12\x11\n\trows_read\x18\x0b \x01(\x03\x12\x13\n\x06lag_us\x18\x0c \x01(\x03H\x00\x88\x01\x01\x42\t\n\x07_lag_us\">\n\x13ListQueriesResponse\x12\'\n\x07queries\x18\x01 \x03(\x0b\x32\x16.alder.v1.RunningQuery\"<\n\x12\x43\x61ncelQueryRequest\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x14\n\x0cthis_process\x18\x02 \x01(\x08\"\x15\n\x13\x43\x61ncelQueryResponse\")\n\x19\x44\x65scribeCollectionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"7\n\x06\x43olumn\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x10\n\x08sql_type\x18\x02 \x01(\t\x12\r\n\x05types\x18\x03 \x03(\t\"{\n\x1a\x44\x65scribeCollectionResponse\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12!\n\x07\x63olumns\x18\x02 \x03(\x0b\x32\x10.alder.v1.Column\x12\x10\n\x08overflow\x18\x03 \x01(\x08\"\x0f\n\rStatusRequest\"\xd4\x01\n\tSourceLag\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\x13\n\x06lag_us\x18< \x01(\x03H\x00\x88\x01\x01\x12\x1b\n\x13\x61pplied_log_time_us\x18= \x01(\x03\x12\x19\n\x0c\x62\x65gin_offset\x18> \x01(\x03H\x01\x88\x01\x01\x42\t\n\x07_lag_usB\x0f\n\r_begin_offset\"Q\n\x0f\x43ontrollerState\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0c\n\x04live\x18\x03 \x01(\x08\x12\x0e\n\x06leader\x18\x04 \x01(\x08\"\x88\x03\n\x0eStatusResponse\x12*\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12.\n\x06leaves\x18\x02 \x03(\x0b\x32\x1e.alder.v1.DescribeLeafResponse\x12\x31\n\x07tailers\x18\x03 \x03(\x0b\x32 .alder.v1.DescribeTailerResponse\x12!\n\x04lags\x18\x04 \x03(\x0b\x32\x13.alder.v1.SourceLag\x12\x13\n\x0bunreachable\x18\x05 \x03(\t\x12.\n\x0b\x63ontrollers\x18\x06 \x03(\x0b\x32\x19.alder.v1.ControllerState\x12#\n\x05saved\x18\x07 \x01(\x0b\x32\x14.alder.v1.SavedState\x12#\n\x08problems\x18Z \x03(\x0b\x32\x11.alder.v1.Problem\x12\x10\n\x08warnings\x18[ \x03(\t\x12#\n\x08machines\x18_ \x03(\x0b\x32\x11.alder.v1.Machine*W\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43ONSISTENCY_CUT\x10\x01\x12\x16\n\x12\x43ONSISTENCY_LATEST\x10\x02\x32\x93\x06\n\x05Query\x12@\n\x07\x45xecute\x12\x18.alder.v1.ExecuteRequest\x1a\x19.alder.v1.ExecuteResponse0\x01\x12\x46\n\tSubscribe\x12\x1a.alder.v1.SubscribeRequest\x1a\x1b.alder.v1.SubscribeResponse0\x01\x12\\\n\x11\x44\x65scribeStatement\x12\".alder.v1.DescribeStatementRequest\x1a#.alder.v1.DescribeStatementResponse\x12_\n\x12\x44\x65scribeCollection\x12#.alder.v1.DescribeCollectionRequest\x1a$.alder.v1.DescribeCollectionResponse\x12L\n\x0eListQuarantine\x12\x1b.alder.v1.QuarantineRequest\x1a\x1b.alder.v1.QuarantinedRecord0\x01\x12K\n\x11RedriveQuarantine\x12\x1b.alder.v1.QuarantineRequest\x1a\x19.alder.v1.RedriveResponse\x12Q\n\x0f\x44ropQuarantined\x12\x1b.alder.v1.QuarantineRequest\x1a!.alder.v1.DropQuarantinedResponse\x12;\n\x06Status\x12\x17.alder.v1.StatusRequest\x1a\x18.alder.v1.StatusResponse\x12J\n\x0bListQueries\x12\x1c.alder.v1.ListQueriesRequest\x1a\x1d.alder.v1.ListQueriesResponse\x12J\n\x0b\x43\x61ncelQuery\x12\x1c.alder.v1.CancelQueryRequest\x1a\x1d.alder.v1.CancelQueryResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14\x61lder/v1/query.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x13\x61lder/v1/leaf.proto\x1a\x19\x61lder/v1/quarantine.proto\x1a\x15\x61lder/v1/tailer.proto\"\xf1\x02\n\tParameter\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x14\n\nnull_value\x18\x02 \x01(\x08H\x00\x12\x14\n\nbool_value\x18\x03 \x01(\x08H\x00\x12\x13\n\tint_value\x18\x04 \x01(\x03H\x00\x12\x15\n\x0b\x66loat_value\x18\x05 \x01(\x01H\x00\x12\x16\n\x0cstring_value\x18\x06 \x01(\tH\x00\x12\x15\n\x0b\x62ytes_value\x18\x07 \x01(\x0cH\x00\x12\x1c\n\x12timestamp_us_value\x18\x08 \x01(\x03H\x00\x12\x14\n\ndate_value\x18\t \x01(\x05H\x00\x12\x17\n\rdecimal_value\x18\n \x01(\tH\x00\x12\x17\n\rtime_us_value\x18\x0b \x01(\x03H\x00\x12-\n\nlist_value\x18\x0c \x01(\x0b\x32\x17.alder.v1.ParameterListH\x00\x12\x1b\n\x11interval_us_value\x18\r \x01(\x03H\x00\x12\x14\n\njson_value\x18\x0e \x01(\tH\x00\x42\x07\n\x05value\"6\n\rParameterList\x12%\n\x08\x65lements\x18\x01 \x03(\x0b\x32\x13.alder.v1.Parameter\"O\n\x0cMinPositions\x12\x12\n\ncollection\x18\x01 \x01(\t\x12+\n\tpositions\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\"h\n\x06Policy\x12\x19\n\x0c\x63overage_min\x18\x01 \x01(\x01H\x00\x88\x01\x01\x12\x1d\n\x10staleness_us_max\x18\x02 \x01(\x03H\x01\x88\x01\x01\x42\x0f\n\r_coverage_minB\x13\n\x11_staleness_us_max\"+\n\nSavedQuery\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\x05\"\xae\x05\n\x0e\x45xecuteRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12-\n\rmin_positions\x18\x03 \x03(\x0b\x32\x16.alder.v1.MinPositions\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0e\x32\x15.alder.v1.Consistency\x12\x12\n\nplan_class\x18\x05 \x01(\t\x12\x1c\n\x14no_memoised_partials\x18\x06 \x01(\x08\x12\x17\n\x0fno_code_kernels\x18\x07 \x01(\x08\x12\x18\n\x10no_direct_lookup\x18\x08 \x01(\x08\x12\x16\n\x0eno_index_kinds\x18\t \x03(\t\x12 \n\x06policy\x18\x1e \x01(\x0b\x32\x10.alder.v1.Policy\x12%\n\x05\x61s_of\x18\x14 \x03(\x0b\x32\x16.alder.v1.MinPositions\x12)\n\x0bsaved_query\x18( \x01(\x0b\x32\x14.alder.v1.SavedQuery\x12\x15\n\rjoin_strategy\x18\x37 \x01(\t\x12\x10\n\x08query_id\x18< \x01(\t\x12\x13\n\x0btraceparent\x18_ \x01(\t\x12\x11\n\ttime_zone\x18` \x01(\t\x12\x1a\n\x12return_when_stored\x18\x61 \x01(\x08\x12\x0f\n\x07min_lsn\x18\x62 \x01(\x04\x12\x0e\n\x06now_us\x18\x63 \x01(\x03\x12\x11\n\texact_lsn\x18\x64 \x01(\x08\x12\x30\n\x0fmore_parameters\x18\x65 \x03(\x0b\x32\x17.alder.v1.ParameterList\x12 \n\x18inserted_replaces_result\x18\x66 \x01(\x08\x12%\n\x05parts\x18g \x01(\x0b\x32\x16.alder.v1.PartsRequest\"E\n\x0cPartsRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x0b\n\x03\x63ut\x18\x02 \x01(\t\x12\r\n\x05\x63ount\x18\x03 \x01(\x05\x12\x0c\n\x04part\x18\x04 \x01(\t\"*\n\x0cPlannedParts\x12\x0b\n\x03\x63ut\x18\x01 \x01(\t\x12\r\n\x05parts\x18\x02 \x03(\t\";\n\x0cMissingShard\x12\r\n\x05shard\x18\x01 \x01(\x05\x12\x0c\n\x04leaf\x18\x02 \x01(\t\x12\x0e\n\x06reason\x18\x03 \x01(\t\"\x95\x02\n\x0e\x43ollectionRead\x12\x12\n\ncollection\x18\x01 \x01(\t\x12+\n\tpositions\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x14\n\x0cshards_asked\x18\x03 \x03(\x05\x12\x17\n\x0fshards_answered\x18\x04 \x03(\x05\x12\"\n\x05scans\x18\x05 \x03(\x0b\x32\x13.alder.v1.ShardScan\x12.\n\x0eshards_missing\x18\x1e \x03(\x0b\x32\x16.alder.v1.MissingShard\x12\x10\n\x08\x63overage\x18\x1f \x01(\x01\x12\x13\n\x06lag_us\x18  \x01(\x03H\x00\x88\x01\x01\x12\r\n\x05\x61s_of\x18\x14 \x01(\tB\t\n\x07_lag_us\"\x87\x01\n\rReferenceRead\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x12\n\nread_class\x18\x02 \x01(\t\x12\x0c\n\x04rows\x18\x03 \x01(\x03\x12\x12\n\nsize_bytes\x18\x04 \x01(\x03\x12\x13\n\x0binput_bytes\x18\x37 \x01(\x03\x12\x17\n\x0fslowest_leaf_us\x18\x38 \x01(\x03\"\xd9\x02\n\x0e\x45xecuteTrailer\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12-\n\x0b\x63ollections\x18\x02 \x03(\x0b\x32\x18.alder.v1.CollectionRead\x12\x12\n\nplan_class\x18\x03 \x01(\t\x12\x0c\n\x04rows\x18\x04 \x01(\x03\x12\x0f\n\x07plan_us\x18\x05 \x01(\x03\x12\x12\n\nscatter_us\x18\x06 \x01(\x03\x12\x11\n\tfinish_us\x18\x07 \x01(\x03\x12+\n\nreferences\x18\x32 \x03(\x0b\x32\x17.alder.v1.ReferenceRead\x12\x10\n\x08stale_us\x18\x33 \x01(\x03\x12\x10\n\x08warnings\x18\x34 \x03(\t\x12\x0e\n\x06now_us\x18\x35 \x01(\x03\x12$\n\x08inserted\x18\x36 \x01(\x0b\x32\x12.alder.v1.Inserted\x12%\n\x05parts\x18\x37 \x01(\x0b\x32\x16.alder.v1.PlannedParts\"8\n\x08Inserted\x12\x0c\n\x04rows\x18\x01 \x01(\x03\x12\x10\n\x08position\x18\x02 \x01(\t\x12\x0c\n\x04sets\x18\x03 \x01(\x05\"K\n\x0f\x45xecuteResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12)\n\x07trailer\x18\x02 \x01(\x0b\x32\x18.alder.v1.ExecuteTrailer\"\x99\x01\n\x10SubscribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x18\n\x10without_snapshot\x18\x04 \x01(\x08\x12\x11\n\ttime_zone\x18\x05 \x01(\t\x12\x10\n\x08query_id\x18\x06 \x01(\t\"F\n\x11SubscribeResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12\x10\n\x08position\x18\x02 \x01(\t\x12\x10\n\x08snapshot\x18\x03 \x01(\x08\"c\n\x18\x44\x65scribeStatementRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\'\n\nparameters\x18\x02 \x03(\x0b\x32\x13.alder.v1.Parameter\x12\x11\n\ttime_zone\x18` \x01(\t\"/\n\rParameterType\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x10\n\x08sql_type\x18\x02 \x01(\t\"W\n\x19\x44\x65scribeStatementResponse\x12\r\n\x05\x61rrow\x18\x01 \x01(\x0c\x12+\n\nparameters\x18\x02 \x03(\x0b\x32\x17.alder.v1.ParameterType\"<\n\x12ListQueriesRequest\x12\x14\n\x0cthis_process\x18\x01 \x01(\x08\x12\x10\n\x08query_id\x18\x02 \x01(\t\"\x80\x02\n\x0cRunningQuery\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x0b\n\x03sql\x18\x02 \x01(\t\x12\x0e\n\x06\x63lient\x18\x03 \x01(\t\x12\x12\n\nstarted_us\x18\x04 \x01(\x03\x12\r\n\x05stage\x18\x05 \x01(\t\x12\x15\n\rrows_gathered\x18\x06 \x01(\x03\x12\x1b\n\x13size_bytes_gathered\x18\x07 \x01(\x03\x12\x0c\n\x04user\x18\x08 \x01(\t\x12\x13\n\x0bshards_done\x18\t \x01(\x05\x12\x14\n\x0cshards_total\x18\n \x01(\x05\x12\x11\n\trows_read\x18\x0b \x01(\x03\x12\x13\n\x06lag_us\x18\x0c \x01(\x03H\x00\x88\x01\x01\x42\t\n\x07_lag_us\">\n\x13ListQueriesResponse\x12\'\n\x07queries\x18\x01 \x03(\x0b\x32\x16.alder.v1.RunningQuery\"<\n\x12\x43\x61ncelQueryRequest\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x14\n\x0cthis_process\x18\x02 \x01(\x08\"\x15\n\x13\x43\x61ncelQueryResponse\")\n\x19\x44\x65scribeCollectionRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"7\n\x06\x43olumn\x12\x0c\n\x04path\x18\x01 \x01(\t\x12\x10\n\x08sql_type\x18\x02 \x01(\t\x12\r\n\x05types\x18\x03 \x03(\t\"{\n\x1a\x44\x65scribeCollectionResponse\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12!\n\x07\x63olumns\x18\x02 \x03(\x0b\x32\x10.alder.v1.Column\x12\x10\n\x08overflow\x18\x03 \x01(\x08\"\x0f\n\rStatusRequest\"\xd4\x01\n\tSourceLag\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\x13\n\x06lag_us\x18< \x01(\x03H\x00\x88\x01\x01\x12\x1b\n\x13\x61pplied_log_time_us\x18= \x01(\x03\x12\x19\n\x0c\x62\x65gin_offset\x18> \x01(\x03H\x01\x88\x01\x01\x42\t\n\x07_lag_usB\x0f\n\r_begin_offset\"Q\n\x0f\x43ontrollerState\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0c\n\x04live\x18\x03 \x01(\x08\x12\x0e\n\x06leader\x18\x04 \x01(\x08\"\x88\x03\n\x0eStatusResponse\x12*\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12.\n\x06leaves\x18\x02 \x03(\x0b\x32\x1e.alder.v1.DescribeLeafResponse\x12\x31\n\x07tailers\x18\x03 \x03(\x0b\x32 .alder.v1.DescribeTailerResponse\x12!\n\x04lags\x18\x04 \x03(\x0b\x32\x13.alder.v1.SourceLag\x12\x13\n\x0bunreachable\x18\x05 \x03(\t\x12.\n\x0b\x63ontrollers\x18\x06 \x03(\x0b\x32\x19.alder.v1.ControllerState\x12#\n\x05saved\x18\x07 \x01(\x0b\x32\x14.alder.v1.SavedState\x12#\n\x08problems\x18Z \x03(\x0b\x32\x11.alder.v1.Problem\x12\x10\n\x08warnings\x18[ \x03(\t\x12#\n\x08machines\x18_ \x03(\x0b\x32\x11.alder.v1.Machine*W\n\x0b\x43onsistency\x12\x1b\n\x17\x43ONSISTENCY_UNSPECIFIED\x10\x00\x12\x13\n\x0f\x43ONSISTENCY_CUT\x10\x01\x12\x16\n\x12\x43ONSISTENCY_LATEST\x10\x02\x32\x93\x06\n\x05Query\x12@\n\x07\x45xecute\x12\x18.alder.v1.ExecuteRequest\x1a\x19.alder.v1.ExecuteResponse0\x01\x12\x46\n\tSubscribe\x12\x1a.alder.v1.SubscribeRequest\x1a\x1b.alder.v1.SubscribeResponse0\x01\x12\\\n\x11\x44\x65scribeStatement\x12\".alder.v1.DescribeStatementRequest\x1a#.alder.v1.DescribeStatementResponse\x12_\n\x12\x44\x65scribeCollection\x12#.alder.v1.DescribeCollectionRequest\x1a$.alder.v1.DescribeCollectionResponse\x12L\n\x0eListQuarantine\x12\x1b.alder.v1.QuarantineRequest\x1a\x1b.alder.v1.QuarantinedRecord0\x01\x12K\n\x11RedriveQuarantine\x12\x1b.alder.v1.QuarantineRequest\x1a\x19.alder.v1.RedriveResponse\x12Q\n\x0f\x44ropQuarantined\x12\x1b.alder.v1.QuarantineRequest\x1a!.alder.v1.DropQuarantinedResponse\x12;\n\x06Status\x12\x17.alder.v1.StatusRequest\x1a\x18.alder.v1.StatusResponse\x12J\n\x0bListQueries\x12\x1c.alder.v1.ListQueriesRequest\x1a\x1d.alder.v1.ListQueriesResponse\x12J\n\x0b\x43\x61ncelQuery\x12\x1c.alder.v1.CancelQueryRequest\x1a\x1d.alder.v1.CancelQueryResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.query_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CONSISTENCY']._serialized_start=4257
-  _globals['_CONSISTENCY']._serialized_end=4344
+  _globals['_CONSISTENCY']._serialized_start=4450
+  _globals['_CONSISTENCY']._serialized_end=4537
   _globals['_PARAMETER']._serialized_start=153
   _globals['_PARAMETER']._serialized_end=522
   _globals['_PARAMETERLIST']._serialized_start=524
@@ -49,53 +49,57 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SAVEDQUERY']._serialized_start=767
   _globals['_SAVEDQUERY']._serialized_end=810
   _globals['_EXECUTEREQUEST']._serialized_start=813
-  _globals['_EXECUTEREQUEST']._serialized_end=1460
-  _globals['_MISSINGSHARD']._serialized_start=1462
-  _globals['_MISSINGSHARD']._serialized_end=1521
-  _globals['_COLLECTIONREAD']._serialized_start=1524
-  _globals['_COLLECTIONREAD']._serialized_end=1801
-  _globals['_REFERENCEREAD']._serialized_start=1804
-  _globals['_REFERENCEREAD']._serialized_end=1939
-  _globals['_EXECUTETRAILER']._serialized_start=1942
-  _globals['_EXECUTETRAILER']._serialized_end=2248
-  _globals['_INSERTED']._serialized_start=2250
-  _globals['_INSERTED']._serialized_end=2306
-  _globals['_EXECUTERESPONSE']._serialized_start=2308
-  _globals['_EXECUTERESPONSE']._serialized_end=2383
-  _globals['_SUBSCRIBEREQUEST']._serialized_start=2386
-  _globals['_SUBSCRIBEREQUEST']._serialized_end=2539
-  _globals['_SUBSCRIBERESPONSE']._serialized_start=2541
-  _globals['_SUBSCRIBERESPONSE']._serialized_end=2611
-  _globals['_DESCRIBESTATEMENTREQUEST']._serialized_start=2613
-  _globals['_DESCRIBESTATEMENTREQUEST']._serialized_end=2712
-  _globals['_PARAMETERTYPE']._serialized_start=2714
-  _globals['_PARAMETERTYPE']._serialized_end=2761
-  _globals['_DESCRIBESTATEMENTRESPONSE']._serialized_start=2763
-  _globals['_DESCRIBESTATEMENTRESPONSE']._serialized_end=2850
-  _globals['_LISTQUERIESREQUEST']._serialized_start=2852
-  _globals['_LISTQUERIESREQUEST']._serialized_end=2912
-  _globals['_RUNNINGQUERY']._serialized_start=2915
-  _globals['_RUNNINGQUERY']._serialized_end=3171
-  _globals['_LISTQUERIESRESPONSE']._serialized_start=3173
-  _globals['_LISTQUERIESRESPONSE']._serialized_end=3235
-  _globals['_CANCELQUERYREQUEST']._serialized_start=3237
-  _globals['_CANCELQUERYREQUEST']._serialized_end=3297
-  _globals['_CANCELQUERYRESPONSE']._serialized_start=3299
-  _globals['_CANCELQUERYRESPONSE']._serialized_end=3320
-  _globals['_DESCRIBECOLLECTIONREQUEST']._serialized_start=3322
-  _globals['_DESCRIBECOLLECTIONREQUEST']._serialized_end=3363
-  _globals['_COLUMN']._serialized_start=3365
-  _globals['_COLUMN']._serialized_end=3420
-  _globals['_DESCRIBECOLLECTIONRESPONSE']._serialized_start=3422
-  _globals['_DESCRIBECOLLECTIONRESPONSE']._serialized_end=3545
-  _globals['_STATUSREQUEST']._serialized_start=3547
-  _globals['_STATUSREQUEST']._serialized_end=3562
-  _globals['_SOURCELAG']._serialized_start=3565
-  _globals['_SOURCELAG']._serialized_end=3777
-  _globals['_CONTROLLERSTATE']._serialized_start=3779
-  _globals['_CONTROLLERSTATE']._serialized_end=3860
-  _globals['_STATUSRESPONSE']._serialized_start=3863
-  _globals['_STATUSRESPONSE']._serialized_end=4255
-  _globals['_QUERY']._serialized_start=4347
-  _globals['_QUERY']._serialized_end=5134
+  _globals['_EXECUTEREQUEST']._serialized_end=1499
+  _globals['_PARTSREQUEST']._serialized_start=1501
+  _globals['_PARTSREQUEST']._serialized_end=1570
+  _globals['_PLANNEDPARTS']._serialized_start=1572
+  _globals['_PLANNEDPARTS']._serialized_end=1614
+  _globals['_MISSINGSHARD']._serialized_start=1616
+  _globals['_MISSINGSHARD']._serialized_end=1675
+  _globals['_COLLECTIONREAD']._serialized_start=1678
+  _globals['_COLLECTIONREAD']._serialized_end=1955
+  _globals['_REFERENCEREAD']._serialized_start=1958
+  _globals['_REFERENCEREAD']._serialized_end=2093
+  _globals['_EXECUTETRAILER']._serialized_start=2096
+  _globals['_EXECUTETRAILER']._serialized_end=2441
+  _globals['_INSERTED']._serialized_start=2443
+  _globals['_INSERTED']._serialized_end=2499
+  _globals['_EXECUTERESPONSE']._serialized_start=2501
+  _globals['_EXECUTERESPONSE']._serialized_end=2576
+  _globals['_SUBSCRIBEREQUEST']._serialized_start=2579
+  _globals['_SUBSCRIBEREQUEST']._serialized_end=2732
+  _globals['_SUBSCRIBERESPONSE']._serialized_start=2734
+  _globals['_SUBSCRIBERESPONSE']._serialized_end=2804
+  _globals['_DESCRIBESTATEMENTREQUEST']._serialized_start=2806
+  _globals['_DESCRIBESTATEMENTREQUEST']._serialized_end=2905
+  _globals['_PARAMETERTYPE']._serialized_start=2907
+  _globals['_PARAMETERTYPE']._serialized_end=2954
+  _globals['_DESCRIBESTATEMENTRESPONSE']._serialized_start=2956
+  _globals['_DESCRIBESTATEMENTRESPONSE']._serialized_end=3043
+  _globals['_LISTQUERIESREQUEST']._serialized_start=3045
+  _globals['_LISTQUERIESREQUEST']._serialized_end=3105
+  _globals['_RUNNINGQUERY']._serialized_start=3108
+  _globals['_RUNNINGQUERY']._serialized_end=3364
+  _globals['_LISTQUERIESRESPONSE']._serialized_start=3366
+  _globals['_LISTQUERIESRESPONSE']._serialized_end=3428
+  _globals['_CANCELQUERYREQUEST']._serialized_start=3430
+  _globals['_CANCELQUERYREQUEST']._serialized_end=3490
+  _globals['_CANCELQUERYRESPONSE']._serialized_start=3492
+  _globals['_CANCELQUERYRESPONSE']._serialized_end=3513
+  _globals['_DESCRIBECOLLECTIONREQUEST']._serialized_start=3515
+  _globals['_DESCRIBECOLLECTIONREQUEST']._serialized_end=3556
+  _globals['_COLUMN']._serialized_start=3558
+  _globals['_COLUMN']._serialized_end=3613
+  _globals['_DESCRIBECOLLECTIONRESPONSE']._serialized_start=3615
+  _globals['_DESCRIBECOLLECTIONRESPONSE']._serialized_end=3738
+  _globals['_STATUSREQUEST']._serialized_start=3740
+  _globals['_STATUSREQUEST']._serialized_end=3755
+  _globals['_SOURCELAG']._serialized_start=3758
+  _globals['_SOURCELAG']._serialized_end=3970
+  _globals['_CONTROLLERSTATE']._serialized_start=3972
+  _globals['_CONTROLLERSTATE']._serialized_end=4053
+  _globals['_STATUSRESPONSE']._serialized_start=4056
+  _globals['_STATUSRESPONSE']._serialized_end=4448
+  _globals['_QUERY']._serialized_start=4540
+  _globals['_QUERY']._serialized_end=5327
 # @@protoc_insertion_point(module_scope)

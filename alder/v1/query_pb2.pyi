@@ -84,7 +84,7 @@ class SavedQuery(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result")
+    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     MIN_POSITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -107,6 +107,7 @@ class ExecuteRequest(_message.Message):
     EXACT_LSN_FIELD_NUMBER: _ClassVar[int]
     MORE_PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     INSERTED_REPLACES_RESULT_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
     sql: str
     parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
     min_positions: _containers.RepeatedCompositeFieldContainer[MinPositions]
@@ -129,7 +130,28 @@ class ExecuteRequest(_message.Message):
     exact_lsn: bool
     more_parameters: _containers.RepeatedCompositeFieldContainer[ParameterList]
     inserted_replaces_result: bool
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ...) -> None: ...
+    parts: PartsRequest
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ...) -> None: ...
+
+class PartsRequest(_message.Message):
+    __slots__ = ("sql", "cut", "count", "part")
+    SQL_FIELD_NUMBER: _ClassVar[int]
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    PART_FIELD_NUMBER: _ClassVar[int]
+    sql: str
+    cut: str
+    count: int
+    part: str
+    def __init__(self, sql: _Optional[str] = ..., cut: _Optional[str] = ..., count: _Optional[int] = ..., part: _Optional[str] = ...) -> None: ...
+
+class PlannedParts(_message.Message):
+    __slots__ = ("cut", "parts")
+    CUT_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
+    cut: str
+    parts: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, cut: _Optional[str] = ..., parts: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class MissingShard(_message.Message):
     __slots__ = ("shard", "leaf", "reason")
@@ -180,7 +202,7 @@ class ReferenceRead(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., read_class: _Optional[str] = ..., rows: _Optional[int] = ..., size_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., slowest_leaf_us: _Optional[int] = ...) -> None: ...
 
 class ExecuteTrailer(_message.Message):
-    __slots__ = ("query_id", "collections", "plan_class", "rows", "plan_us", "scatter_us", "finish_us", "references", "stale_us", "warnings", "now_us", "inserted")
+    __slots__ = ("query_id", "collections", "plan_class", "rows", "plan_us", "scatter_us", "finish_us", "references", "stale_us", "warnings", "now_us", "inserted", "parts")
     QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
     PLAN_CLASS_FIELD_NUMBER: _ClassVar[int]
@@ -193,6 +215,7 @@ class ExecuteTrailer(_message.Message):
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     NOW_US_FIELD_NUMBER: _ClassVar[int]
     INSERTED_FIELD_NUMBER: _ClassVar[int]
+    PARTS_FIELD_NUMBER: _ClassVar[int]
     query_id: str
     collections: _containers.RepeatedCompositeFieldContainer[CollectionRead]
     plan_class: str
@@ -205,7 +228,8 @@ class ExecuteTrailer(_message.Message):
     warnings: _containers.RepeatedScalarFieldContainer[str]
     now_us: int
     inserted: Inserted
-    def __init__(self, query_id: _Optional[str] = ..., collections: _Optional[_Iterable[_Union[CollectionRead, _Mapping]]] = ..., plan_class: _Optional[str] = ..., rows: _Optional[int] = ..., plan_us: _Optional[int] = ..., scatter_us: _Optional[int] = ..., finish_us: _Optional[int] = ..., references: _Optional[_Iterable[_Union[ReferenceRead, _Mapping]]] = ..., stale_us: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., now_us: _Optional[int] = ..., inserted: _Optional[_Union[Inserted, _Mapping]] = ...) -> None: ...
+    parts: PlannedParts
+    def __init__(self, query_id: _Optional[str] = ..., collections: _Optional[_Iterable[_Union[CollectionRead, _Mapping]]] = ..., plan_class: _Optional[str] = ..., rows: _Optional[int] = ..., plan_us: _Optional[int] = ..., scatter_us: _Optional[int] = ..., finish_us: _Optional[int] = ..., references: _Optional[_Iterable[_Union[ReferenceRead, _Mapping]]] = ..., stale_us: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., now_us: _Optional[int] = ..., inserted: _Optional[_Union[Inserted, _Mapping]] = ..., parts: _Optional[_Union[PlannedParts, _Mapping]] = ...) -> None: ...
 
 class Inserted(_message.Message):
     __slots__ = ("rows", "position", "sets")

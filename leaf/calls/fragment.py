@@ -328,6 +328,7 @@ class FragmentCalls:
                     stored,
                     except_at,
                     joined,
+                    request.record_range if request.HasField("record_range") else None,
                 )
                 return respond(result, started_s), result
 

@@ -82,12 +82,14 @@ def run_fragment(
     stored: Mapping[int, PartialStore] = MappingProxyType({}),
     except_at: PositionVector | None = None,
     joined: JoinedCollection | None = None,
+    record_range: leaf_pb2.RecordRange | None = None,
 ) -> FragmentResult:
     """Runs a fragment on shards at a cut, or on their newest rows (``cut`` None).
 
     ``requested`` are groups that must not be omitted, ``stored`` the partials that shards keep on
     disk. With ``except_at`` only rows are read that are not visible at that cut. Partials over
-    ``joined`` rows are not cached, because they depend on both collections.
+    ``joined`` rows are not cached, because they depend on both collections. With ``record_range``
+    only the rows of these records are read.
 
     Raises AlderError: SCHEMA_CHANGED where a bound path has values of a type that its binding does
     not list, LIMIT where too much would be read, CORRUPT, and what :meth:`Engine.run` raises.
@@ -109,6 +111,7 @@ def run_fragment(
             stored,
             except_at,
             joined,
+            record_range,
         )
         return run_local_step(rows, fragment.local_step, tools, cancellation)
     check_overflow(views, fragment)
@@ -117,7 +120,7 @@ def run_fragment(
     if joined is not None:
         cancellation.may_take_long()
     prepared = tools.prepared.get(fragment, schemas, keyed, tools.input_bytes_max)
-    if except_at is not None:
+    if except_at is not None or record_range is not None:
         mode, stored = replace(mode, memoise=False), {}
     if prepared.columns.projection.needs.causes:
         if except_at is None:
@@ -137,7 +140,7 @@ def run_fragment(
     reading = Context(Reading(cancellation)) if any(map(_REMOTE_BYTES, every)) else None
     with ReadCounts(reading=reading, loader=reader.load) as counts:
         shards = [
-            ShardAtCut(number, view, cut, except_at, filtering, stored.get(number))
+            ShardAtCut(number, view, cut, except_at, filtering, stored.get(number), record_range)
             for number, view in ordered
         ]
         run = _Run(shards, prepared, reader, tools, mode, requested)
@@ -356,7 +359,7 @@ def _report_engine(run: _Run, is_final: bool) -> None:
 
 def _over_whole_columns(run: _Run) -> Aggregated:
     job = run.kernel_job()
-    if any(shard.changes for shard in run.shards):
+    if any(shard.subset for shard in run.shards):
         job = replace(job, tasks=_changed_tails(run))
     if run.mode.defers_builds:
         run.choice = choose(run.shards, job, run.reader.finds_words and run.prepared.has_words)

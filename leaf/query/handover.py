@@ -124,7 +124,7 @@ def _is_worth_picking(selected: SelectedRows) -> bool:
 def _read(shard: ShardAtCut, selected: SelectedRows, needs: ColumnNeeds) -> _Rows:
     view, part = shard.view, selected.part
     fixed = selected.rows is None and not needs.row_ids and DOCUMENTS not in needs.stored
-    fixed = fixed and shard.changes is None  # Nobody asks for these rows again.
+    fixed = fixed and shard.subset is None  # Nobody asks for these rows again.
     if fixed and isinstance(part, Segment):
         return _Rows(whole_table(part, needs), _Kind.SEGMENT, (view.replica, part.number))
     causes = None if shard.changes is None else shard.changes.causes

@@ -63,11 +63,7 @@ def is_equality(check: ValueCheck) -> TypeGuard[Comparison]:
 
 def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> "Search | None":
     """The search for a fragment's rows in a shard; None if there can't be one."""
-    if (
-        not (shard.places and prepared.terms)
-        or shard.changes
-        or shard.filter.scope.excluded_indexes
-    ):
+    if not (shard.places and prepared.terms) or shard.subset or shard.filter.scope.excluded_indexes:
         return None
     if not page_loops.are_loaded():
         if shard.rows_total >= LARGE_ROWS_MIN:

@@ -23,6 +23,7 @@ from alder_common.telemetry.metrics import Cache, count_lookup
 from leaf.engine.duckdb_pool import Cancellation
 from leaf.query.diff import Changes
 from leaf.query.pruning import pruned
+from leaf.query.record_range import RowsInRange
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.remote.reading import CONTEXT, reading_for
 from leaf.rows.row_ids import cut_ends
@@ -54,6 +55,9 @@ class ShardAtCut:
     A task is made only when an operator asks for it. ``rows_total`` is the number of visible rows;
     for a segment without a task, it includes those that only a read would show to be invisible.
 
+    ``subset`` is set if only some of the visible rows are read: the ``changes`` since another cut,
+    or those of a range of records. Whatever holds for whole segments can't be used then.
+
     ``kept`` are the tasks that the stored groups of the view ``rollup`` have served.
     Whatever reads the shard notes its work here, for :meth:`scan`.
     """
@@ -66,6 +70,7 @@ class ShardAtCut:
         except_at: PositionVector | None,
         filtering: Filtering,
         stored: PartialStore | None = None,
+        record_range: leaf_pb2.RecordRange | None = None,
     ) -> None:
         self.reader: Final = filtering.reader
         self.cancellation: Final = filtering.reader.cancellation
@@ -84,15 +89,22 @@ class ShardAtCut:
         self.found: SegmentRows | None = None
         """If set, the only rows of segments that the result can have."""
         self.changes, self._rows_max = None, at.rows_max
-        if except_at is None:
-            filled, places, tail, self.rows_total = at.summary
-        else:
+        self.subset: Changes | RowsInRange | None = None
+        if except_at is not None:
             self.changes, self._rows_max, tail = _changed_rows(
                 view, at, except_at, self.cancellation
             )
+            self.subset = self.changes
+        elif record_range is not None:
+            self.subset = rows = RowsInRange.of(at, record_range)
+            self._rows_max = at.rows_max * rows.segments()
+            tail = [one for one in map(rows.selected, view.tail) if one.rows_count]
+        if self.subset is None:
+            filled, places, tail, self.rows_total = at.summary
+        else:
             filled, places = self._rows_max > 0, ()
         needed, paths = pruned(view.segments, filled, filtering.wanted, self.filter.scope)
-        if needed is not filled or self.changes:
+        if needed is not filled or self.subset:
             places = () if needed is view.segments.none else needed.nonzero()[0].tolist()
         at.needed = None if at.is_current else needed
         self.places: Final[Sequence[int]] = places
@@ -101,7 +113,7 @@ class ShardAtCut:
         self._segment_tasks: dict[int, ScanTask] = {}
         self._tasks: list[ScanTask] | None = None
         self.tail_tasks: Final = [*map(self._task, tail)]
-        if self.changes:
+        if self.subset:
             if places:
                 self.cancellation.may_take_long()
             self.rows_total = sum(one.rows_count for one in tail) + int(
@@ -140,7 +152,7 @@ class ShardAtCut:
         """The task of the segment at one of the ``places``. Raises AlderError(CORRUPT)."""
         task = self._segment_tasks.get(place)
         if task is None:
-            select = self._visible.of if self.changes is None else self.changes.selected
+            select = self._visible.of if self.subset is None else self.subset.selected
             task = self._segment_tasks[place] = self._task(select(self.view.segments[place]))
             self.rows_total -= self._rows_max.item(place) - task.selected.rows_count
         return task
@@ -213,6 +225,7 @@ class ShardAtCut:
             engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,
             rollup=self.rollup,
             rollup_segments=len(self.kept),
+            in_record_range=isinstance(self.subset, RowsInRange),
         )
         for scope, fetched in self.reading.fetched.copy().items() if self.reading else ():
             if scope in self.view.segments.scope_set:

@@ -148,6 +148,12 @@ class Segments(tuple[Segment, ...]):
         _, lasts, _ = self._ranges
         return self._any(lasts >= ends[streams_of(lasts)])
 
+    def any_between(self, begins: RowIds, ends: RowIds) -> Mask:
+        """A mask of the segments that may have a row between two cuts."""
+        floors, lasts, _ = self._ranges
+        streams = streams_of(floors)
+        return self._any(np.maximum(floors, begins[streams]) < np.minimum(lasts + 1, ends[streams]))
+
     def may_have(self, row_ids: RowIds, ordinal_bits: int = 0) -> Mask:
         """A mask of the segments that may have one of these sorted row ids.
 
