@@ -8,6 +8,7 @@ import pytest
 from aggregator_model import Cluster
 
 from aggregator import commands
+from aggregator.commands.parts import Parts
 from aggregator.commands.registry import command_of
 from aggregator.service import AggregatorSettings
 from alder.auth.model import Grant, Identity, Right
@@ -78,7 +79,8 @@ def test_every_command_is_listed() -> None:
     found = pkgutil.walk_packages(commands.__path__, f"{commands.__name__}.")
     things = (one for each in found for one in vars(importlib.import_module(each.name)).values())
     kinds = {one for one in things if isinstance(one, type) and hasattr(one, "always_runs")}
-    assert {type(command_of(sql)) for sql in NEEDS} == kinds
+    # Parts has no SQL form. Its privileges are tested in tests/integration/answers/test_parts.py.
+    assert {Parts, *(type(command_of(sql)) for sql in NEEDS)} == kinds
 
 
 @pytest.mark.parametrize("sql", NEEDS)

@@ -6,7 +6,7 @@ import pyarrow as pa
 import pytest
 
 from aggregator.engine import engine as aggregator
-from alder.common_errors import MEMORY_LIMIT_KEY
+from alder.common_errors import MEMORY_LIMIT_KEY, SPARK_ADVICE
 from alder.errors import AlderError, Reason
 from leaf.engine import duckdb_pool as leaf
 from leaf.engine.projection import TABLE
@@ -47,6 +47,7 @@ def test_both_give_the_same_reason_and_message(expression, reason):
 def test_a_lack_of_memory_gives_only_advice_that_a_user_can_follow():
     errors = errors_of("SELECT len(list(range)) FROM range(20_000_000)")
     advice = "allows; filter more, group by fewer values or read fewer columns"
-    for error, node in zip(errors, ("a leaf", "the server"), strict=True):
-        assert error.message == f"the query needs more memory than {node} {advice}"
+    endings = f"a leaf {advice}", f"the server {advice}; {SPARK_ADVICE}"
+    for error, ending in zip(errors, endings, strict=True):
+        assert error.message == f"the query needs more memory than {ending}"
         assert (error.reason, error.metadata[MEMORY_LIMIT_KEY]) == (Reason.LIMIT, str(MEMORY_BYTES))
