@@ -11,8 +11,14 @@ from alder.errors import AlderError
     ("url", "parsed"),
     [
         ("file:///a%20b/t/?format=delta", LakeUrl("delta", "/a b/t")),
-        ("s3://bucket/t?history=true&format=iceberg", LakeUrl("iceberg", "s3://bucket/t", "", True)),
-        ("iceberg://glue/a.b.t?links=s3://b/d/", LakeUrl("iceberg", "a.b.t", "glue", False, ("s3://b/d",))),
+        (
+            "s3://bucket/t?history=true&format=iceberg",
+            LakeUrl("iceberg", "s3://bucket/t", "", True),
+        ),
+        (
+            "iceberg://glue/a.b.t?links=s3://b/d/",
+            LakeUrl("iceberg", "a.b.t", "glue", False, ("s3://b/d",)),
+        ),
     ],
 )
 def test_tables_are_named_by_folder_or_catalog(url, parsed):

@@ -90,7 +90,11 @@ def test_delta_columns_are_mapped_at_any_depth(tmp_path, mode):
     commit(tmp_path, 1, *definition(renamed, ["columnMapping"], mode, ["day"]))
     after = source.newer_than(before.name)
     assert after.files.keys() == before.files.keys()
-    assert [one == other for one, other in zip(before.columns, after.columns, strict=True)] == [False, False, True]
+    assert [one == other for one, other in zip(before.columns, after.columns, strict=True)] == [
+        False,
+        False,
+        True,
+    ]
     found = read(url)
     assert found[1]["items"] == [{"price": Decimal("1.50"), "unit": None}, None]
     assert found == deltalake.DeltaTable(tmp_path).to_pyarrow_table(engine="datafusion").to_pylist()
