@@ -146,6 +146,7 @@ class Options:
     )
     application_events: int = _size(500_000, "events that `application` loads first")
     application_s: float = _size(8.0, "seconds of each phase of `application`")
+    many_files: int = _size(100_000, "files in `many-files`, which also loads a tenth")
     collections: int = _size(1_000, "collections in `many-collections`")
     subscribers: int = _size(1_000, "subscribers in `subscriptions`")
     clients_s: float = _size(

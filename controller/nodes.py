@@ -124,6 +124,12 @@ def has_replicas(snapshot: Snapshot) -> bool:
     )
 
 
+def older_nodes(snapshot: Snapshot, protocol: int) -> list[str]:
+    """The live nodes that lack this version of the protocol, sorted."""
+    nodes = snapshot.nodes.values()
+    return sorted(one.node_id for one in nodes if one.live and one.protocol < protocol)
+
+
 def check_upgraded(snapshot: Snapshot) -> None:
     """Raises AlderError(UNSUPPORTED) if a live node runs a release without replica support."""
     if old := [name for name, one in snapshot.nodes.items() if one.live and not one.protocol]:

@@ -37,7 +37,7 @@ class ControllerSettings:
     versions_max: int = 256
     definition_bytes_max: int = 65_536
     view_depth_max: int = 16
-    files_max: int = 100_000
+    files_max: int = 250_000
     nodes_max: int = 10_000
     snapshot_bytes_max: int = 48 << 20
     deletion_grace_s: float = 7 * 86_400.0

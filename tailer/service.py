@@ -120,7 +120,7 @@ class Tailer:
             catalog, self._positions, self._settings.ask_timeout_s, read_only=is_replay
         )
         self._changes = CatalogChanges()
-        self._followed: set[PartitionId] = set()
+        self._followed: dict[PartitionId, Source] = {}
         self._partitions: dict[PartitionId, tuple[PartitionLanes, asyncio.Task[None]]] = {}
         self._paused: dict[PartitionId, tuple[PausedPartition, asyncio.Task[None]]] = {}
         self._unopened: dict[PartitionId, tailer_pb2.PartitionProgress] = {}
@@ -309,8 +309,16 @@ class Tailer:
     def _open(
         self, collection: Collection, source: Source, partition: SourcePartition
     ) -> PartitionSource:
+        key = collection.collection_id, source.name, partition.partition
         return self._drivers.open(
-            Opening(collection, source, partition, self._executor, lambda: len(self._workload.busy))
+            Opening(
+                collection,
+                source,
+                partition,
+                self._executor,
+                lambda: len(self._workload.busy),
+                lambda: self._followed.get(key, source),
+            )
         )
 
     async def _follow(self) -> None:
@@ -359,7 +367,7 @@ class Tailer:
                     ends[key] = FollowedPartition(source, entry.partition, collection.log_topic)
                     own[key] = collection, source, entry
         before = {key for key in self._followed if key[0] in changed}
-        self._followed.update(own)
+        self._followed |= {key: source for key, (_, source, _) in own.items()}
         self._ends.follow(ends, before)
         feeds = {key: self._feed(*what, snapshot.assignment) for key, what in own.items()}
         wanted = {key: feed for key, feed in feeds.items() if not feed.source.paused}
@@ -375,7 +383,8 @@ class Tailer:
         self._discoveries.follow(changed, listed)
         running = {key: self._partitions[key][0] for key in wanted if key in self._partitions}
         self._audit.follow(changed, [*running.values(), *paused.values()])
-        self._followed -= before - own.keys()
+        for key in before - own.keys():
+            del self._followed[key]
 
     def _end_pause(self, key: PartitionId) -> PausedPartition:
         work, task = self._paused.pop(key)

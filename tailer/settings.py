@@ -81,9 +81,9 @@ class TailerSettings:
     """The longest delay after failed listings. The delay doubles with each failure."""
     changed_files: str = "refuse"
     """The action when a file changed: ``refuse`` it, or ``reread`` it as a new partition."""
-    files_listed_max: int = 100_000
+    files_listed_max: int = 1_000_000
     """The most names that one listing examines, whether they match the glob or not."""
-    files_per_source_max: int = 10_000
+    files_per_source_max: int = 250_000
     """The most files per source. Further files are not read, and an error is reported."""
     kafka: KafkaSettings = field(default_factory=KafkaSettings)
     """How Kafka topics are read."""

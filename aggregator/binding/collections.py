@@ -19,7 +19,7 @@ from aggregator.statement.names import (
     nearest_of,
     stored_column,
 )
-from aggregator.statement.scope import MISFITS, Bindings, Reference
+from aggregator.statement.scope import MISFITS, OTHER_CASE, Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, exact_numbers, followed, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
@@ -77,6 +77,7 @@ class CollectionTable(Table):
         if names.overflow:
             self.omitted = self._find_omitted
         self._zoned = zoned
+        self._spellings: set[str] = set()
         self._names = names
         self._reference = reference
         self._bindings = bindings
@@ -107,7 +108,21 @@ class CollectionTable(Table):
             )
         elif entry and len(parts) > 1 and not entry.types:
             self._warn_of_list(parts, entry)
+        elif entry and (twins := self._names.case_twins(parts[0])):
+            self._warn_of_case(parts[0], twins, entry)
         return self._found(parts, entry)
+
+    def _warn_of_case(self, name: str, twins: Sequence[str], entry: Field) -> None:
+        """Warns unless the statement names every spelling."""
+        self._spellings.add(name)
+        message = (
+            f"{OTHER_CASE}, and each has only its own rows; to read them as one, write "
+            f"coalesce({', '.join(twins)}), or give a file source the option spelling"
+        )
+        if self._spellings.issuperset(twins):
+            self._bindings.withdraw_warning(message)
+        else:
+            self._warn(entry, message)
 
     def _warn_of_list(self, parts: Sequence[str], entry: Field) -> None:
         """Warns of a name such as ``items.sku``, which is NULL because ``items`` is a list."""

@@ -11,11 +11,12 @@ file that the shards have applied so far.
 import asyncio
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from aggregator.statement.table_name import POSITION, AsOf
+from alder.catalog.file_blocks import end_at, time_us_of
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import EVERY_COLLECTION, PartitionKey, PositionVector, vectors_of_text
 from alder.common_errors import invalid, unsupported
@@ -34,11 +35,13 @@ class AsOfCut:
     ``files``: the file partitions whose timestamp is not later than the AS OF time. The cut has no
     position for these files. The query reads each file up to the position that all shards have
     reached. ``except_at``: a second cut, for DIFF; rows that also exist at that cut are left out.
+    ``file_ends``: for each partition of several files, where the later files begin.
     """
 
     positions: PositionVector
     files: frozenset[PartitionKey] = frozenset()
     except_at: PositionVector | None = None
+    file_ends: PositionVector = field(default_factory=PositionVector)
 
     @property
     def reached(self) -> PositionVector:
@@ -50,7 +53,9 @@ class AsOfCut:
 
         Files are read up to ``reached``, the positions that all shards have reached.
         """
-        return self.positions.merged(PositionVector({key: reached[key] for key in self.files}))
+        ends = self.file_ends.offsets
+        files = {key: min(reached[key], ends.get(key, reached[key])) for key in self.files}
+        return self.positions.merged(PositionVector(files))
 
 
 async def as_of_cut(
@@ -78,11 +83,18 @@ async def as_of_cut(
         for source in collection.sources
         if source.name != LOG_SOURCE
         for entry in source.partitions
-        if _file_time_us(entry.identity) <= moment_us
+        if time_us_of(entry.identity) <= moment_us
     )
-    if all(source.name != LOG_SOURCE for source in collection.sources):
-        return AsOfCut(PositionVector(), files)
-    return AsOfCut(await _log_positions(moment_us, collection, log, deadline_s), files)
+    ends = {
+        (source.name, entry.partition): end_at(entry.blocks, moment_us)
+        for source in collection.sources
+        for entry in source.partitions
+        if entry.blocks
+    }
+    positions = PositionVector()
+    if any(source.name == LOG_SOURCE for source in collection.sources):
+        positions = await _log_positions(moment_us, collection, log, deadline_s)
+    return AsOfCut(positions, files, file_ends=PositionVector(ends))
 
 
 def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) -> PositionVector:
@@ -145,8 +157,3 @@ def microseconds(text: str, clause: str = "AS OF TIMESTAMP") -> int:
         ) from error
     zoned = moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC)
     return (zoned - _EPOCH) // timedelta(microseconds=1)
-
-
-def _file_time_us(identity: str) -> int:
-    """The timestamp that the tailer assigns to all records of a file."""
-    return int(identity.partition(":")[2] or 0) // 1_000

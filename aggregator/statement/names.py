@@ -315,6 +315,14 @@ class Names:
             return self._dotted(parts[0])
         return None
 
+    def case_twins(self, name: str) -> list[str]:
+        """The top-level keys that are this name in any case, if one is it in lower case.
+
+        Hive writes column names in lower case, so such keys are probably meant to be one field.
+        """
+        alike = self._root.folded.get(name.lower(), [])
+        return alike if len(alike) > 1 and name.lower() in alike else []
+
     def paths_named(self, words: Sequence[str]) -> Iterator[Keys]:
         """The keys of each path that has these words between its dots, unless it is renamed."""
         found = paths.key_sequences(words, self._root.inside, lambda key: key.inside)

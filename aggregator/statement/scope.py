@@ -26,7 +26,8 @@ WARNINGS_MAX: Final = 10
 ONLY_DOTTED_KEY: Final = "a quoted name with a dot leaves out the nested fields of that name"
 MISFITS: Final = "some values don't fit the declared type"
 NUMBERS_AND_TIMES: Final = "a field has both numbers and times"
-HARMLESS_WARNINGS: Final = ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
+OTHER_CASE: Final = "two fields differ only in letter case"
+HARMLESS_WARNINGS: Final = OTHER_CASE, ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
 """The starts of the warnings that don't stop a write.
 
 A quoted name may be meant, and an odd value must affect only its own row.
@@ -158,6 +159,10 @@ class Bindings:
     def warn(self, message: str, column: str = "") -> None:
         """Adds a warning. One about a generated ``column`` applies only if that is read."""
         self._warnings.setdefault(message, set()).add(column)
+
+    def withdraw_warning(self, message: str) -> None:
+        """Removes a warning that a later part of the statement has made needless."""
+        self._warnings.pop(message, None)
 
     def save_warnings(self) -> Callable[[], None]:
         """Returns a function that discards the warnings which are added from now on."""

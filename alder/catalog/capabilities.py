@@ -78,6 +78,8 @@ class FileCapabilities:
         self.mixed_logs: Final = rules >= 5
         """A log's lines may have several formats, more formats are known, and rows name their
         file."""
+        self.partition_columns: Final = rules >= 6
+        """Rows get the values of the ``key=value`` folders that their file is in."""
         self.lake_files: Final = rules >= 6
         """Hadoop's compressions, the legacy calendar of Spark and Hive, and MongoDB's Extended
         JSON are read."""

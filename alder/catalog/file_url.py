@@ -15,7 +15,8 @@ from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
-    "sheet", "pattern", "follow", "links", "records", "origin",
+    "sheet", "pattern", "follow", "links", "records", "origin", "partitions", "removed", "history",
+    "tables", "spelling",
 )  # fmt: skip
 _PATTERN_OPTION: Final = re.compile("(?:^|[?&])pattern=")
 
@@ -42,6 +43,10 @@ class FileUrl:
         rest, expression = _split_expression(self.query)
         options = dict(parse_qsl(rest, keep_blank_values=True))
         return options | {"pattern": expression} if expression else options
+
+    def is_set(self, option: str) -> bool:
+        """True if an option that takes yes or no is switched on."""
+        return self.options.get(option, "").lower() in ("yes", "true")
 
     @property
     def link_targets(self) -> list[str]:

@@ -32,7 +32,7 @@ LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 8
 """The rules version that new collections get; see :attr:`Collection.rules`."""
-PROTOCOL: Final = 4
+PROTOCOL: Final = 5
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 PROTOCOL_DELETIONS: Final = 2
 """The first version of that protocol with deletion and erasure records."""
@@ -40,6 +40,8 @@ PROTOCOL_CONNECTORS: Final = 3
 """The first version of that protocol with sources that append to the log."""
 PROTOCOL_COPIES: Final = 4
 """The first version of that protocol with :mod:`alder.catalog.table_copy`."""
+PROTOCOL_ARCHIVES: Final = 5
+"""The first version of that protocol with partitions of several files, and with history sources."""
 COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
 HISTORY_SHARE: Final = 8

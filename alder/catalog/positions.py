@@ -17,6 +17,11 @@ from alder.common_errors import invalid
 from alder.v1 import common_pb2
 
 PartitionKey = tuple[str, int]
+HISTORY: Final = "history"
+"""Only the names of history sources begin with this. With a key, their rows lose to all others.
+
+Rows carry their source's name, so a leaf needs no catalog to order them.
+"""
 EVERY_COLLECTION: Final = ""
 """The placeholder for the collection name when positions are written without one."""
 _POSITION: Final = re.compile(r"\s*(\w+)/(\d{1,9}):(\d{1,18})\s*")

@@ -46,6 +46,11 @@ class ReadOptions:
     the lines of a log. ``follow`` makes a source follow files that grow. ``links`` lists the
     folders to which a source's symbolic links may lead. ``records`` is the path of the JSON list
     whose elements are the events. ``origin`` says whether records get the field ``_origin``.
+
+    The other options are only for sources. ``partitions``: whether ``key=value`` folders become
+    fields. ``removed``: what happens to the rows of a file that is gone. ``history``: its rows
+    never override those of other sources. ``tables``: set to read a table's files one by one.
+    ``spelling``: names that the files have in lower case.
     """
 
     format: str | None = None
@@ -63,6 +68,11 @@ class ReadOptions:
     links: str = ""
     records: str | None = None
     origin: bool | None = None
+    partitions: bool | None = None
+    removed: str | None = None
+    history: bool = False
+    tables: str | None = None
+    spelling: tuple[str, ...] = ()
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
@@ -91,6 +101,11 @@ class ReadOptions:
             links=texts.get("links", ""),
             records=texts.get("records") or None,
             origin=_one_of("origin", texts, _YES_NO),
+            partitions=_one_of("partitions", texts, _YES_NO),
+            removed=_one_of("removed", texts, {"keep": "keep", "delete": "delete"}),
+            history=bool(_one_of("history", texts, _YES_NO)),
+            tables=_one_of("tables", texts, {"ignore": "ignore"}),
+            spelling=tuple(filter(None, map(str.strip, texts.get("spelling", "").split(",")))),
         )
         if options.records:
             _check_records(options)

@@ -1,8 +1,11 @@
 """Where the documents of a collection come from: sources and their partitions."""
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 
+from alder.catalog.file_blocks import FileBlock, ListedFile, files_from
 from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern
+from alder.catalog.positions import HISTORY
 from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.source_kinds import SourceKind, kind_of
 from alder.v1 import catalog_pb2
@@ -22,7 +25,8 @@ class SourcePartition:
 
     Offsets before ``begin_offset`` and in ``skipped`` are not read. ``rules`` is the version of the
     rules for detecting a file's format and numbering its records. A file keeps that version
-    permanently.
+    permanently. A partition with ``blocks`` is a sequence of files; see
+    :mod:`alder.catalog.file_blocks`.
     """
 
     partition: int
@@ -31,6 +35,14 @@ class SourcePartition:
     begin_offset: int = 0
     skipped: tuple[SkippedRange, ...] = ()
     rules: int = 0
+    blocks: tuple[FileBlock, ...] = ()
+
+    def files(self, offset: int = 0) -> Iterator[ListedFile]:
+        """The partition's files, beginning with the one that has this offset."""
+        if self.blocks:
+            yield from files_from(self.blocks, offset)
+        elif self.name:
+            yield ListedFile(self.name, self.identity, self.rules)
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.SourcePartition) -> "SourcePartition":
@@ -43,6 +55,7 @@ class SourcePartition:
             message.begin_offset,
             skipped,
             message.rules,
+            tuple(from_message(FileBlock, block) for block in message.blocks),
         )
 
     def to_proto(self) -> catalog_pb2.SourcePartition:
@@ -54,6 +67,7 @@ class SourcePartition:
             begin_offset=self.begin_offset,
             skipped=[catalog_pb2.SkippedRange(begin=s.begin, end=s.end) for s in self.skipped],
             rules=self.rules,
+            blocks=[to_message(catalog_pb2.FileBlock, block) for block in self.blocks],
         )
 
 
@@ -99,6 +113,11 @@ class Source:
         return self.url.startswith(KAFKA_SCHEME)
 
     @property
+    def is_history(self) -> bool:
+        """True if its rows never override those of other sources."""
+        return self.name.startswith(HISTORY)
+
+    @property
     def is_topic(self) -> bool:
         """True if the source is a single Kafka topic, and not a topic pattern."""
         return self.is_kafka and not is_pattern(self.url)
@@ -122,7 +141,16 @@ class Source:
         A file that has changed has one partition per version. Only the newest version is included.
         """
         newest = {entry.name: entry for entry in self.partitions if entry.name}
-        return tuple(entry for entry in self.partitions if newest.get(entry.name, entry) is entry)
+        return tuple(
+            entry
+            for entry in self.partitions
+            if entry.blocks or newest.get(entry.name, entry) is entry
+        )
+
+    @property
+    def file_count(self) -> int:
+        """How many files a file source has registered."""
+        return sum(sum(block.count for block in one.blocks) or 1 for one in self.partitions)
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":

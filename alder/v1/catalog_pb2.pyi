@@ -86,20 +86,48 @@ class Node(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ..., unprotected: _Optional[bool] = ...) -> None: ...
 
 class SourcePartition(_message.Message):
-    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules")
+    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules", "blocks")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
     BEGIN_OFFSET_FIELD_NUMBER: _ClassVar[int]
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    BLOCKS_FIELD_NUMBER: _ClassVar[int]
     partition: int
     name: str
     identity: str
     begin_offset: int
     skipped: _containers.RepeatedCompositeFieldContainer[SkippedRange]
     rules: int
-    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ...) -> None: ...
+    blocks: _containers.RepeatedCompositeFieldContainer[FileBlock]
+    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[FileBlock, _Mapping]]] = ...) -> None: ...
+
+class FileBlock(_message.Message):
+    __slots__ = ("data", "count", "begin", "end", "time_us")
+    DATA_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    data: bytes
+    count: int
+    begin: int
+    end: int
+    time_us: int
+    def __init__(self, data: _Optional[bytes] = ..., count: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
+
+class FileList(_message.Message):
+    __slots__ = ("names", "identities", "rules", "offsets")
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    IDENTITIES_FIELD_NUMBER: _ClassVar[int]
+    RULES_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.RepeatedScalarFieldContainer[str]
+    identities: _containers.RepeatedScalarFieldContainer[str]
+    rules: _containers.RepeatedScalarFieldContainer[int]
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[str]] = ..., rules: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SkippedRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -719,18 +747,26 @@ class AccelerateResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RegisterPartitionsRequest(_message.Message):
-    __slots__ = ("collection", "source", "found", "topic_id", "reread")
+    __slots__ = ("collection", "source", "found", "topic_id", "reread", "files", "known_files", "table_format", "table_folder")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     FOUND_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     REREAD_FIELD_NUMBER: _ClassVar[int]
+    FILES_FIELD_NUMBER: _ClassVar[int]
+    KNOWN_FILES_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FORMAT_FIELD_NUMBER: _ClassVar[int]
+    TABLE_FOLDER_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     found: _containers.RepeatedCompositeFieldContainer[SourcePartition]
     topic_id: str
     reread: bool
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., reread: _Optional[bool] = ...) -> None: ...
+    files: FileList
+    known_files: int
+    table_format: str
+    table_folder: str
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., reread: _Optional[bool] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ...) -> None: ...
 
 class RegisterPartitionsResponse(_message.Message):
     __slots__ = ("source",)

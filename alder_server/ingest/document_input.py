@@ -18,6 +18,7 @@ import pyarrow as pa
 import xxhash
 
 from alder.catalog.capabilities import capabilities_of
+from alder.catalog.file_blocks import time_us_of
 from alder.catalog.model import RULES_NEWEST
 from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
@@ -40,7 +41,6 @@ from tailer.sources.files.damage import BEFORE_IS_KEPT
 from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
 from tailer.sources.files.json.mongodb_exports import without_wrappers
 from tailer.sources.files.origin import origin_of, with_origin
-from tailer.sources.files.storage import time_us_of
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 STDIN: Final = "-"

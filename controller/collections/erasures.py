@@ -175,9 +175,16 @@ def _sources(collection: Collection, records: RecordSet) -> Iterator[str]:
         if found and source.kind.is_stream:
             yield f"Kafka topic {source.shown_url}"
             continue
-        yield from (f"file {one.name}" for one in islice(found, _NAMED_MAX))
-        if len(found) > _NAMED_MAX:
-            yield f"{len(found) - _NAMED_MAX:,} more files of {source.shown_url}"
+        files = [
+            file
+            for one in found
+            for file in one.files()
+            if not one.blocks
+            or len(records.between((source.name, one.partition), file.begin, file.end))
+        ]
+        yield from (f"file {one.name}" for one in islice(files, _NAMED_MAX))
+        if len(files) > _NAMED_MAX:
+            yield f"{len(files) - _NAMED_MAX:,} more files of {source.shown_url}"
     if collection.settings.transform_sql:
         yield "not checked: records that the transformation leaves out"
     if any(one.skipped or one.begin_offset for one in collection.source(LOG_SOURCE).partitions):

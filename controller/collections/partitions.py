@@ -3,14 +3,18 @@
 Stored positions refer to a partition by its number, so a number is never reused.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
+from alder.catalog.model import PROTOCOL_ARCHIVES, Collection, Snapshot, next_name
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
-from controller.collections.requests import TEXT_CHARACTERS_MAX
+from controller.changes import Change, PutCollection
+from controller.collections.file_assignment import files_of, with_files
+from controller.collections.requests import TEXT_CHARACTERS_MAX, found_source
+from controller.nodes import older_nodes
 from controller.settings import ControllerSettings
 
 
@@ -18,22 +22,58 @@ def registered(
     source: Source,
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
+    may_share: bool = True,
 ) -> Source:
     """Adds the partitions that a tailer has discovered to a source, and returns the new source.
 
-    Returns the source unchanged if no partition is new.
+    Returns the source unchanged if no partition is new. Without ``may_share``, each file gets a
+    partition to itself.
 
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
     """
     found = [SourcePartition.from_proto(entry) for entry in request.found]
     if source.kind.is_stream:
         return registered_topic(source, request.topic_id, found, settings.files_max)
-    if any(not 0 < len(entry.name) <= TEXT_CHARACTERS_MAX for entry in found):
+    files = files_of(request.files, may_share)
+    names = [*(entry.name for entry in found), *request.files.names]
+    if any(not 0 < len(name) <= TEXT_CHARACTERS_MAX for name in names):
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
+    # Blocks are not searched for names, so the tailer must have compared with all of them.
+    must_be_current = files or any(entry.blocks for entry in source.partitions)
+    if must_be_current and request.known_files != source.file_count:
+        return source
     after = registered_files(source, found, reread=request.reread)
-    if len(after.partitions) > settings.files_max:
+    after = with_files(after, files) if files else after
+    if after.file_count > settings.files_max:
         raise over_limit(f"a source may have at most {settings.files_max} files; combine some")
     return after
+
+
+def registration(
+    snapshot: Snapshot,
+    collection: Collection,
+    request: catalog_pb2.RegisterPartitionsRequest,
+    settings: ControllerSettings,
+) -> Sequence[Change]:
+    """The catalog changes for :func:`registered`.
+
+    During a rebuild, both copies get new files at once, because the log names rows by offset.
+    """
+    before = found_source(collection, request.source)
+    after = registered(before, request, settings, not older_nodes(snapshot, PROTOCOL_ARCHIVES))
+    if after is before:
+        return ()
+    names = {collection.name}
+    if not before.kind.is_stream:
+        names |= {collection.log_topic, next_name(collection.log_topic)}
+
+    def changed(source: Source) -> Source:
+        if (source.name, source.partitions) != (before.name, before.partitions):
+            return source
+        return after if source is before else replace(source, partitions=after.partitions)
+
+    copies = filter(None, map(snapshot.collections.get, sorted(names)))
+    return [PutCollection(replace(one, sources=tuple(map(changed, one.sources)))) for one in copies]
 
 
 def registered_files(

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder.catalog import paths
+from alder.catalog.file_url import FileUrl
 from alder.catalog.index_settings import check_index_settings
 from alder.catalog.model import (
     DEBEZIUM,
@@ -19,7 +20,8 @@ from alder.catalog.model import (
 )
 from alder.catalog.paths import RECORD_FIELDS, split
 from alder.catalog.periods import PERIOD_US_MAX
-from alder.catalog.source_kinds import kind_of
+from alder.catalog.positions import HISTORY
+from alder.catalog.source_kinds import is_file_url, kind_of
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
@@ -261,7 +263,8 @@ def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) 
     """
     kind = kind_of(url)
     taken = {*removed, *(one.name for one in others)}
-    names = (f"{kind.prefix}{number}" for number in itertools.count(1))
+    is_history = is_file_url(url) and FileUrl.parse(url).is_set("history")
+    names = (f"{HISTORY if is_history else kind.prefix}{number}" for number in itertools.count(1))
     added_us = time.time_ns() // 1_000 if kind.is_stream else 0
     name = next(name for name in names if name not in taken)
     return Source(name, url, added_us=added_us, confined=url.startswith("file://"))

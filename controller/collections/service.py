@@ -43,7 +43,7 @@ from controller.collections import (
     verdicts,
 )
 from controller.collections.creation import all_created, replacement
-from controller.collections.partitions import registered
+from controller.collections.partitions import registration
 from controller.collections.rebuild_start import checked_copy
 from controller.collections.transformations import checked_ordinal_bits
 from controller.placement.new_shards import check_open_leaf
@@ -362,12 +362,7 @@ class CollectionRequests:
 
         def decide(state: CatalogState) -> Sequence[Change]:
             collection = self._collection(state, request.collection)
-            before = requests.found_source(collection, request.source)
-            after = registered(before, request, self._settings)
-            if after is before:
-                return ()
-            known = tuple(after if entry is before else entry for entry in collection.sources)
-            return (PutCollection(replace(collection, sources=known)),)
+            return registration(state.snapshot, collection, request, self._settings)
 
         state = await self._catalog.change(decide)
         collection = self._collection(state, request.collection)

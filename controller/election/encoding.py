@@ -18,7 +18,7 @@ from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from controller.changes import CatalogState
 
 SHARED_FORMAT: Final = 5
-"""The format version of a catalog that has the server's identity.
+"""The format version of a catalog that has the server's identity, shared partitions or history.
 
 Older releases reject each later version. Otherwise they would silently drop what it adds.
 """
@@ -79,7 +79,9 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
 
 
 def _format_of(state: CatalogState) -> int:
-    if state.snapshot.identity.name:
+    sources = [source for one in state.snapshot.collections.values() for source in one.sources]
+    has_blocks = any(entry.blocks for source in sources for entry in source.partitions)
+    if state.snapshot.identity.name or has_blocks or any(one.is_history for one in sources):
         return SHARED_FORMAT
     if any(one.table for one in state.snapshot.collections.values()):
         return _WITH_COPIES

@@ -5,7 +5,8 @@ ordered by (version number, running maximum of the log time within the partition
 offset). If the collection has no version field, all version numbers are equal, so the versions
 within a partition are ordered by offset. A deletion without a version number inherits the key's
 highest number so far in its partition, so it deletes all earlier versions from that partition. So
-does a row of a database snapshot that has no number.
+does a row of a database snapshot that has no number. The versions from history sources come before
+all others, whatever their numbers.
 
 A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
 this fact. They depend only on the log, not on the order in which partitions arrive. This keeps
@@ -29,7 +30,7 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.catalog.positions import PartitionKey
+from alder.catalog.positions import HISTORY, PartitionKey
 from leaf.rows.key_map import (
     NUMBER,
     ROW_ID,
@@ -44,7 +45,7 @@ from leaf.rows.key_map import (
     encoded,
     parsed,
 )
-from leaf.rows.row_ids import streams_of
+from leaf.rows.row_ids import PLACE_BITS, streams_of
 from leaf.rows.tombstones import TombstoneBlock, Tombstones
 
 
@@ -208,8 +209,10 @@ class _Resolver:
     def _delete(self, version: Version, by: Version) -> None:
         self._found.append((version.row_id, by.row_id, version.time_us, version.number))
 
-    def _order(self, version: Version) -> tuple[int, int, PartitionKey, int]:
-        return version.number, version.time_us, self._streams[version.stream], version.row_id
+    def _order(self, version: Version) -> tuple[bool, int, int, PartitionKey, int]:
+        row_id, number, time_us = version
+        key = self._streams[row_id >> PLACE_BITS]
+        return not key[0].startswith(HISTORY), number, time_us, key, row_id
 
     def _predecessor(self, version: Version) -> Version | None:
         """Finds the row or deletion that ``version`` replaced in its source partition, or None.

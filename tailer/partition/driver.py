@@ -159,6 +159,10 @@ class Lane:
         """The error that blocks reading or pushing; empty if there is none."""
         return self.state.error or self._reader.error
 
+    def wake(self) -> None:
+        """Says that the partition may have more files."""
+        self._reader.has_grown.set()
+
     def note_crash(self) -> None:
         """Reports an unexpected failure of the partition until the next successful read."""
         self._reader.error = CRASH_MESSAGE

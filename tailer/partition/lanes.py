@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from alder.catalog.model import Collection
+from alder.catalog.sources import SourcePartition
 from alder.v1 import tailer_pb2
 from tailer.partition import grouping
 from tailer.partition.driver import Feed, Lane
@@ -49,6 +50,7 @@ class PartitionLanes:
         self._is_regrouping = False
         self._has_failed = False
         self._lanes = self._new_lanes()
+        self._note_files()
 
     @property
     def name(self) -> str:
@@ -99,6 +101,7 @@ class PartitionLanes:
     def change_map(self, collection: Collection) -> None:
         """Switches to the collection's new shard map, without restarting the running readers."""
         before, self._map, self.collection = self._map, grouping.map_of(collection), collection
+        self._note_files()
         if self._map == before:
             return
         self._is_regrouping = True
@@ -112,8 +115,25 @@ class PartitionLanes:
         self._is_regrouping = False
 
     def matches_catalog(self, collection: Collection) -> bool:
-        """False if the partition's catalog entry has changed, for example by a seek."""
-        return self._feed.partition in collection.source(self._feed.source.name).partitions
+        """False if the partition's catalog entry has changed, for example by a seek.
+
+        More files are no such change, because the readers continue with them.
+        """
+        own, entry = self._feed.partition, self._entry(collection)
+        return entry is not None and replace(entry, blocks=own.blocks) == own
+
+    def _entry(self, collection: Collection) -> SourcePartition | None:
+        entries = collection.source(self._feed.source.name).partitions
+        return next(
+            (one for one in entries if one.partition == self._feed.partition.partition), None
+        )
+
+    def _note_files(self) -> None:
+        """Takes the end of a sequence of files from the catalog, and wakes its readers."""
+        if self._feed.partition.blocks and (entry := self._entry(self.collection)):
+            self._feed.ends.ended(entry.blocks[-1].end)
+            for lane in self._lanes:
+                lane.wake()
 
     def audit(self) -> tuple[Replicas, Callable[[LeafPositions], None]]:
         """Prepares a poll of the leaves' positions, which detects lost rows.

@@ -82,6 +82,8 @@ class PartitionReader:
         """
         self.error = ""
         """Why the last read failed; empty once the source has responded again."""
+        self.has_grown = asyncio.Event()
+        """Set this to make a reader that is at the end of its files read again."""
         self._ends = ends or EndsSeen()
         self._source = source
         self._make_builder = make_builder
@@ -161,6 +163,7 @@ class PartitionReader:
         while True:
             while self._source.finite and not self._holds_gate:
                 await self._enter_gate()
+            self.has_grown.clear()
             asked_s = time.monotonic()
             self._ends.reads += 1
             try:
@@ -184,7 +187,7 @@ class PartitionReader:
             wait_ms = self._wait_ms()
             if self._source.finite:
                 self._release()
-                await asyncio.Event().wait()
+                await self.has_grown.wait()
 
     def _note_end(self, raw: RawBatch, asked_s: float) -> None:
         if raw.waited_s:
@@ -192,7 +195,7 @@ class PartitionReader:
             self._ends.saw(raw.begin, asked_s + raw.waited_s)
         if not self._source.finite:
             self._ends.saw(raw.source_end, time.monotonic())
-        elif raw.end == raw.begin:
+        elif raw.end == raw.begin and not self.has_grown.is_set():
             self._ends.ended(raw.end)
 
     def _build(

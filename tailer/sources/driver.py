@@ -27,13 +27,17 @@ CRASH_MESSAGE: Final = "unexpected failure, retrying; see the tailer's log for t
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """A partition to read. ``busy_partitions`` counts those that share the read-ahead memory."""
+    """A partition to read. ``busy_partitions`` counts those that share the read-ahead memory.
+
+    ``current_source`` returns the source with the files that have been registered since.
+    """
 
     collection: Collection
     source: Source
     partition: SourcePartition
     executor: Executor
     busy_partitions: Callable[[], int]
+    current_source: Callable[[], Source] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,18 +77,23 @@ class PartitionDiscovery(Protocol):
         ...
 
 
+def read_limits(settings: TailerSettings) -> ReadLimits:
+    """The limits of one read, by a tailer's settings."""
+    return ReadLimits(
+        settings.batch_size_bytes_max,
+        settings.batch_rows_max,
+        settings.decode.document_size_bytes_max,
+        settings.quarantine_prefix_bytes_max,
+    )
+
+
 class SourceDriver:
     """What a tailer can do with the sources of one kind."""
 
     def __init__(self, settings: TailerSettings, log: LogReader) -> None:
         self.settings = settings
         self.log = log
-        self.limits = ReadLimits(
-            settings.batch_size_bytes_max,
-            settings.batch_rows_max,
-            settings.decode.document_size_bytes_max,
-            settings.quarantine_prefix_bytes_max,
-        )
+        self.limits = read_limits(settings)
 
     def open(self, what: Opening) -> PartitionSource:
         """Creates the reader of a partition, without any I/O. Raises AlderError for a bad URL."""

@@ -1,21 +1,54 @@
-"""Finds the files of a source and registers them as partitions.
+"""Finds the files of a source, registers them, and reports those that have changed or gone.
 
 A file is registered once its size and modification time are the same in two consecutive listings. A
 later change of the file is reported as an error. With ``changed_files = "reread"``, the new version
-is registered as another partition instead. So the content of a partition never changes.
+is registered as another partition instead. So the content of an offset never changes.
 """
 
 import asyncio
+import time
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Final
 
+from alder.catalog.file_blocks import FileBlock, ListedFile, decoded, list_of
+from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
 from alder.errors import AlderError
 from alder.states.source_state import WHOLE_SOURCE
 from alder.v1 import catalog_pb2
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.settings import TailerSettings
+from tailer.sources.driver import read_limits
 from tailer.sources.files.formats import RULES
-from tailer.sources.files.listing import Listing, list_files
+from tailer.sources.files.listing import Lister, Listing
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.s3.identity import same_version
+from tailer.sources.files.sequence import counted
+from tailer.sources.files.storage import fetched_ahead, stored_file
+from tailer.sources.files.tables import Table
+
+OWN_PARTITIONS: Final = 16
+"""In a source with at most this many files, each is a partition."""
+_LARGE_PARTITIONS: Final = 256
+"""So is a large text file, because counting would read it twice, up to this many partitions."""
+_LARGE_BYTES: Final = 8 << 20
+_STATE_COUNTS: Final = (".parquet", ".pq", ".orc")
+_COUNTING_S: Final = 1.0
+_REST_FACTOR: Final = 20
+"""After a search that found nothing, the tailer rests this many times as long as it took."""
+
+
+@dataclass(slots=True)
+class _Search:
+    """How a listing differs from the catalog, and the messages for the status."""
+
+    new: dict[str, str] = field(default_factory=dict)
+    errors: dict[int, str] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+    table: Table | None = None
+    """The table that the source should read instead of files."""
 
 
 class Discovery:
@@ -30,111 +63,201 @@ class Discovery:
         self._catalog = catalog
         self.source = source
         self._settings = settings
+        self._options = {k: v.lower() for k, v in FileUrl.parse(source.url).options.items()}
         self._rereads = settings.changed_files == "reread"
+        self._lister = Lister(source.url, settings.files_listed_max, source.confined)
+        self._blocks: set[FileBlock] = set()
+        self._known: dict[str, str] = {}
+        """The identity of the newest registered version of each file."""
+        self._table_warning: str | None = None
 
     async def run(self) -> None:
         """Looks for new files until cancelled. An exception from this method means a bug."""
         before: dict[str, str] = {}
-        failures = 0
+        failures, settings = 0, self._settings
         while True:
-            listing = await self._list()
-            if listing is None:
+            source, begun_s = self.source, time.monotonic()
+            try:
+                search = await asyncio.to_thread(self._search, source)
+            except OSError as error:
+                why = error.strerror or error
+                self.errors[WHOLE_SOURCE] = f"{source.url} can't be listed now: {why}"
                 failures += 1
-                await asyncio.sleep(self._settings.listing_delay_s(failures))
+                await asyncio.sleep(settings.listing_delay_s(failures))
                 continue
-            failures = 0
-            found = self._as_registered(listing.files)
-            new = self._new(found)
-            self._report_changed(found, new)
-            settled = [name for name, identity in new.items() if before.get(name) == identity]
-            before = new
-            if settled:
-                await self._register({name: new[name] for name in settled})
-            waiting = len(new) > len(settled)
+            rest_s = min(_REST_FACTOR * (time.monotonic() - begun_s), settings.listing_delay_s(99))
+            settled = dict(search.new.items() & before.items())
+            failures, before = 0, search.new
+            try:
+                await self._register(source, settled, search)
+            except AlderError as error:
+                search.errors[WHOLE_SOURCE] = f"new files can't be registered: {error.message}"
+            self.errors, self.warning = search.errors, "; ".join(filter(None, search.warnings))
             await asyncio.sleep(
-                self._settings.discovery_settle_s
-                if waiting
-                else self._settings.discovery_interval_s
+                settings.discovery_settle_s
+                if len(search.new) > len(settled)
+                else max(settings.discovery_interval_s, rest_s)
             )
 
-    async def _list(self) -> Listing | None:
-        """Lists the files. If the listing fails, stores the error and returns None."""
-        looked_at_max = self._settings.files_listed_max
-        try:
-            listing = await asyncio.to_thread(
-                list_files, self.source.url, looked_at_max, self.source.confined
-            )
-        except OSError as error:
-            why = error.strerror or error
-            self.errors[WHOLE_SOURCE] = f"{self.source.url} can't be listed now: {why}"
-            return None
-        self.warning = listing.warning
+    def _search(self, source: Source) -> _Search:
+        """Lists the files, and compares them with the catalog. Blocks, and raises OSError."""
+        listing, known = self._lister.list(), self._registered(source)
+        search = _Search(warnings=[listing.warning])
+        differing = dict(listing.files.items() - known.items())
+        search.new = {name: differing.pop(name) for name in differing.keys() - known.keys()}
+        # An object store may report another time for the same bytes.
+        changed = {
+            name: now for name, now in differing.items() if not same_version(now, known[name])
+        }
         if listing.is_cut:
-            self.errors[WHOLE_SOURCE] = (
-                f"{self.source.url} has more than {looked_at_max} files to list, and the rest "
-                "are not read; use a more specific folder in the URL"
+            search.errors[WHOLE_SOURCE] = (
+                f"{source.url} has more than {self._settings.files_listed_max} files to list, and "
+                "the rest are not read; use a more specific folder in the URL"
             )
-        elif not listing.files and not self.source.partitions:
-            self.errors[WHOLE_SOURCE] = (
-                f"no file matches {self.source.url} yet, or none is accessible; "
+        elif not listing.files and not source.partitions:
+            search.errors[WHOLE_SOURCE] = (
+                f"no file matches {source.url} yet, or none is accessible; "
                 "matching files are read as soon as they appear"
             )
-        else:
-            self.errors.pop(WHOLE_SOURCE, None)
-        return listing
+        elif self._options.get("removed") != "keep":
+            search.warnings.append(_gone_warning(known.keys() - listing.files.keys()))
+        self._note_changed(source, changed, search)
+        if self._options.get("tables") != "ignore":
+            self._leave_out_tables(source, listing, search)
+        return search
 
-    def _as_registered(self, found: dict[str, str]) -> dict[str, str]:
-        """Returns the listed files, but keeps the registered identity of each unchanged file.
+    def _registered(self, source: Source) -> dict[str, str]:
+        blocks = {block for entry in source.partitions for block in entry.blocks}
+        for block in blocks - self._blocks:
+            self._known.update(file[:2] for file in decoded(block))
+        self._blocks = blocks
+        self._known.update((one.name, one.identity) for one in source.partitions if not one.blocks)
+        return self._known
 
-        An identity is the string that identifies one version of a file. An object store may report
-        a different modification time for the same bytes. That must not count as a change.
-        """
-        return found | {
-            entry.name: entry.identity
-            for entry in self.source.current_partitions
-            if same_version(found.get(entry.name, ""), entry.identity)
-        }
+    def _note_changed(self, source: Source, changed: dict[str, str], search: _Search) -> None:
+        if self._rereads:
+            search.new |= changed.items() - {(one.name, one.identity) for one in source.partitions}
+        unread = changed.keys() - search.new.keys()
+        advice = "and is not read again; write further records to a new file"
+        for entry in source.current_partitions if unread else ():
+            if not entry.blocks and entry.name in unread:
+                unread.remove(entry.name)
+                message = f"file {entry.name} changed after it was registered {advice}"
+                search.errors[entry.partition] = message
+        if unread:  # Their partitions go on with other files, so they are not stalled.
+            search.warnings.append(f"{_first_of(unread)} changed after it was registered {advice}")
 
-    def _new(self, found: dict[str, str]) -> dict[str, str]:
-        """The unregistered files, plus changed files if ``changed_files`` is ``reread``."""
-        names = {entry.name for entry in self.source.partitions}
-        generations = {(entry.name, entry.identity) for entry in self.source.partitions}
-        return {
-            name: identity
-            for name, identity in found.items()
-            if name not in names or (self._rereads and (name, identity) not in generations)
-        }
-
-    def _report_changed(self, found: dict[str, str], new: dict[str, str]) -> None:
-        for entry in self.source.current_partitions:
-            identity = found.get(entry.name, entry.identity)
-            if identity != entry.identity and entry.name not in new:
-                self.errors[entry.partition] = (
-                    f"file {entry.name} changed after it was registered and is not read again; "
-                    "write further records to a new file"
-                )
-
-    async def _register(self, files: dict[str, str]) -> None:
-        room = self._settings.files_per_source_max - len(self.source.partitions)
-        if len(files) > room:
-            self.errors[WHOLE_SOURCE] = (
-                f"the source has more than {self._settings.files_per_source_max} files, and the "
-                "rest are not read; use fewer, larger files"
-            )
-        request = catalog_pb2.RegisterPartitionsRequest(
-            collection=self.collection,
-            source=self.source.name,
-            reread=self._rereads,
-            found=[
-                catalog_pb2.SourcePartition(name=path, identity=files[path], rules=RULES)
-                for path in sorted(files)[: max(room, 0)]
-            ],
-        )
-        if not request.found:
+    def _leave_out_tables(self, source: Source, listing: Listing, search: _Search) -> None:
+        if (finder := listing.tables()) is None:
             return
-        try:
-            response = await self._catalog.register_partitions(request, timeout_s=10)
-        except AlderError as error:
-            self.errors[WHOLE_SOURCE] = f"new files can't be registered: {error.message}"
-        else:
-            self.source = Source.from_proto(response.source)
+        if self._table_warning is None or listing.markers:
+            read = next(filter(None, map(finder.of, _one_per_folder(self._known))), None)
+            self._table_warning = _read_table_warning(read) if read else ""
+        search.warnings.append(self._table_warning)
+        tables = {name: finder.of(name) for name in search.new}
+        if not listing.files and not source.partitions and listing.pattern:
+            tables[""] = finder.of(listing.pattern.folder)
+        if (table := min(filter(None, tables.values()), default=None)) is None:
+            return
+        search.new = {name: now for name, now in search.new.items() if not tables[name]}
+        search.errors[WHOLE_SOURCE] = table.refusal()
+        if not source.partitions and set(tables.values()) == {table} and listing.means(table):
+            search.table = table
+
+    async def _register(self, source: Source, settled: dict[str, str], search: _Search) -> None:
+        """Registers files in steps, so that the first are read while others are counted."""
+        request = partial(
+            catalog_pb2.RegisterPartitionsRequest,
+            collection=self.collection,
+            source=source.name,
+            reread=self._rereads,
+        )
+        if table := search.table:
+            sent = request(table_format=table.format.lower(), table_folder=table.url)
+            await self._catalog.register_partitions(sent, timeout_s=10)
+        count, files_max = source.file_count, self._settings.files_per_source_max
+        if count + len(settled) > files_max:
+            search.errors[WHOLE_SOURCE] = (
+                f"the source has more than {files_max} files, and the rest are not read; use "
+                "fewer, larger files"
+            )
+        names = sorted(settled)[: max(files_max - count, 0)]
+        are_few = count + len(names) <= OWN_PARTITIONS
+        found = [
+            catalog_pb2.SourcePartition(name=name, identity=settled[name], rules=RULES)
+            for name in names
+            if are_few or name in self._known
+        ]
+        shared = (name for name in names if not are_few and name not in self._known)
+        waiting = [ListedFile(name, settled[name], RULES) for name in shared]
+        waiting.sort(key=lambda file: file.time_us)
+        while found or waiting:
+            files = [] if found else await asyncio.to_thread(self._count, source, waiting, search)
+            sent = request(found=found, files=list_of(files), known_files=count)
+            response = await self._catalog.register_partitions(sent, timeout_s=10)
+            self.source = source = Source.from_proto(response.source)
+            count, found = count + len(found) + len(files), []
+            if source.file_count != count:  # Another tailer has registered files too.
+                return
+
+    def _count(
+        self, source: Source, waiting: list[ListedFile], search: _Search
+    ) -> list[ListedFile]:
+        """Takes the first files off the list, and counts their records for about a second."""
+        reader = FileReader.of(source, read_limits(self._settings))
+        until_s, files, taken = time.monotonic() + _COUNTING_S, list[ListedFile](), 0
+        large = (file for file in waiting if _is_large_text(file))
+        room = range(_LARGE_PARTITIONS - len(source.partitions))
+        uncounted = {file for _, file in zip(room, large, strict=False)}
+
+        def prepare(file: ListedFile) -> ListedFile:
+            return file if file in uncounted else counted(reader, file)
+
+        for _, prepared in fetched_ahead(prepare, iter(waiting)):
+            taken += 1
+            try:
+                files.append(prepared())
+            except AlderError as error:
+                search.errors.setdefault(WHOLE_SOURCE, error.message)
+            if time.monotonic() > until_s:
+                break
+        del waiting[:taken]
+        return files
+
+
+def _is_large_text(file: ListedFile) -> bool:
+    return file.size_bytes > _LARGE_BYTES and not file.name.endswith(_STATE_COUNTS)
+
+
+def _one_per_folder(names: Iterable[str]) -> Iterable[str]:
+    return {name.rpartition("/")[0]: name for name in names}.values()
+
+
+def _first_of(names: Collection[str]) -> str:
+    more = f" (like {len(names) - 1:,} more)" if len(names) > 1 else ""
+    return f"file {min(names)}{more}"
+
+
+def _gone_warning(unlisted: Collection[str]) -> str:
+    if not unlisted:
+        return ""
+    try:
+        # Earlier releases registered files that are hidden now.
+        stored_file(min(unlisted)).identity()
+    except OSError:
+        return (
+            f"{_first_of(unlisted)} is gone, and its rows are kept. If they were rewritten into "
+            "other files, they now count twice; add the source again with the option "
+            "removed=delete. If files just expire, use removed=keep"
+        )
+    return (
+        f"{_first_of(unlisted)} was loaded, but is hidden or unfinished, so its rows may count "
+        "twice; to leave it out, remove the source and add it again"
+    )
+
+
+def _read_table_warning(table: Table) -> str:
+    return (
+        f"files of the {table.format} table {table.url} were loaded one by one, so deleted and "
+        "rewritten rows are counted too; remove the source"
+    )

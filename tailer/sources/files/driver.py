@@ -1,39 +1,55 @@
 """Opens registered files, and checks that they are unchanged."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 
-from alder.catalog.file_url import FileUrl
-from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.sources.driver import Gap, Opening, SourceDriver
 from tailer.sources.files.discovery import Discovery
-from tailer.sources.files.links import Links
-from tailer.sources.files.partition import FileSource
+from tailer.sources.files.listing import Lister
+from tailer.sources.files.partition import FilePartition, FileSource
+from tailer.sources.files.reader import FileReader
+from tailer.sources.files.s3.identity import same_version
+from tailer.sources.files.sequence import FileSequence
 from tailer.sources.files.storage import stored_file
 
 
 class Driver(SourceDriver):
     """The driver of immutable files, on disk or in S3."""
 
-    def open(self, what: Opening) -> FileSource:
-        options, file = ReadOptions.parse(FileUrl.parse(what.source.url).options), what.partition
+    def open(self, what: Opening) -> FilePartition:
+        reader, file = FileReader.of(what.source, self.limits), what.partition
+        if file.blocks:
+            source = what.current_source or (lambda: what.source)
+            return FileSequence(source, file.partition, reader, what.executor)
         return FileSource(
             file.name,
             file.identity,
             self.limits,
             what.executor,
-            options,
+            reader.options,
             file.rules,
-            Links.of(what.source),
+            reader.links,
+            reader.root,
         )
 
     def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> Discovery:
         return Discovery(catalog, collection, source, self.settings)
 
     def gaps(self, source: Source) -> Iterator[Gap]:
+        listed: dict[str, str] = {}
+        if any(entry.blocks for entry in source.partitions):  # A request per file would be slow.
+            with suppress(OSError):
+                listed = Lister(source.url, self.settings.files_listed_max).list().files
         for entry in source.partitions:
-            if problem := _file_problem(entry.name, entry.identity):
+            problems = (
+                _file_problem(file.name, file.identity)
+                for file in entry.files()
+                if not same_version(listed.get(file.name, ""), file.identity)
+                and not any(one.begin <= file.begin < file.end <= one.end for one in entry.skipped)
+            )
+            if problem := next(filter(None, problems), ""):
                 yield Gap(entry.partition, problem)
 
 

@@ -8,111 +8,203 @@ import itertools
 import logging
 import os
 import stat
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
-from fnmatch import fnmatchcase
+from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Final
-from urllib.parse import unquote
 
 from alder.catalog.file_url import FileUrl
 from alder_common.file_identity import identity_of
-from tailer.sources.files.links import FILE_SCHEME, Links
+from tailer.sources.files.links import Links
+from tailer.sources.files.pattern import Pattern, States, path_of
 from tailer.sources.files.s3.identity import is_empty
 from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject, list_objects, split_url
+from tailer.sources.files.tables import Table, Tables, is_marker
 
-_ANY_DEPTH: Final = "**"
+_RESCAN_S_PER_FILE: Final = 0.001
+"""Unchanged folders are scanned this rarely, which takes about a hundredth of a core."""
+_QUIET_NS: Final = 3_000_000_000
+"""A folder with a newer change is always scanned again, because file times can be coarse."""
 
 logger = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The files found for a URL: each file's identity (size and modification time), sorted by name.
+    """The files found for a URL: each file's identity (size and modification time), by name.
 
     ``is_cut`` is true if the listing stopped at its limit, so that more files may exist.
-    ``warning`` describes the links that lead out of the source's folder.
+    ``warning`` describes the links that lead out of the source's folder. ``pattern`` is None if the
+    URL names a single file. ``markers`` has the subfolders that may belong to a table.
     """
 
     files: dict[str, str]
     is_cut: bool = False
     warning: str = ""
+    pattern: Pattern | None = field(default=None, compare=False)
+    markers: frozenset[str] = frozenset()
+
+    def tables(self) -> Tables | None:
+        """Finds the tables that the files belong to; None if the URL names a single file."""
+        return Tables(self.pattern.folder, self.markers) if self.pattern else None
+
+    def means(self, table: Table) -> bool:
+        """True if the URL asks for all the data of a table that can be read as one."""
+        folders = table.folder, f"{table.folder}data/"
+        pattern = self.pattern
+        return bool(
+            table.has_reader and pattern and pattern.means_all and pattern.folder in folders
+        )
 
 
-def list_files(url: str, looked_at_max: int, confined: bool = False) -> Listing:
-    """Lists the files that a URL matches.
+@dataclass(slots=True)
+class _Folder:
+    """What a scan found in a local folder. It is reused while the folder's time is ``time_ns``."""
 
-    ``*``, ``?`` and ``[...]`` match parts of a name, ``**`` matches any number of folders, and a
-    folder matches all files in it. If ``confined`` is true, files
-    outside of the allowed folders are left out. Raises OSError if the store does not respond.
+    scanned_s: float
+    time_ns: int | None = None
+    files: dict[str, str] = field(default_factory=dict)
+    subfolders: list[tuple[str, States]] = field(default_factory=list)
+    markers: list[str] = field(default_factory=list)
+    outside: list[str] = field(default_factory=list)
+
+
+def list_files(
+    url: str, looked_at_max: int, confined: bool = False, *, is_growing: bool = False
+) -> Listing:
+    """Lists once, sorted by name; see :class:`Lister`."""
+    listing = Lister(url, looked_at_max, confined, is_growing=is_growing).list()
+    return replace(listing, files=dict(sorted(listing.files.items())))
+
+
+class Lister:
+    """Lists the files that a URL matches (:class:`Pattern`), again and again.
+
+    If ``confined`` is true, files outside of the allowed folders are left out.
     """
-    pattern = FileUrl.parse(url).pattern
-    links = Links(url, confined)
-    outside: list[str] = []
-    found = _objects(pattern) if url.startswith(S3_SCHEME) else _local(pattern, links, outside)
-    files = {
-        name: identity for name, identity in itertools.islice(found, looked_at_max) if identity
-    }
-    is_cut = next(found, None) is not None
-    return Listing(dict(sorted(files.items())), is_cut, links.warning(outside))
 
+    def __init__(
+        self, url: str, looked_at_max: int, confined: bool = False, *, is_growing: bool = False
+    ) -> None:
+        self._url = FileUrl.parse(url).pattern
+        self._looked_at_max = looked_at_max
+        self._links = Links(url, confined)
+        self._is_growing = is_growing
+        self._folders: dict[str, _Folder] = {}
+        self._reuse_s = 0.0
 
-def _local(url: str, links: Links, outside: list[str]) -> Iterator[tuple[str, str]]:
-    """Yields each local path that matches the URL, with its identity (size and modification time).
+    def list(self) -> Listing:
+        """Raises OSError if the store does not respond."""
+        return self._objects() if self._url.startswith(S3_SCHEME) else self._local()
 
-    The identity is empty for anything but a regular file that may be read. Files outside of the
-    allowed folders are added to ``outside``.
-    """
-    path = unquote(url.removeprefix(FILE_SCHEME))
-    allowed, real_folder = links.allowed_folders(), cache(os.path.realpath)
-    for name in glob.iglob(
-        os.path.join(path, "*") if os.path.isdir(path) else path, recursive=True
-    ):
+    def _local(self) -> Listing:
+        path = path_of(self._url)
+        is_folder = os.path.isdir(path)
+        if not is_folder and not glob.has_magic(path):
+            alone = _Folder(0.0)
+            self._add(alone, path, "", self._links.allowed_folders())
+            return Listing(alone.files, warning=self._links.warning(alone.outside))
+        pattern = Pattern(path, is_folder=is_folder, is_growing=self._is_growing)
+        files, folders = dict[str, str](), dict[str, _Folder]()
+        for name, folder in self._walk(pattern):
+            folders[name] = folder
+            files |= folder.files
+            if len(files) > self._looked_at_max:
+                break
+        self._folders, self._reuse_s = folders, len(files) * _RESCAN_S_PER_FILE
+        if is_cut := len(files) > self._looked_at_max:
+            files = dict(itertools.islice(files.items(), self._looked_at_max))
+        outside = [name for folder in folders.values() for name in folder.outside]
+        markers = frozenset(name for folder in folders.values() for name in folder.markers)
+        return Listing(files, is_cut, self._links.warning(outside), pattern, markers)
+
+    def _walk(self, pattern: Pattern) -> Iterator[tuple[str, _Folder]]:
+        waiting = [(pattern.folder, pattern.start)]
+        allowed, now_s = self._links.allowed_folders(), time.monotonic()
+        while waiting:
+            name, states = waiting.pop()
+            known = self._folders.get(name)
+            try:
+                time_ns = os.stat(name).st_mtime_ns
+                if not known or known.time_ns != time_ns or now_s > known.scanned_s + self._reuse_s:
+                    known = self._scan(name, time_ns, pattern, states, allowed)
+            except OSError as error:
+                logger.debug("skipping %s, which can't be listed: %s", name, error)
+                continue
+            yield name, known
+            waiting += known.subfolders
+
+    def _scan(
+        self, name: str, time_ns: int, pattern: Pattern, states: States, allowed: tuple[str, ...]
+    ) -> _Folder:
+        folder, newest_ns = _Folder(time.monotonic()), time_ns
+        quiet_ns, real = time.time_ns() - _QUIET_NS, os.path.realpath(name) + "/"
+        with os.scandir(name) as entries:
+            for entry in entries:
+                if not _is_folder(entry):
+                    if pattern.takes(states, name, entry.name):
+                        newest_ns = max(newest_ns, self._add(folder, entry.path, real, allowed))
+                    continue
+                if is_marker(entry.name):
+                    folder.markers.append(f"{entry.path}/")
+                if inside := pattern.enter(states, name, entry.name):
+                    folder.subfolders.append((f"{entry.path}/", inside))
+        folder.time_ns = time_ns if newest_ns < quiet_ns else None
+        return folder
+
+    def _add(self, folder: _Folder, name: str, real_folder: str, allowed: tuple[str, ...]) -> int:
+        """Adds a regular file that may be read, and returns its modification time."""
         try:
-            status = os.lstat(name)
-            if stat.S_ISLNK(status.st_mode):
+            status, real = os.lstat(name), real_folder
+            if stat.S_ISLNK(status.st_mode) or not real:
                 status, real = os.stat(name), os.path.realpath(name)
-            else:
-                real = real_folder(name[: name.rindex("/") + 1]) + "/"
         except OSError as error:
             logger.info("skipping %s, which can't be accessed: %s", name, error)
-            continue
+            return 0
         is_read = stat.S_ISREG(status.st_mode)
         if is_read and not real.startswith(allowed):
-            outside.append(name)
-            is_read = not links.is_enforced
-        yield name, identity_of(status) if is_read else ""
+            folder.outside.append(name)
+            is_read = not self._links.is_enforced
+        if is_read:
+            folder.files[name] = identity_of(status)
+        return status.st_mtime_ns
+
+    def _objects(self) -> Listing:
+        """Ignores objects without content, which have no rows and are usually folder markers."""
+        url = self._url
+        is_folder = not glob.has_magic(url)
+        if is_folder and not url.endswith("/"):
+            with suppress(FileNotFoundError):
+                if not is_empty(identity := StoredObject(url).identity()):
+                    return Listing({url: identity})
+        pattern = Pattern(url, is_folder=is_folder)
+        files, markers = dict[str, str](), set[str]()
+
+        @cache
+        def states_in(folder: str) -> States:
+            if folder == pattern.folder:
+                return pattern.start
+            parent, _, name = folder[:-1].rpartition("/")
+            if is_marker(name):
+                markers.add(folder)
+            states = states_in(f"{parent}/")
+            return pattern.enter(states, f"{parent}/", name) if name else states
+
+        bucket, prefix = split_url(pattern.folder)
+        objects = list_objects(bucket, prefix)
+        for key, identity in itertools.islice(objects, self._looked_at_max):
+            name = f"{S3_SCHEME}{bucket}/{key}"
+            folder, _, last = name.rpartition("/")
+            if not name.startswith(pattern.folder):  # The marker of the folder itself.
+                continue
+            if pattern.takes(states_in(f"{folder}/"), folder, last) and not is_empty(identity):
+                files[name] = identity
+        return Listing(files, next(objects, None) is not None, "", pattern, frozenset(markers))
 
 
-def _objects(url: str) -> Iterator[tuple[str, str]]:
-    """Yields each S3 object under the URL's folder, with its identity (size, time and ETag).
-
-    The identity is empty if the object is to be ignored: its name does not match the URL, or it has
-    no content. An object without content has no rows, and is usually a folder marker.
-    """
-    bucket, pattern = split_url(url)
-    parts = pattern.split("/")
-    if not glob.has_magic(pattern) and parts[-1]:
-        with suppress(FileNotFoundError):
-            if not is_empty(identity := StoredObject(url).identity()):
-                yield url, identity
-                return
-        parts.append("")
-    if not parts[-1]:
-        parts[-1] = "*"
-    first = next(index for index, part in enumerate(parts) if glob.has_magic(part))
-    # Below the folder, "//" counts as "/", as in the path of a file.
-    wanted = [part for part in parts[first:] if part]
-    for key, identity in list_objects(bucket, "".join(f"{part}/" for part in parts[:first])):
-        below = [part for part in key.split("/")[first:] if part]
-        fits = not is_empty(identity) and _fits(below, wanted)
-        yield f"{S3_SCHEME}{bucket}/{key}", identity if fits else ""
-
-
-def _fits(parts: Sequence[str], pattern: Sequence[str]) -> bool:
-    if not pattern:
-        return not parts
-    if pattern[0] == _ANY_DEPTH:
-        return any(_fits(parts[depth:], pattern[1:]) for depth in range(len(parts) + 1))
-    return bool(parts) and fnmatchcase(parts[0], pattern[0]) and _fits(parts[1:], pattern[1:])
+def _is_folder(entry: os.DirEntry[str]) -> bool:
+    with suppress(OSError):  # For example, a loop of links.
+        return entry.is_dir()
+    return False

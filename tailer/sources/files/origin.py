@@ -1,4 +1,4 @@
-"""Adds the field ``_origin`` to records, which says from which file, host and pod they came."""
+"""Adds fields to records that say where they came from, such as ``_origin``."""
 
 import os
 import re
@@ -16,7 +16,6 @@ Origin = Mapping[str, str]
 _RENAMED: Final = "_own_origin"
 _FLAT: Final = r'[^{}"]|"(?:[^"\\]|\\.)*"'
 _NESTED: Final = reduce(lambda inner, _: rf"{_FLAT}|\{{(?:{inner})*\}}", range(8), _FLAT)
-_OWN_ORIGIN: Final = rf'^(\s*\{{(?:{_NESTED})*?)"{ORIGIN_FIELD}"(\s*:)'
 _NAME: Final = "[a-z0-9.-]+"
 _KUBERNETES_PATHS: Final = (
     re.compile(
@@ -46,13 +45,50 @@ def with_origin(records: pa.Array | pa.Table, origin: Origin) -> pa.Array | pa.T
         return records.rename_columns(names).append_column(
             ORIGIN_FIELD, pa.repeat(origin, len(records))
         )
-    records = records.cast(pa.binary())
-    texts = pc.ascii_rtrim_whitespace(records.view(pa.string())).view(pa.binary())
+    texts = with_renamed_members(_texts(records), {ORIGIN_FIELD: _RENAMED})
+    return _with_members(texts, {ORIGIN_FIELD: origin}, records)
+
+
+def with_missing_members(records: pa.Array, members: Mapping[str, object]) -> pa.Array:
+    """Adds each member to the JSON objects that have none of its name."""
+    for name, value in members.items():
+        texts = _texts(records)
+        changed = _with_members(texts, {name: value}, records)
+        if _has_text(texts, f'"{name}"'):
+            has_own = pc.match_substring_regex(texts, _member(name))
+            changed = pc.if_else(has_own, records.cast(pa.binary()), changed)
+        records = changed
+    return records
+
+
+def with_renamed_members(records: pa.Array, names: Mapping[str, str]) -> pa.Array:
+    """Renames top-level members of JSON objects."""
+    texts = records.cast(pa.binary())
+    for old, new in names.items():
+        if _has_text(texts, f'"{old}"'):
+            written = orjson.dumps(new).replace(b"\\", b"\\\\")
+            texts = pc.replace_substring_regex(texts, _member(old), rb"\1%b\2" % written)
+    return texts
+
+
+def _texts(records: pa.Array) -> pa.Array:
+    return pc.ascii_rtrim_whitespace(records.cast(pa.binary()).view(pa.string())).view(pa.binary())
+
+
+def _has_text(texts: pa.Array, text: str) -> bool:
+    return text.encode() in bytes(texts.buffers()[2] or b"")
+
+
+def _member(name: str) -> str:
+    """A regular expression for an object up to the name of one of its own members."""
+    escaped = "".join(rf"\x{byte:02x}" for byte in name.encode())
+    return rf'^(\s*\{{(?:{_NESTED})*?)"{escaped}"(\s*:)'
+
+
+def _with_members(texts: pa.Array, members: Mapping[str, object], records: pa.Array) -> pa.Array:
+    """Appends members to the texts that are objects with members. For others, takes ``records``."""
     is_object = pc.and_(pc.match_substring_regex(texts, r'^\s*\{\s*"'), pc.ends_with(texts, "}"))
-    if f'"{ORIGIN_FIELD}"'.encode() in bytes(texts.buffers()[2] or b""):
-        texts = pc.replace_substring_regex(texts, _OWN_ORIGIN, rf'\1"{_RENAMED}"\2')
-    end = b"," + orjson.dumps({ORIGIN_FIELD: origin})[1:]
-    changed = pc.binary_replace_slice(texts, -1, 2**31, end)
-    return (
-        changed if is_object.true_count == len(texts) else pc.if_else(is_object, changed, records)
-    )
+    changed = pc.binary_replace_slice(texts, -1, 2**31, b"," + orjson.dumps(members)[1:])
+    if is_object.true_count == len(texts):
+        return changed
+    return pc.if_else(is_object, changed, records.cast(pa.binary()))

@@ -6,13 +6,22 @@ part goes to quarantine.
 """
 
 import os
-from typing import Protocol
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import cache, partial
+from typing import Final, Protocol, TypeVar
 
 import pyarrow as pa
 
+from alder.catalog.file_blocks import ListedFile
 from alder_common.file_identity import identity_of
 from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject
+
+_AHEAD_FILES: Final = 16
+_AHEAD_BYTES_MAX: Final = 1 << 20
+_Result = TypeVar("_Result")
 
 
 class StoredFile(Protocol):
@@ -68,9 +77,26 @@ def stored_file(name: str, identity: str = "", links: Links = ANY_LINKS) -> Stor
     return LocalFile(name, links)
 
 
-def time_us_of(identity: str) -> int:
-    """The modification time in a file's identity, in microseconds since 1970 UTC."""
-    return int(identity.split(":")[1]) // 1_000
+def fetched_ahead(
+    function: Callable[[ListedFile], _Result], files: Iterator[ListedFile]
+) -> Iterator[tuple[ListedFile, Callable[[], _Result]]]:
+    """Yields each file with a call that returns or raises what ``function`` does for it.
+
+    For small objects, several calls run ahead on threads, because each mostly waits for the store.
+    """
+    waiting = deque[tuple[ListedFile, Callable[[], _Result]]]()
+    for file in files:
+        runs_ahead = file.name.startswith(S3_SCHEME) and file.size_bytes <= _AHEAD_BYTES_MAX
+        call = _fetchers().submit(function, file).result if runs_ahead else partial(function, file)
+        waiting.append((file, call))
+        if len(waiting) >= _AHEAD_FILES:
+            yield waiting.popleft()
+    yield from waiting
+
+
+@cache
+def _fetchers() -> ThreadPoolExecutor:
+    return ThreadPoolExecutor(2 * _AHEAD_FILES, "objects")
 
 
 def is_damage(error: OSError) -> bool:

@@ -96,7 +96,7 @@ class Follower:
         return next((f"in {name!r}, {warning}" for name, warning in warnings if warning), "")
 
     def _list(self) -> dict[_FileId, str]:
-        listing = list_files(self._url, FILES_MAX, self._links.is_enforced)
+        listing = list_files(self._url, FILES_MAX, self._links.is_enforced, is_growing=True)
         self.warning = listing.warning
         if listing.is_cut:
             raise over_limit(

@@ -15,7 +15,8 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from alder_common.catalog.slots import split_evenly
 from alder_common.interfaces.tiers import LeafClient, TailerClient
-from controller.collections.partitions import registered_files
+from controller.collections.partitions import registered
+from controller.settings import ControllerSettings
 from leaf.rows.push_acceptance import AcceptanceState, PushHeader, applied, decide
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
@@ -227,8 +228,7 @@ class FakeCatalog:
     ) -> catalog_pb2.RegisterPartitionsResponse:
         collection = self.snapshot.collections[request.collection]
         source = collection.source(request.source)
-        found = map(SourcePartition.from_proto, request.found)
-        source = registered_files(source, found, reread=request.reread)
+        source = registered(source, request, ControllerSettings())
         others = tuple(s for s in collection.sources if s.name != source.name)
         changed = replace(collection, sources=(*others, source))
         self.set(collections={collection.name: changed})

@@ -79,6 +79,18 @@ class TableRows:
                 raise
             yield damaged_rest(self._file.name, row, str(error))
 
+    def stated_count(self) -> int | None:
+        """The number of rows by the file's metadata; None if only reading finds it out."""
+        count = 0
+        try:
+            for run in self._runs(self._file, self._limits):
+                if run.rows is None:
+                    return None
+                count += run.rows
+        except (pa.ArrowException, OSError):
+            return None
+        return count
+
     def _run(self, begin: int, run: Run) -> Iterator[RawBatch]:
         row = begin
         why = "it has fewer rows than the file says"

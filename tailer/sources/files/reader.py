@@ -1,0 +1,132 @@
+"""Reads the records of one registered file.
+
+A record's offset is its row number, and its log time is the file's modification time.
+
+If the file's size or modification time has changed since it was registered, reading stops with an
+error. Otherwise the rows that shards already have would no longer match the file (invariant I1).
+"""
+
+import errno
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+
+import numpy as np
+
+from alder.catalog.capabilities import FileCapabilities
+from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_url import FileUrl
+from alder.catalog.read_options import ReadOptions
+from alder.catalog.sources import Source
+from alder.common_errors import unavailable
+from alder.errors import AlderError, Reason
+from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
+from tailer.sources.files.hive import partition_values, with_spelling, with_values
+from tailer.sources.files.links import ANY_LINKS, Links
+from tailer.sources.files.origin import origin_of, with_origin
+from tailer.sources.files.pattern import fixed_folder
+from tailer.sources.files.storage import StoredFile, stored_file
+from tailer.sources.files.typed.typed_files import TableRows
+from tailer.sources.model import RawBatch, ReadLimits
+
+logger = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class FileReader:
+    """Reads the files of a source, whose URL has no wildcard up to the end of ``root``.
+
+    Its methods block. They raise AlderError: IDENTITY_CHANGED, or UNAVAILABLE if a retry may work.
+    """
+
+    limits: ReadLimits
+    options: ReadOptions = NO_OPTIONS
+    links: Links = ANY_LINKS
+    root: str = ""
+    _formats: dict[ListedFile, FileFormat] = field(default_factory=dict)
+    """That of the last file, because choosing it may take a pass over the whole file."""
+
+    @classmethod
+    def of(cls, source: Source, limits: ReadLimits) -> "FileReader":
+        """The reader for a source. Raises AlderError for invalid options."""
+        url = FileUrl.parse(source.url)
+        options = ReadOptions.parse(url.options)
+        return cls(limits, options, Links.of(source), fixed_folder(url.pattern))
+
+    def batches(self, file: ListedFile, offset: int) -> Iterator[RawBatch]:
+        """Yields consecutive batches from this row to the end of the file."""
+        values = {}
+        if self.root and FileCapabilities(file.rules).partition_columns:
+            values = partition_values(file.name, self.root, self.options)
+        with self._opened(file) as (stored, rows):
+            for batch in rows.batches(offset):
+                if batch.end <= offset:
+                    continue
+                for note in () if offset else rows.notes:
+                    logger.info("%s: %s", file.name, note)
+                batch, offset = _from_offset(batch, offset), batch.end
+                if adds_origin(rows, self.options):
+                    # Every tailer must build the same rows, so they can't name its host.
+                    batch = replace(batch, records=with_origin(batch.records, origin_of(file.name)))
+                # Use the batch only if the file is still the registered one after the read.
+                _check_unchanged(stored, file)
+                if values and len(batch.offsets):
+                    batch = with_values(batch, values)
+                spelling = self.options.spelling
+                yield with_spelling(batch, spelling) if spelling else batch
+            _check_unchanged(stored, file)
+
+    def count(self, file: ListedFile) -> int:
+        """The offset after a file's last record."""
+        with self._opened(file) as (stored, rows):
+            count = rows.stated_count() if isinstance(rows, TableRows) else None
+            if count is None:
+                count = max((batch.end for batch in rows.batches(0)), default=0)
+            _check_unchanged(stored, file)
+        return count
+
+    @contextmanager
+    def _opened(self, file: ListedFile) -> Iterator[tuple[StoredFile, FileFormat]]:
+        stored = stored_file(file.name, file.identity, self.links)
+        try:
+            rows = self._formats.get(file) or choose_format(
+                stored, file.time_us, self.limits, self.options, file.rules
+            )
+            self._formats = {file: rows}
+            yield stored, rows
+        except OSError as error:
+            if error.errno == errno.ESTALE:
+                raise _changed(file) from error
+            raise unavailable(
+                f"file {file.name} can't be read ({error.strerror or error}); "
+                "it must stay readable for every tailer"
+            ) from error
+
+
+def _check_unchanged(stored: StoredFile, file: ListedFile) -> None:
+    if stored.identity() != file.identity:
+        raise _changed(file)
+
+
+def _changed(file: ListedFile) -> AlderError:
+    return AlderError(
+        Reason.IDENTITY_CHANGED,
+        f"file {file.name} changed after it was registered; write further records to a new file",
+    )
+
+
+def _from_offset(batch: RawBatch, offset: int) -> RawBatch:
+    if batch.begin >= offset:
+        return batch
+    if batch.schemas is not None or batch.types is not None:
+        return batch.since(offset)
+    first = int(np.searchsorted(batch.offsets, offset))
+    return replace(
+        batch,
+        begin=offset,
+        records=batch.records.slice(first),
+        offsets=batch.offsets[first:],
+        log_times_us=batch.log_times_us[first:],
+        quarantined=tuple(entry for entry in batch.quarantined if entry.offset >= offset),
+    )

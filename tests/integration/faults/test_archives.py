@@ -1,0 +1,101 @@
+"""An archive of many files beside a stream, through kills, rebuilds and AS OF."""
+
+import os
+from datetime import UTC, date, datetime
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from deployment import standalone
+from waiting import eventually
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    settings = {"discovery_interval_s": 0.1, "discovery_settle_s": 0.02}
+    deployment = standalone(tmp_path_factory.mktemp("server"), {}, 2, settings)
+    deployment.start()
+    yield deployment
+    deployment.stop()
+
+
+def write(path, time_s=None, **columns):
+    path.parent.mkdir(parents=True, exist_ok=True)
+    pq.write_table(pa.table(columns), unfinished := path.with_name(".new"))
+    if time_s:
+        os.utime(unfinished, (time_s, time_s))
+    unfinished.rename(path)
+
+
+def rows(server, sql):
+    with server.connect() as connection:
+        return connection.execute(sql).fetchall()
+
+
+def await_rows(server, sql, expected):
+    eventually(lambda: rows(server, sql) == expected, f"{sql} giving {expected}", Exception)
+
+
+def test_many_files_are_read_once_through_kills_and_a_rebuild(server, tmp_path):
+    def add(numbers):
+        for n in numbers:
+            path = tmp_path / f"day=2026-03-{n % 9 + 1:02}" / f"{n}.parquet"
+            write(path, 1_700_000_000 + n, id=range(10 * n, 10 * n + 10))
+
+    add(range(600))
+    with server.connect() as connection:
+        connection.create_collection("many", source_urls=[f"file://{tmp_path}"], shards=2)
+    totals = "SELECT count(*), count(DISTINCT id), max(day) FROM many"
+    for first in (600, 700):
+        eventually(lambda: rows(server, "SELECT count(*) FROM many") != [(0,)], "the first rows")
+        add(range(first, first + 100))
+        server.restart("serve")
+    await_rows(server, totals, [(8_000, 8_000, date(2026, 3, 9))])
+    then = datetime.fromtimestamp(1_700_000_000 + 249, UTC)
+    assert rows(server, f"SELECT count(*) FROM many AS OF TIMESTAMP '{then}'") == [(2_500,)]
+    assert rows(server, "SELECT count(DISTINCT _partition) <= 16 FROM many") == [(True,)]
+    assert rows(server, "DELETE FROM many WHERE id % 100 = 7")[0][0] == 80
+    for command in (["rebuild", "many"], ["verify", "many"]):
+        done = server.alder(*command)
+        assert done.returncode == 0, done.stdout + done.stderr
+    assert rows(server, "SELECT count(*), count_if(id % 100 = 7) FROM many") == [(7_920, 0)]
+    (gone := tmp_path / "day=2026-03-01/18.parquet").unlink()
+    eventually(lambda: f"{gone} is gone" in server.alder("status").stdout, "the warning")
+    done = server.alder("verify", "many")
+    assert done.returncode
+    assert str(gone) in done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("version", [[], ["--version", "v"]])
+def test_history_neither_overrides_nor_revives_what_the_stream_wrote(server, tmp_path, version):
+    name, url = f"visits{len(version)}", f"file://{tmp_path}?history=true"
+    made = server.alder(
+        "collection", "create", name, "--key", "id", "--deleted", "gone", *version, "--source", url
+    )
+    assert made.returncode == 0, made.stderr
+    select = f"SELECT id, state FROM {name} ORDER BY id"
+    with server.connect() as connection:
+        connection.append(name, [{"id": 1, "state": "paid", "v": 1}, {"id": 2, "gone": 1, "v": 1}])
+        future_s = 4_000_000_000
+        write(tmp_path / "a", future_s, id=[1, 2, 3, 4], state=["old"] * 4, v=[2] * 4)
+        write(tmp_path / "b", future_s + 1, id=[4], state=["corrected"], v=[2])
+        await_rows(server, select, [(1, "paid"), (3, "old"), (4, "corrected")])
+        connection.append(name, [{"id": 3, "state": "paid", "v": 1}])
+        await_rows(server, select, [(1, "paid"), (3, "paid"), (4, "corrected")])
+
+
+def test_columns_in_lower_case_are_warned_of_or_get_their_spelling(server, tmp_path):
+    write(tmp_path / "a", userid=[1, 2])
+    with server.connect() as connection:
+        for name, options in (("halves", ""), ("spelled", "?spelling=userId")):
+            connection.create_collection(name, source_urls=[f"file://{tmp_path}{options}"])
+            connection.append(name, [{"userId": 3}])
+            await_rows(server, f"SELECT count(*) FROM {name}", [(3,)])
+
+        def counted(value, name):
+            cursor = connection.execute(f"SELECT count({value}) FROM {name}")
+            return cursor.fetchall(), "letter case" in "".join(cursor.trailer.warnings)
+
+        assert counted("userId", "halves") == ([(1,)], True)
+        assert counted("coalesce(userId, userid)", "halves") == ([(3,)], False)
+        assert counted("userId", "spelled") == ([(3,)], False)
