@@ -6,8 +6,9 @@ once, whichever process is killed, and even if two tailers run the same connecto
 """
 
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from typing import Final
 
 import pyarrow as pa
@@ -48,10 +49,18 @@ class ConnectorLog:
         self._sequence, self.state = stored.next_sequence, stored.connector_state
         self.end = max((one.next_offset for one in stored.token.positions), default=0)
 
-    async def read(self, offset: int) -> bytes:
-        """The value of a record that this connector has appended. Raises AlderError."""
+    async def read(self, offsets: Sequence[int]) -> AsyncIterator[tuple[int, bytes]]:
+        """Yields the offsets and values of records that it has appended. Raises AlderError."""
+        first, values = 0, pa.array([], pa.binary())
+        for offset, following in zip_longest(offsets, offsets[1:], fillvalue=-1):
+            if not first <= offset < first + len(values):
+                size_bytes = BATCH_BYTES if following == offset + 1 else 1
+                first, values = offset, await self._values_from(offset, size_bytes)
+            yield offset, values[offset - first].as_py()
+
+    async def _values_from(self, offset: int, size_bytes: int) -> pa.ChunkedArray:
         request = log_pb2.ReadRequest(
-            topic=self._topic, topic_id=self._topic_id, offset=offset, size_bytes_max=1
+            topic=self._topic, topic_id=self._topic_id, offset=offset, size_bytes_max=size_bytes
         )
         try:
             response = await self._log.read(request, _TIMEOUT_S)
@@ -60,7 +69,7 @@ class ConnectorLog:
                 raise
         else:
             if response.offset == offset and (records := response.records):
-                return bytes(from_bytes(records)[log_records.VALUE][0].as_py())
+                return from_bytes(records)[log_records.VALUE]
         raise unavailable(
             f"the log has lost the record at offset {offset}, which the source needs in order to "
             "continue; create the collection again"

@@ -66,7 +66,9 @@ class TableConnector(Connector):
         try:
             table = await run(open_table, url, target.source.confined)
             await ledger.load()
-            writer = await run(RecordWriter, self._limits, url.is_history)
+            writer = await run(
+                RecordWriter, self._limits, url.is_history, target.collection.key_paths
+            )
             follower, name = Follower(target, ledger, writer, run), ""
             while True:
                 begun_s = time.monotonic()

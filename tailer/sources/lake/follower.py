@@ -11,20 +11,23 @@ So a compaction appends no row, and a file that was rewritten for one row change
 After an interruption, the rows of unfinished files are loose too, and are claimed in the same way.
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
+from functools import partial
 from typing import Any, Final
 
-import pyarrow as pa
+import numpy as np
 
 from alder.catalog.model import LOG_SOURCE
 from alder.conversion import log_records
 from alder_common.records.row_deletions import OFFSETS_MAX, RowDeletion
 from tailer.sources.connector import Target
+from tailer.sources.lake.disk_array import DiskArray
 from tailer.sources.lake.ledger import Ledger, State
+from tailer.sources.lake.lost_keys import LostKeys
 from tailer.sources.lake.model import ReadFile, TableVersion, digest
 from tailer.sources.lake.records import RecordWriter
-from tailer.sources.lake.row_hashes import NEW, LooseRows, rows_in
+from tailer.sources.lake.row_hashes import LooseRows, Rows, rows_in
 
 _LOG: Final = LOG_SOURCE, 0
 RunBlocking = Callable[..., Awaitable[Any]]
@@ -48,31 +51,23 @@ class Follower:
         is_open = ledger.commits.open_from is not None
         ledger.state = state = self._next_state(version, is_open)
         files = {digest(state.generation, name): read for name, read in version.files.items()}
-        known = ledger.files()
-        added = [name for name in files if name not in known]
-        for name in known - files.keys():
-            ledger.release(name)
+        known = ledger.files().keys()
         is_current = ledger.commits.loaded_at is not None and state.columns == before.columns
-        if is_current and not (added or is_open or known - files.keys()):
+        if is_current and not is_open and known == files.keys():
             return
-        loose = LooseRows()
-        try:
-            for offset in ledger.loose():
-                await self._run(_add_record, loose, await self._target.log.read(offset), offset)
-            # A row of the other version may have replaced a loose row that has the same key.
-            may_claim = bool(state.version) or not self._target.collection.keyed
-            unsettled = {}
-            for number, name in enumerate(added):
-                self._target.activity = f"reading file {number + 1:,} of {len(added):,}"
-                notes, has_claimed = await self._read(files[name], loose if may_claim else None)
-                if has_claimed:
-                    # Its old notes are loose until the commit, so a restart must claim them again.
-                    unsettled[name] = notes
-                else:
-                    ledger.settle(name, notes)
-            await self._delete(loose)
-        finally:
-            loose.close()
+        released, lost = known - files.keys(), None
+        while True:
+            for name in released:
+                ledger.release(name)
+            loose = await self._loose_rows()
+            unsettled = await self._read(files, partial(self._claim, loose, lost))
+            if lost is not None:
+                break
+            lost = await self._run(LostKeys, loose.unclaimed())
+            if not (to_repeat := await self._files_with(lost, ledger.files() | unsettled)):
+                break
+            released = to_repeat - unsettled.keys()
+        await self._delete(loose)
         for name, notes in unsettled.items():
             ledger.settle(name, notes)
         await ledger.commit()
@@ -87,35 +82,69 @@ class Follower:
         name = "" if is_open and state.version != version.name else version.name
         return replace(state, version=name, columns=digest(*columns), width=len(columns))
 
-    async def _read(self, read: ReadFile, loose: LooseRows | None) -> tuple[list[int], bool]:
-        """Appends a file. Returns the offsets of its notes, and whether it has claimed a row."""
-        notes, has_claimed, generation = [], False, self._ledger.state.generation
+    async def _loose_rows(self) -> LooseRows:
+        loose: LooseRows = await self._run(LooseRows)
+        async for offset, value in self._target.log.read(self._ledger.loose()):
+            if deletion := RowDeletion.decode(value):
+                await self._run(loose.exclude, deletion.offsets)
+            else:
+                await self._run(loose.add, rows_in(value, offset))
+        return loose
 
-        def appends() -> Iterator[pa.Table]:
-            nonlocal has_claimed
-            for documents in self._writer.documents(read(), generation):
-                if loose is not None:
-                    loose.claim(documents.rows)
-                    has_claimed |= bool((documents.rows["offset"] != NEW).any())
-                yield self._writer.records(documents)
+    def _claim(self, loose: LooseRows, lost: LostKeys | None, rows: Rows) -> None:
+        # If the commit has rows of another version, they may have replaced the loose rows by key.
+        if self._ledger.state.version or not self._target.collection.keyed:
+            may_claim = slice(None) if lost is None else ~lost.include(rows)
+            rows["offset"][may_claim] = loose.claim(rows["hash"][may_claim])
 
-        parts = appends()
-        while (records := await self._run(next, parts, None)) is not None:
-            notes.append(await self._ledger.append(records))
-        return notes, has_claimed
+    async def _files_with(self, lost: LostKeys, files: Mapping[str, list[int]]) -> set[str]:
+        """The files that have a lost key. Updates need only the new notes, so these come first."""
+        if not lost.count:
+            return set()
+        owners = {offset: name for name, notes in files.items() for offset in notes}
+        opened, log = self._ledger.commits.open_from or self._target.log.end, self._target.log
+        suspects, found = [], set()
+        async for offset, value in log.read(sorted(owners, key=lambda one: (one < opened, one))):
+            if await self._run(lost.notice, rows_in(value, offset)):
+                suspects.append(offset)
+            if not lost.count:
+                return set()
+        async for offset, value in log.read(suspects):
+            if (await self._run(lost.include, rows_in(value, offset))).any():
+                found.add(owners[offset])
+        return found
+
+    async def _read(
+        self, files: Mapping[str, ReadFile], claim: Callable[[Rows], None]
+    ) -> dict[str, list[int]]:
+        """Appends the files that the ledger lacks. Returns the notes of those not settled yet.
+
+        If a file has claimed rows, their old notes are loose until the commit. So are its own, to
+        make a restart claim these rows again.
+        """
+        known = self._ledger.files()
+        notes = {name: list[int]() for name in files if name not in known}
+        names = list(notes)
+        appends = self._writer.appends(
+            (files[one] for one in names), self._ledger.state.generation, claim
+        )
+        claiming, finished = set[int](), 0
+        while append := await self._run(next, appends, None):
+            offsets = await self._ledger.append(append.records, len(append.files))
+            for number, offset in zip(append.files, offsets, strict=True):
+                notes[names[number]].append(offset)
+            claiming.update(append.claiming)
+            for number in set(range(finished, append.files[-1])) - claiming:
+                self._ledger.settle(names[number], notes.pop(names[number]))
+            finished = append.files[-1]
+            self._target.activity = f"reading file {finished + 1:,} of {len(names):,}"
+        return notes
 
     async def _delete(self, loose: LooseRows) -> None:
-        parts = loose.unclaimed()
-        while (offsets := await self._run(next, parts, None)) is not None:
-            if not self._target.collection.has_deletions:
-                await self._target.allow_deletions()
-            for begin in range(0, len(offsets), OFFSETS_MAX):
-                deletion = RowDeletion(_LOG, offsets[begin : begin + OFFSETS_MAX])
-                await self._ledger.append(log_records.table_of([deletion.encode()]))
-
-
-def _add_record(loose: LooseRows, value: bytes, offset: int) -> None:
-    if deletion := RowDeletion.decode(value):
-        loose.exclude(deletion.offsets)
-    else:
-        loose.add(rows_in(value, offset))
+        parts = (one["offset"] for one in loose.unclaimed())
+        offsets = await self._run(lambda: DiskArray(">i8", parts).sorted())
+        if len(offsets) and not self._target.collection.has_deletions:
+            await self._target.allow_deletions()
+        for begin in range(0, len(offsets), OFFSETS_MAX):
+            deletion = RowDeletion(_LOG, offsets[begin : begin + OFFSETS_MAX].astype(np.int64))
+            await self._ledger.append(log_records.table_of([deletion.encode()]), 1)

@@ -14,9 +14,9 @@ from pyiceberg.serializers import FromInputFile
 from pyiceberg.table import DataScan, FileScanTask
 from pyiceberg.table.metadata import TableMetadata
 
+from alder.catalog.file_blocks import time_us_of
 from alder.catalog.lake_url import LakeUrl
 from alder.common_errors import unavailable, unsupported
-from tailer.sources.files.storage import time_us_of
 from tailer.sources.lake.folder import Folder, plain_path
 from tailer.sources.lake.model import TableVersion, digest
 

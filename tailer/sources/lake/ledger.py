@@ -6,7 +6,7 @@ the earlier ones. Every change takes effect atomically with an append.
 """
 
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -37,7 +37,8 @@ class State:
     - ``copy_from``: where the generation begins, if the collection needs no earlier record.
     - ``chain``, ``chained``: the offset of the chain's newest note, and its entries in all.
     - ``recent``: the changes that the chain lacks.
-    - ``ends_loose``: the last appended record is loose, and no entry has its offset yet.
+    - ``last_loose``: how many records at the end of the last append are loose. No entry has their
+      offsets yet.
     """
 
     version: str = ""
@@ -49,7 +50,7 @@ class State:
     chain: int | None = None
     chained: int = 0
     recent: Changes = field(default_factory=dict)
-    ends_loose: bool = False
+    last_loose: int = 0
 
 
 class Ledger:
@@ -72,16 +73,16 @@ class Ledger:
         self.state = self._stored = State(**fields)
         entries, offset = dict(self.state.recent), self.state.chain
         while offset is not None:
-            offset, earlier = orjson.loads((await self._log.read(offset)).removeprefix(NOTE))
+            [(_, note)] = [one async for one in self._log.read([offset])]
+            offset, earlier = orjson.loads(note.removeprefix(NOTE))
             for name, notes in earlier:
                 entries.setdefault(name, notes)
         self._entries = {name: notes for name, notes in entries.items() if notes is not None}
-        if self.state.ends_loose:
-            self._add_loose(self._log.end - 1)
+        self._add_loose(self._last_loose())
 
-    def files(self) -> set[str]:
-        """The files whose rows are all in the log."""
-        return {name for name in self._entries if not name.startswith(_LOOSE)}
+    def files(self) -> dict[str, list[int]]:
+        """The files whose rows are all in the log, with the offsets of their notes."""
+        return {name: one for name, one in self._entries.items() if not name.startswith(_LOOSE)}
 
     def loose(self) -> list[int]:
         """The offsets of the notes that belong to no file, and of the open commit's deletions."""
@@ -90,8 +91,7 @@ class Ledger:
 
     def release(self, file: str) -> None:
         """Makes the notes of a removed file loose."""
-        for offset in self._entries[file]:
-            self._add_loose(offset)
+        self._add_loose(self._entries[file])
         self._set(file, None)
 
     def settle(self, file: str, notes: list[int]) -> None:
@@ -100,14 +100,14 @@ class Ledger:
             self._set(f"{_LOOSE}{offset}", None)
         self._set(file, notes)
 
-    async def append(self, records: pa.Table) -> int:
-        """Appends a part of a commit. Returns the offset of the last record, which is loose."""
+    async def append(self, records: pa.Table, loose: int) -> range:
+        """Appends a part of a commit, and returns the offsets of its last, ``loose`` records."""
         commits = self.commits
         if commits.open_from is None:
             commits = replace(commits, open_from=-len(records), opened_us=time.time_ns() // 1_000)
-        await self._store(records, commits, ends_loose=True)
-        self._add_loose(self._log.end - 1)
-        return self._log.end - 1
+        await self._store(records, commits, loose)
+        self._add_loose(self._last_loose())
+        return self._last_loose()
 
     async def commit(self) -> None:
         """Completes a commit, whose deletions have removed all rows that are still loose."""
@@ -115,10 +115,14 @@ class Ledger:
             self._set(f"{_LOOSE}{offset}", None)
         # The record moves the positions of the shards, which tells queries to look again.
         commits = self.commits.closed(self._log.end)
-        await self._store(log_records.table_of([NOTE]), commits, ends_loose=False)
+        await self._store(log_records.table_of([NOTE]), commits, 0)
 
-    def _add_loose(self, offset: int) -> None:
-        self._set(f"{_LOOSE}{offset}", [offset])
+    def _last_loose(self) -> range:
+        return range(self._log.end - self._stored.last_loose, self._log.end)
+
+    def _add_loose(self, offsets: Iterable[int]) -> None:
+        for offset in offsets:
+            self._set(f"{_LOOSE}{offset}", [offset])
 
     def _set(self, name: str, notes: list[int] | None) -> None:
         if notes is not None:
@@ -126,11 +130,11 @@ class Ledger:
         elif self._entries.pop(name, None) is not None:
             self._unstored[name] = None
 
-    async def _store(self, records: pa.Table, commits: Commits, ends_loose: bool) -> None:
+    async def _store(self, records: pa.Table, commits: Commits, loose: int) -> None:
         state = replace(self.state, recent={**self.state.recent, **self._unstored})
         if len(orjson.dumps(state.recent)) > _STATE_BYTES_MAX:
             state = await self._extend_chain(state)
-        state = replace(state, records=self._stored.records + len(records), ends_loose=ends_loose)
+        state = replace(state, records=self._stored.records + len(records), last_loose=loose)
         end = await self._log.append(records, encode_state(commits, state))
         self.commits, self._unstored = commits.appended_at(end), {}
         self.state = self._stored = state
@@ -140,11 +144,9 @@ class Ledger:
         chain, chained, entries = state.chain, state.chained, list(state.recent.items())
         if chained > 3 * len(self._entries) + _NOTE_ENTRIES_MAX:
             chain, chained, entries = None, 0, list(self._entries.items())
-        if self._stored.ends_loose:
-            # That record is about to stop being the last one.
-            last = self._log.end - 1
-            recent = {**self._stored.recent, f"{_LOOSE}{last}": [last]}
-            self._stored = replace(self._stored, recent=recent, ends_loose=False)
+        # These records are about to stop being the last ones.
+        loose = {f"{_LOOSE}{offset}": [offset] for offset in self._last_loose()}
+        self._stored = replace(self._stored, recent={**self._stored.recent, **loose}, last_loose=0)
         for begin in range(0, len(entries), _NOTE_ENTRIES_MAX):
             note = NOTE + orjson.dumps([chain, entries[begin : begin + _NOTE_ENTRIES_MAX]])
             self._stored = replace(self._stored, records=self._stored.records + 1)

@@ -1,70 +1,107 @@
-"""Turns the rows of a data file into records for the log. Does no I/O of its own."""
+"""Turns the rows of data files into records for the log. Does no I/O of its own."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from numpy.typing import NDArray
 
 from alder.conversion import log_records
 from alder_common.records.lake_commits import HISTORY_KEY
 from tailer.decode import TableDecoder
 from tailer.decode.engine import Engine
 from tailer.sources.connector import BATCH_BYTES
-from tailer.sources.lake.row_hashes import NEW, ROW, Rows, hashed, note_of
+from tailer.sources.lake.model import ReadFile
+from tailer.sources.lake.row_hashes import NEW, ROW, Rows, hashed, notes_of
 from tailer.sources.model import ReadLimits
 
 _CELLS_MAX: Final = 1 << 19
 """Limits the values that are converted at once, because JSON repeats the names even of NULLs."""
+_FILES_MAX: Final = 200
+FileNumbers = NDArray[np.int64]
 
 
-class Documents(NamedTuple):
-    """Rows for one append: their JSON, the declaration of its types, and their hashes."""
+class Append(NamedTuple):
+    """The records of new rows, and then a note for each of ``files``, which are indexes.
 
-    texts: pa.Array
-    types: str | None
-    rows: Rows
+    ``claiming`` has the files that also had rows which the log already has.
+    """
+
+    records: pa.Table
+    files: list[int]
+    claiming: list[int]
 
 
 class RecordWriter:
     """Builds the records of one source. Not thread-safe."""
 
-    def __init__(self, limits: ReadLimits, is_history: bool) -> None:
+    def __init__(self, limits: ReadLimits, is_history: bool, key_paths: Sequence[str]) -> None:
         self._limits = limits
         self._is_history = is_history
+        self._key_paths = key_paths
         self._decoder = TableDecoder()
         self._engine = Engine()
 
-    def documents(self, batches: Iterable[pa.RecordBatch], generation: int) -> Iterator[Documents]:
-        """Converts batches to JSON, in parts that each fit into an append."""
-        for batch in batches:
-            most = self._limits.rows_per_read(batch.nbytes, len(batch))
-            most = max(1, min(most, _CELLS_MAX // batch.num_columns))
-            for begin in range(0, len(batch), most):
-                table = pa.Table.from_batches([batch.slice(begin, most)])
-                texts, types = self._decoder.typed_documents(table)
-                rows = hashed(texts, generation, self._engine)
-                added = len(types or "") + log_records.FIXED_BYTES + ROW.itemsize
-                parts = np.cumsum(pc.binary_length(texts).to_numpy() + added) // BATCH_BYTES
-                firsts = np.flatnonzero(np.diff(parts, prepend=-1)).tolist()
-                for first, end in zip(firsts, [*firsts[1:], len(rows)], strict=True):
-                    yield Documents(texts[first:end], types, rows[first:end])
+    def appends(
+        self, files: Iterable[ReadFile], generation: int, claim: Callable[[Rows], None]
+    ) -> Iterator[Append]:
+        """Reads files in order. ``claim`` sets the offsets of the rows that are not new."""
+        for table, numbers in self._tables(files):
+            texts, types = self._decoder.typed_documents(table)
+            claim(rows := hashed(texts, generation, self._key_paths, self._engine))
+            added = len(types or "") + log_records.FIXED_BYTES
+            sizes = (pc.binary_length(texts).to_numpy() + added) * (rows["offset"] == NEW)
+            firsts = _run_starts(np.cumsum(sizes + ROW.itemsize) // BATCH_BYTES)
+            for part in map(slice, firsts, [*firsts[1:], len(rows)]):
+                yield self._append(texts[part], types, rows[part], numbers[part])
 
-    def records(self, documents: Documents) -> pa.Table:
-        """A record for each new row, and then a note that lists all rows."""
-        values = documents.texts.filter(documents.rows["offset"] == NEW).cast(pa.binary())
+    def _tables(self, files: Iterable[ReadFile]) -> Iterator[tuple[pa.Table, FileNumbers]]:
+        """Divides large batches, and combines small files, since a conversion has an overhead."""
+        batches: list[pa.RecordBatch] = []
+        numbers: list[int] = []
+        share = 0.0
+
+        def combined() -> tuple[pa.Table, FileNumbers]:
+            table = pa.Table.from_batches(batches).combine_chunks()
+            return table, np.repeat(numbers, [len(one) for one in batches])
+
+        for number, read in enumerate(files):
+            for batch in read():
+                most = self._limits.rows_per_read(batch.nbytes, len(batch))
+                most = max(1, min(most, _CELLS_MAX // batch.num_columns))
+                for part in (batch.slice(begin, most) for begin in range(0, len(batch), most)):
+                    own_share = max(len(part) / most, 1 / _FILES_MAX)
+                    if batches and (share + own_share > 1 or part.schema != batches[0].schema):
+                        yield combined()
+                        batches, numbers, share = [], [], 0.0
+                    batches.append(part)
+                    numbers.append(number)
+                    share += own_share
+        if batches:
+            yield combined()
+
+    def _append(self, texts: pa.Array, types: str | None, rows: Rows, files: FileNumbers) -> Append:
+        is_new, firsts = rows["offset"] == NEW, _run_starts(files)
+        values = texts.filter(is_new).cast(pa.binary())
         columns = {log_records.VALUE: values}
         sizes = pc.binary_length(values).cast(pa.int64())
         if (is_large := pc.greater(sizes, self._limits.record_size_bytes_max)).true_count:
             prefixes = pc.binary_slice(values, 0, self._limits.prefix_bytes_max)
             columns[log_records.VALUE] = pc.if_else(is_large, prefixes, values)
             columns[log_records.ORIGINAL_SIZE_BYTES] = pc.if_else(is_large, sizes, None)
-        if documents.types:
-            columns[log_records.TYPES.name] = pa.repeat(documents.types, len(values))
+        if types:
+            columns[log_records.TYPES.name] = pa.repeat(types, len(values))
         if self._is_history:
             columns[log_records.KEY] = pa.repeat(HISTORY_KEY, len(values))
-        note = pa.table({log_records.VALUE: [note_of(documents.rows)]})
-        return pa.concat_tables(
-            [pa.table(columns), note], promote_options="default"
-        ).combine_chunks()
+        notes = pa.table({log_records.VALUE: notes_of(rows, firsts)})
+        records = pa.concat_tables([pa.table(columns), notes], promote_options="default")
+        claiming = np.unique(files[~is_new]).tolist()
+        return Append(records.combine_chunks(), files[firsts].tolist(), claiming)
+
+
+def _run_starts(ascending: NDArray[np.int64]) -> list[int]:
+    """The index of the first occurrence of each value."""
+    starts: list[int] = np.flatnonzero(np.diff(ascending, prepend=-1)).tolist()
+    return starts

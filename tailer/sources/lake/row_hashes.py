@@ -1,7 +1,6 @@
 """Finds the rows of new files that the log already has. See :mod:`tailer.sources.lake.follower`."""
 
-import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from typing import Final
 
@@ -9,119 +8,111 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
+from alder.catalog import paths
 from alder_common.records.lake_commits import NOTE
-from tailer.decode.engine import Engine
+from tailer.decode.engine import Engine, sql_text
+from tailer.sources.lake.disk_array import DiskArray, as_bytes, chunks, zeros
 
-ROW: Final = np.dtype([("hash", "S16"), ("offset", ">i8")])
-"""The hash of a row's document, and the offset of its record."""
+ROW: Final = np.dtype([("hash", "S16"), ("offset", ">i8"), ("key", "S8")])
+"""The hash of a row's document, the offset of its record, and the hash of its key, if any."""
 Rows = NDArray[np.void]
 Offsets = NDArray[np.int64]
 NEW: Final = -1
-_SORTED: Final = np.dtype(f"S{ROW.itemsize}")
-_CHUNK_ROWS: Final = 1 << 20
 
 
-def hashed(documents: pa.Array, generation: int, engine: Engine) -> Rows:
+def hashed(documents: pa.Array, generation: int, key_paths: Sequence[str], engine: Engine) -> Rows:
     """The rows of some documents, without offsets. Those of two generations never match."""
     # A new column adds a null to the end of each document.
-    text = r"""regexp_replace(v, '(,"[^"\\]*":null)+}$', '}')"""
-    hashes = engine.map(f"unhex(md5('{generation}' || {text}))", documents).cast(pa.binary(16))
-    rows = np.empty(len(documents), ROW)
-    rows["hash"] = np.frombuffer(hashes.buffers()[1], "S16", len(rows), 16 * hashes.offset)
+    texts = {"hash": rf"""'{generation}' || regexp_replace(v, '(,"[^"\\]*":null)+}}$', '}}')"""}
+    if pointers := [sql_text(paths.json_pointer(paths.split(one))) for one in key_paths]:
+        texts["key"] = " || chr(0) || ".join(f"TRY(v ->> {one})" for one in pointers)
+    found = engine.project([f"unhex(md5({one}))" for one in texts.values()], documents)
+    rows = np.zeros(len(documents), ROW)
+    for name, column in zip(texts, found, strict=True):
+        hashes = column.fill_null(bytes(16)).cast(pa.binary(16))
+        rows[name] = np.frombuffer(hashes.buffers()[1], "S16", len(rows), 16 * hashes.offset)
     rows["offset"] = NEW
     return rows
 
 
-def note_of(rows: Rows) -> bytes:
-    """The record that lists some rows. It must directly follow the records of the new ones."""
-    stored, is_new = rows.copy(), rows["offset"] == NEW
+def notes_of(rows: Rows, firsts: Sequence[int]) -> list[bytes]:
+    """Records that each list the rows from one of ``firsts`` on.
+
+    They must directly follow the records of the new rows, to which they point by their distance.
+    """
+    stored, is_new, notes = rows.copy(), rows["offset"] == NEW, []
     stored["offset"][is_new] = np.arange(-is_new.sum(), 0)
-    return NOTE + stored.tobytes()
+    for number, own in enumerate(np.split(stored, firsts[1:])):
+        own["offset"][own["offset"] < 0] -= number
+        notes.append(NOTE + own.tobytes())
+    return notes
 
 
 def rows_in(note: bytes, offset: int) -> Rows:
-    """Parses the result of :func:`note_of`, given its own offset."""
+    """Parses a result of :func:`notes_of`, given its own offset."""
     rows = np.frombuffer(note, ROW, offset=len(NOTE)).copy()
     rows["offset"][rows["offset"] < 0] += offset
     return rows
 
 
 class LooseRows:
-    """The rows in the log that belong to no current file. All are added before any is claimed.
-
-    They are in temporary files, because one compaction may remove all files of a table.
-    """
+    """The rows in the log that belong to no current file. All are added before any is claimed."""
 
     def __init__(self) -> None:
-        self._file = tempfile.TemporaryFile()  # noqa: SIM115 - see close
-        self._deleted: list[Offsets] = []
-        self._count = 0
+        self._rows = DiskArray(ROW)
+        self._deleted = DiskArray(">i8")
 
     def add(self, rows: Rows) -> None:
         """Adds rows. After an interruption, the same row may be added twice."""
-        self._file.write(rows.tobytes())
-        self._count += len(rows)
+        self._rows.add(_with_inverted_offsets(rows))
 
     def exclude(self, offsets: Offsets) -> None:
         """Leaves out rows that an interrupted commit has already deleted."""
-        self._deleted.append(offsets)
+        self._deleted.add(offsets)
 
-    def claim(self, rows: Rows) -> None:
-        """Gives each row the offset of an equal loose row, as long as there is one."""
-        if not self._count:
-            return
-        loose, claimed = self._index
-        order = np.argsort(rows["hash"], kind="stable")
-        hashes = rows["hash"][order]
+    def claim(self, hashes: NDArray[np.bytes_]) -> Offsets:
+        """The offset of a loose row for each hash, as long as there is one, and otherwise NEW."""
+        (loose, claimed), offsets = self._index, np.full(len(hashes), NEW)
+        if not len(loose):
+            return offsets
+        order = np.argsort(hashes, kind="stable")
+        hashes = hashes[order]
         # Equal rows take consecutive slots, after those that earlier batches have taken.
-        firsts = loose.view(_SORTED).searchsorted(hashes.astype(_SORTED))
-        slots = firsts + claimed[firsts] + np.arange(len(rows)) - hashes.searchsorted(hashes)
+        firsts = as_bytes(loose).searchsorted(hashes.astype(f"S{ROW.itemsize}"))
+        slots = firsts + claimed[firsts] + np.arange(len(hashes)) - hashes.searchsorted(hashes)
         has_match = slots < len(loose)
         has_match[has_match] = loose["hash"][slots[has_match]] == hashes[has_match]
-        rows["offset"][order[has_match]] = loose["offset"][slots[has_match]]
+        offsets[order[has_match]] = ~loose["offset"][slots[has_match]]
         np.add.at(claimed, firsts[has_match], 1)
+        return offsets
 
-    def unclaimed(self) -> Iterator[Offsets]:
-        """Yields the offsets of the remaining rows, in ascending order."""
-        if not self._count:
-            return
-        (loose, claimed), count, claimed_until = self._index, 0, 0
-        left = _on_disk(len(loose) + 1)
-        for begin in range(0, len(loose), _CHUNK_ROWS):
-            slots = np.arange(begin, min(begin + _CHUNK_ROWS, len(loose)))
-            ends = np.maximum.accumulate(np.maximum(slots + claimed[slots], claimed_until))
-            offsets, claimed_until = loose["offset"][slots[slots >= ends]], int(ends[-1])
-            left[count : count + len(offsets)] = offsets
-            count += len(offsets)
-        left[:count].sort()
-        for begin in range(0, count, _CHUNK_ROWS):
-            yield np.array(left[begin : min(begin + _CHUNK_ROWS, count)])
-
-    def close(self) -> None:
-        """Removes the temporary file."""
-        self._file.close()
+    def unclaimed(self) -> Iterator[Rows]:
+        """Yields the remaining rows."""
+        (loose, claimed), claimed_until = self._index, 0
+        for chunk in chunks(len(loose)):
+            slots = np.arange(chunk.start, chunk.stop)
+            ends = np.maximum.accumulate(np.maximum(slots + claimed[chunk], claimed_until))
+            claimed_until = int(ends[-1])
+            yield _with_inverted_offsets(loose[chunk][slots >= ends])
 
     @cached_property
     def _index(self) -> tuple[Rows, Offsets]:
         """The distinct rows by hash, and for the first row of each hash how many are claimed."""
-        self._file.flush()
-        stored = np.asarray(np.memmap(self._file, _SORTED, "r+"))
-        stored.sort()
-        rows, count, last = stored.view(ROW), 0, NEW
-        deleted = np.concatenate([np.empty(0, np.int64), *self._deleted])
-        for begin in range(0, len(rows), _CHUNK_ROWS):
-            chunk = rows[begin : begin + _CHUNK_ROWS]
-            offsets = chunk["offset"].astype(np.int64)
-            kept = chunk[(np.diff(offsets, prepend=last) != 0) & ~np.isin(offsets, deleted)]
+        rows, deleted, count, last = self._rows.sorted(), self._deleted.sorted(), 0, NEW
+        for chunk in chunks(len(rows)):
+            offsets = ~rows["offset"][chunk]
+            is_kept = np.diff(offsets, prepend=last) != 0
+            if len(deleted):
+                slots = as_bytes(deleted).searchsorted(as_bytes(offsets.astype(deleted.dtype)))
+                is_kept &= deleted[np.minimum(slots, len(deleted) - 1)] != offsets
+            kept = rows[chunk][is_kept]
             rows[count : count + len(kept)] = kept
             count, last = count + len(kept), int(offsets[-1])
-        return rows[:count], _on_disk(count + 1)
+        return rows[:count], zeros(count + 1, np.int64)
 
 
-def _on_disk(count: int) -> Offsets:
-    """An array of zeros. Its space is written first, since a full disk would crash a mapping."""
-    with tempfile.TemporaryFile() as file:
-        for begin in range(0, count, _CHUNK_ROWS):
-            file.write(bytes(8 * min(_CHUNK_ROWS, count - begin)))
-        file.flush()
-        return np.asarray(np.memmap(file, np.int64, "r+"))
+def _with_inverted_offsets(rows: Rows) -> Rows:
+    """Makes the last of equal rows sort first. With a key, that is the one which queries see."""
+    inverted = rows.copy()
+    inverted["offset"] = ~rows["offset"]
+    return inverted

@@ -19,15 +19,16 @@ from alder.errors import AlderError
 from alder_common.records.lake_commits import NOTE, Commits, decode_state
 from alder_common.records.row_deletions import RowDeletion
 from tailer.sources.connector import Target
+from tailer.sources.lake import disk_array, row_hashes
 from tailer.sources.lake import ledger as ledger_module
-from tailer.sources.lake import row_hashes
 from tailer.sources.lake.follower import Follower
 from tailer.sources.lake.ledger import Ledger
 from tailer.sources.lake.model import TableVersion
 from tailer.sources.lake.records import RecordWriter
 from tailer.sources.model import ReadLimits
 
-WRITER = RecordWriter(ReadLimits(1 << 20, 4, 1_000, 100), False)
+LIMITS = ReadLimits(1 << 20, 4, 1_000, 100)
+WRITERS = {"": RecordWriter(LIMITS, False, []), "id": RecordWriter(LIMITS, False, ["id"])}
 OTHER = b'{"from": "a client"}'
 
 
@@ -40,9 +41,10 @@ class Log:
     async def load(self):
         pass
 
-    async def read(self, offset):
-        self.reads += 1
-        return self.values[offset]
+    async def read(self, offsets):
+        for offset in offsets:
+            self.reads += 1
+            yield offset, self.values[offset]
 
     async def append(self, records, state):
         if self.fails():
@@ -103,14 +105,16 @@ def started(log, key=""):
     collection = Collection("t", 1, key_path=key, has_deletions=True)
     ledger = Ledger(log)
     asyncio.run(ledger.load())
-    return Follower(Target(collection, Source("file1", ""), log, None, None), ledger, WRITER, run)
+    return Follower(
+        Target(collection, Source("file1", ""), log, None, None), ledger, WRITERS[key], run
+    )
 
 
 @pytest.mark.parametrize("seed", range(int(volume.size(2, 200))))
 def test_commits_are_exact_and_whole_despite_interruptions(seed, monkeypatch):
     monkeypatch.setattr(ledger_module, "_STATE_BYTES_MAX", 150)
     monkeypatch.setattr(ledger_module, "_NOTE_ENTRIES_MAX", 5)
-    monkeypatch.setattr(row_hashes, "_CHUNK_ROWS", 3)
+    monkeypatch.setattr(disk_array, "CHUNK_ROWS", 3)
     rng, table, key = random.Random(seed), Table(), "id" * (seed % 2)
     log, follower, earlier = Log(lambda: rng.random() < 0.05), None, [{}]
     whole = {0: counted([])}
@@ -169,6 +173,34 @@ def test_the_work_follows_the_change():
     assert work() == ([], 2, 0)
 
 
+@pytest.mark.parametrize("seed", range(int(volume.size(1, 100))))
+def test_a_key_keeps_a_row_as_long_as_the_table_has_one(seed):
+    rng, table = random.Random(seed), Table()
+    log = Log(lambda: rng.random() < 0.03)
+    for step in range(20):
+        removed = rng.sample(sorted(table.files), min(rng.randrange(3), len(table.files)))
+        rows = [row for name in removed for row in table.files.pop(name) if rng.random() < 0.5]
+        rows += [(rng.randrange(8), rng.randrange(2)) for _ in range(rng.randrange(7))]
+        table.files |= {f"{step}a": rows[::2], f"{step}b": rows[1::2]}
+        while True:
+            with suppress(AlderError):
+                asyncio.run(started(log, "id").apply(table.version()))
+                break
+        assert log.rows() == table.rows()
+        assert {row[0] for row in log.rows(key="id")} == {row[0] for row in table.rows()}
+
+
+def test_small_files_share_appends_and_an_update_reads_no_other_notes():
+    log, table = Log(), Table()
+    table.files = {str(number): [(number, 0)] for number in range(40)}
+    follower = started(log, "id")
+    asyncio.run(follower.apply(table.version()))
+    assert log.values.count(OTHER) == 11
+    table.files["7 updated"] = [(table.files.pop("7")[0][0], 1)]
+    asyncio.run(follower.apply(table.version()))
+    assert (log.reads, log.rows(key="id")) == (2, table.rows())
+
+
 def test_only_recent_commits_are_listed():
     commits = Commits()
     for begin in range(0, 1_000, 10):
@@ -182,9 +214,5 @@ def test_hashes_that_end_in_zeros_are_told_apart():
     rows, loose = np.zeros(3, row_hashes.ROW), row_hashes.LooseRows()
     rows["hash"], rows["offset"] = [b"", b"a", b"a\0b"], [0, 256, 7]
     loose.add(rows)
-    wanted = rows[[1, 1, 0]]
-    wanted["offset"] = row_hashes.NEW
-    loose.claim(wanted)
-    assert wanted["offset"].tolist() == [256, row_hashes.NEW, 0]
-    assert [one.tolist() for one in loose.unclaimed()] == [[7]]
-    loose.close()
+    assert loose.claim(rows["hash"][[1, 1, 0]]).tolist() == [256, row_hashes.NEW, 0]
+    assert [one["offset"].tolist() for one in loose.unclaimed()] == [[7]]

@@ -97,7 +97,8 @@ def test_delta_columns_are_mapped_at_any_depth(tmp_path, mode):
     ]
     found = read(url)
     assert found[1]["items"] == [{"price": Decimal("1.50"), "unit": None}, None]
-    assert found == deltalake.DeltaTable(tmp_path).to_pyarrow_table(engine="datafusion").to_pylist()
+    wanted = deltalake.DeltaTable(tmp_path).to_pyarrow_table(engine="datafusion")
+    assert found == wanted.sort_by("number").to_pylist()
 
 
 def test_delta_deletion_vectors_are_applied(tmp_path):
