@@ -142,12 +142,13 @@ def _key(table: str, collection: Collection) -> str:
 
 
 def _hash_definition(collection: Collection) -> int:
+    table = collection.table or TableCopy()
     return _hash(
         collection.collection_id,
         collection.restore_id,
         collection.settings.retain_us,
         [(one.name, one.sql_type) for one in collection.settings.columns],
-        collection.table and [(one.name, one.sql_type) for one in collection.table.columns],
+        [(one.name, one.sql_type, one.labels, one.default) for one in table.columns],
         collection.lost_objects,
     )
 

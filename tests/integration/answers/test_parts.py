@@ -324,11 +324,17 @@ def test_a_leaf_that_ignores_the_range_is_an_error(db, monkeypatch):
     refused(Reason.UNSUPPORTED, "upgrade all leaves", db.read_part, part)
 
 
-def test_an_aggregator_that_ignores_parts_is_an_error(db):
-    request = query_pb2.ExecuteRequest.FromString(db.parts("FROM orders")[0]._request)
-    request.ClearField("parts")
-    with pytest.raises(Error):
-        db.run(request, None)
+def test_an_aggregator_that_ignores_parts_is_an_error(db, monkeypatch):
+    [part], run = db.parts("FROM orders"), db.run
+
+    def run_without_parts(request, timeout_s):
+        known = query_pb2.ExecuteRequest.FromString(request.SerializeToString())
+        known.ClearField("parts")
+        return run(known, timeout_s)
+
+    monkeypatch.setattr(db, "run", run_without_parts)
+    refused(Reason.UNSUPPORTED, "upgrade the server", db.parts, "FROM orders")
+    refused(Reason.UNSUPPORTED, "upgrade the server", db.read_part, part)
 
 
 def login(server, db, user, *tables):
