@@ -65,6 +65,7 @@ _CODES: Final = {
 ROWS: Final = (
     *dict.fromkeys(_CODES.values()),
     "sparse-fields",
+    "many-files",
     "rare-words",
     "many-segments",
     "replaced-rows",

@@ -49,6 +49,11 @@ class FileUrl:
         return self.options.get(option, "").lower() in ("yes", "true")
 
     @property
+    def follows_removal(self) -> bool:
+        """True if a file's rows are deleted when the file is."""
+        return self.options.get("removed", "").lower() == "delete"
+
+    @property
     def link_targets(self) -> list[str]:
         """The folders, besides the source's own, to which symbolic links may lead."""
         return [one for one in self.options.get("links", "").split(",") if one]

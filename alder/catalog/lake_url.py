@@ -9,9 +9,12 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qsl, unquote
 
+from alder.catalog.file_url import FileUrl
 from alder.common_errors import invalid
 
 DELTA, ICEBERG = FORMATS = "delta", "iceberg"
+FILES: Final = "files"
+"""The format of plain files whose source follows their removal. Its location is the whole URL."""
 CATALOG_SCHEME: Final = "iceberg://"
 _OPTIONS: Final = ("format", "history", "links")
 _FOLDER: Final = re.compile(r"file:///[^*\0]+|s3://[a-z0-9][a-z0-9.-]+(/[^*\0]*)?")
@@ -42,6 +45,8 @@ class LakeUrl:
     @classmethod
     def parse(cls, url: str) -> "LakeUrl":
         """Raises AlderError(INVALID_ARGUMENT), which never repeats a possible password."""
+        if not is_lake_url(url) and (files := FileUrl.parse(url)).follows_removal:
+            return cls(FILES, url, is_history=files.is_set("history"))
         name, options = _split(url)
         if options.keys() - {*_OPTIONS}:
             raise invalid(f"a Delta or Iceberg table has only the options {', '.join(_OPTIONS)}")

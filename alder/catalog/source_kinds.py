@@ -73,6 +73,10 @@ def _check_files(url: str) -> None:
     if not _FILE.match(url):
         _refuse(url)
     check_options(url)
+    # A misspelt value would lose the protection that these options are for.
+    ReadOptions.parse(
+        {k: v for k, v in FileUrl.parse(url).options.items() if k in ("history", "removed")}
+    )
     for folder in FileUrl.parse(url).link_targets:
         if not folder.startswith("/") or "\0" in folder:
             raise invalid(
@@ -105,6 +109,14 @@ KINDS: Final = (
         is_lake=True,
     ),
     SourceKind("followed", "file", _is_followed, _check_followed, is_connector=True),
+    SourceKind(
+        "lake",
+        "file",
+        lambda url: is_file_url(url) and FileUrl.parse(url).follows_removal,
+        _check_files,
+        is_connector=True,
+        is_lake=True,
+    ),
     SourceKind("files", "file", is_file_url, _check_files, is_external=True),
     SourceKind(
         "kafka",

@@ -7,6 +7,7 @@ from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
+    PROTOCOL_ARCHIVES,
     PROTOCOL_CONNECTORS,
     PROTOCOL_COPIES,
     Collection,
@@ -19,6 +20,7 @@ from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from alder_common.cluster.connectors import connector_id, slot_name
 from alder_common.interfaces.tiers import SourceReach
+from controller.nodes import older_nodes
 
 _RECORD_KEY: Final = "_key"
 _RELEASE_S_MAX: Final = 20.0
@@ -50,6 +52,11 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
     if old and any(kind_of(url).is_connector for url in urls):
         raise unsupported(f"{min(old)} runs a release without such sources; upgrade all nodes")
+    is_archive = any(one.is_history for one in collection.sources if one.url in urls)
+    if is_archive and (old := older_nodes(snapshot, PROTOCOL_ARCHIVES)):
+        raise unsupported(f"{old[0]} runs a release without history sources; upgrade all nodes")
+    if is_archive and collection.settings.merge:
+        raise invalid("all patches of a key must be in one source, so --merge can't have history")
     if urls and collection.has_lake_sources:
         _check_lake_tables(collection)
         check_upgraded(snapshot)

@@ -5,10 +5,14 @@ Stored positions refer to a partition by its number, so a number is never reused
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from urllib.parse import urlencode
 
+from alder.catalog.file_url import FileUrl
+from alder.catalog.lake_url import LakeUrl
+from controller.collections import connectors
 from alder.catalog.model import PROTOCOL_ARCHIVES, Collection, Snapshot, next_name
 from alder.catalog.sources import Source, SourcePartition
-from alder.common_errors import invalid, over_limit
+from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import Change, PutCollection
@@ -60,6 +64,8 @@ def registration(
     During a rebuild, both copies get new files at once, because the log names rows by offset.
     """
     before = found_source(collection, request.source)
+    if request.table_format:
+        return _with_table(snapshot, collection, before, request)
     after = registered(before, request, settings, not older_nodes(snapshot, PROTOCOL_ARCHIVES))
     if after is before:
         return ()
@@ -74,6 +80,28 @@ def registration(
 
     copies = filter(None, map(snapshot.collections.get, sorted(names)))
     return [PutCollection(replace(one, sources=tuple(map(changed, one.sources)))) for one in copies]
+
+
+def _with_table(
+    snapshot: Snapshot,
+    collection: Collection,
+    source: Source,
+    request: catalog_pb2.RegisterPartitionsRequest,
+) -> Sequence[Change]:
+    """Makes a source without files read the table that its URL means. Raises AlderError."""
+    if source.partitions or source.kind.is_connector or collection.topic:
+        return ()
+    given = FileUrl.parse(source.url).options
+    kept = {name: value for name, value in given.items() if name not in ("format", "removed")}
+    url = f"{request.table_folder}?{urlencode({'format': request.table_format, **kept}, safe='/,')}"
+    LakeUrl.parse(url)
+    if next_name(collection.name) in snapshot.collections:
+        raise conflict(f"{collection.name} is being rebuilt")
+    if any(one.url == url for one in collection.sources):
+        raise invalid(f"another source reads {url} already; remove {source.name}")
+    sources = tuple(replace(one, url=url) if one is source else one for one in collection.sources)
+    connectors.check_added(snapshot, after := replace(collection, sources=sources), [url])
+    return (PutCollection(after),)
 
 
 def registered_files(

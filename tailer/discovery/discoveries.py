@@ -29,7 +29,8 @@ class Discoveries:
         """Starts, updates and stops the discovery tasks of the collections in ``changed``."""
         for key in [key for key in self._running if key[0] in changed]:
             discovery, task = self._running[key]
-            if key not in wanted or wanted[key][0].name != discovery.collection:
+            now = (wanted[key][0].name, wanted[key][1].url) if key in wanted else None
+            if now != (discovery.collection, discovery.source.url):
                 task.cancel()
                 del self._running[key]
         for key, (collection, source) in wanted.items():

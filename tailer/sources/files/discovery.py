@@ -91,7 +91,8 @@ class Discovery:
             try:
                 await self._register(source, settled, search)
             except AlderError as error:
-                search.errors[WHOLE_SOURCE] = f"new files can't be registered: {error.message}"
+                what = f"the table {search.table.url}" if search.table else "new files"
+                search.errors[WHOLE_SOURCE] = f"{what} can't be registered: {error.message}"
             self.errors, self.warning = search.errors, "; ".join(filter(None, search.warnings))
             await asyncio.sleep(
                 settings.discovery_settle_s
@@ -102,7 +103,7 @@ class Discovery:
     def _search(self, source: Source) -> _Search:
         """Lists the files, and compares them with the catalog. Blocks, and raises OSError."""
         listing, known = self._lister.list(), self._registered(source)
-        search = _Search(warnings=[listing.warning])
+        search = _Search(warnings=[listing.warning, listing.failure])
         differing = dict(listing.files.items() - known.items())
         search.new = {name: differing.pop(name) for name in differing.keys() - known.keys()}
         # An object store may report another time for the same bytes.
@@ -175,6 +176,7 @@ class Discovery:
         if table := search.table:
             sent = request(table_format=table.format.lower(), table_folder=table.url)
             await self._catalog.register_partitions(sent, timeout_s=10)
+            del search.errors[WHOLE_SOURCE]
         count, files_max = source.file_count, self._settings.files_per_source_max
         if count + len(settled) > files_max:
             search.errors[WHOLE_SOURCE] = (

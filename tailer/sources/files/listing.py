@@ -5,7 +5,6 @@ A listing examines a bounded number of files, and reports whether there are more
 
 import glob
 import itertools
-import logging
 import os
 import stat
 import time
@@ -28,8 +27,6 @@ _RESCAN_S_PER_FILE: Final = 0.001
 _QUIET_NS: Final = 3_000_000_000
 """A folder with a newer change is always scanned again, because file times can be coarse."""
 
-logger = logging.getLogger(__name__)
-
 
 @dataclass(frozen=True, slots=True)
 class Listing:
@@ -37,7 +34,8 @@ class Listing:
 
     ``is_cut`` is true if the listing stopped at its limit, so that more files may exist.
     ``warning`` describes the links that lead out of the source's folder. ``pattern`` is None if the
-    URL names a single file. ``markers`` has the subfolders that may belong to a table.
+    URL names a single file. ``markers`` has the subfolders that may belong to a table. ``failure``
+    says why a local file or folder that exists was left out.
     """
 
     files: dict[str, str]
@@ -45,6 +43,7 @@ class Listing:
     warning: str = ""
     pattern: Pattern | None = field(default=None, compare=False)
     markers: frozenset[str] = frozenset()
+    failure: str = ""
 
     def tables(self) -> Tables | None:
         """Finds the tables that the files belong to; None if the URL names a single file."""
@@ -69,6 +68,7 @@ class _Folder:
     subfolders: list[tuple[str, States]] = field(default_factory=list)
     markers: list[str] = field(default_factory=list)
     outside: list[str] = field(default_factory=list)
+    failure: str = ""
 
 
 def list_files(
@@ -118,7 +118,8 @@ class Lister:
             files = dict(itertools.islice(files.items(), self._looked_at_max))
         outside = [name for folder in folders.values() for name in folder.outside]
         markers = frozenset(name for folder in folders.values() for name in folder.markers)
-        return Listing(files, is_cut, self._links.warning(outside), pattern, markers)
+        failure = max((folder.failure for folder in folders.values()), default="")
+        return Listing(files, is_cut, self._links.warning(outside), pattern, markers, failure)
 
     def _walk(self, pattern: Pattern) -> Iterator[tuple[str, _Folder]]:
         waiting = [(pattern.folder, pattern.start)]
@@ -131,8 +132,7 @@ class Lister:
                 if not known or known.time_ns != time_ns or now_s > known.scanned_s + self._reuse_s:
                     known = self._scan(name, time_ns, pattern, states, allowed)
             except OSError as error:
-                logger.debug("skipping %s, which can't be listed: %s", name, error)
-                continue
+                known = _Folder(now_s, failure=_failure(name, error))
             yield name, known
             waiting += known.subfolders
 
@@ -161,7 +161,7 @@ class Lister:
             if stat.S_ISLNK(status.st_mode) or not real:
                 status, real = os.stat(name), os.path.realpath(name)
         except OSError as error:
-            logger.info("skipping %s, which can't be accessed: %s", name, error)
+            folder.failure = folder.failure or _failure(name, error)
             return 0
         is_read = stat.S_ISREG(status.st_mode)
         if is_read and not real.startswith(allowed):
@@ -202,6 +202,11 @@ class Lister:
             if pattern.takes(states_in(f"{folder}/"), folder, last) and not is_empty(identity):
                 files[name] = identity
         return Listing(files, next(objects, None) is not None, "", pattern, frozenset(markers))
+
+
+def _failure(name: str, error: OSError) -> str:
+    is_absent = isinstance(error, FileNotFoundError | NotADirectoryError)
+    return "" if is_absent else f"{name} can't be listed: {error.strerror or error}"
 
 
 def _is_folder(entry: os.DirEntry[str]) -> bool:

@@ -8,7 +8,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any, Final
 
-from alder.catalog.lake_url import DELTA, LakeUrl
+from alder.catalog.lake_url import DELTA, FILES, LakeUrl
 from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unavailable, unsupported
 from alder.errors import AlderError
@@ -17,6 +17,8 @@ from tailer.sources.driver import SourceDriver
 from tailer.sources.lake.folder import Folder
 from tailer.sources.lake.follower import Follower
 from tailer.sources.lake.ledger import Ledger
+from tailer.settings import TailerSettings
+from tailer.sources.lake.listed import ListedTable
 from tailer.sources.lake.model import LakeTable
 from tailer.sources.lake.records import RecordWriter
 from tailer.sources.model import ReadLimits
@@ -28,7 +30,7 @@ class Driver(SourceDriver):
     """The driver of Delta and Iceberg tables."""
 
     def connector(self, targets: Set[Target]) -> Connector:
-        return TableConnector(next(iter(targets)), self.limits, self.settings.discovery_interval_s)
+        return TableConnector(next(iter(targets)), self.limits, self.settings)
 
 
 def open_table(url: LakeUrl, is_confined: bool) -> LakeTable:
@@ -49,12 +51,13 @@ def open_table(url: LakeUrl, is_confined: bool) -> LakeTable:
 
 
 class TableConnector(Connector):
-    """Looks for a new version of its table every ``interval_s``."""
+    """Looks for a new version of its table as often as a source looks for new files."""
 
-    def __init__(self, target: Target, limits: ReadLimits, interval_s: float) -> None:
+    def __init__(self, target: Target, limits: ReadLimits, settings: TailerSettings) -> None:
         self._target = target
         self._limits = limits
-        self._interval_s = interval_s
+        self._settings = settings
+        self._interval_s = settings.discovery_interval_s
 
     async def run(self) -> None:
         target = self._target
@@ -64,7 +67,10 @@ class TableConnector(Connector):
         thread = ThreadPoolExecutor(1, "lake-table")
         run = partial(self._run_blocking, thread)
         try:
-            table = await run(open_table, url, target.source.confined)
+            if url.format == FILES:
+                table = await run(ListedTable, target.source, self._settings)
+            else:
+                table = await run(open_table, url, target.source.confined)
             await ledger.load()
             writer = await run(
                 RecordWriter, self._limits, url.is_history, target.collection.key_paths

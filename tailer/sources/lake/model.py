@@ -2,11 +2,13 @@
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Final, Protocol
 
 import pyarrow as pa
 import xxhash
 
+JSON_ROWS: Final = "\x1fJSON rows "
+"""A batch of JSON documents has one column, named by this and the declaration of their types."""
 ReadFile = Callable[[], Iterator[pa.RecordBatch]]
 """Yields the current rows of a data file, with the table's current columns."""
 

@@ -1,0 +1,114 @@
+"""Plain files as a table, for the option ``removed=delete``. Each listing is a version.
+
+Files that are compacted or overwritten can't be read again, so their rows go through the log.
+"""
+
+import time
+from collections.abc import Iterator
+from functools import partial
+from itertools import pairwise
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.capabilities import capabilities_of
+from alder.catalog.file_blocks import ListedFile
+from alder.catalog.model import RULES_NEWEST
+from alder.catalog.sources import Source
+from alder.common_errors import over_limit, unavailable
+from tailer.decode.connect_values import types_by_schemas, value_schema
+from tailer.settings import TailerSettings
+from tailer.sources.driver import read_limits
+from tailer.sources.files.formats import RULES
+from tailer.sources.files.listing import Lister, Listing
+from tailer.sources.files.reader import FileReader
+from tailer.sources.lake.model import JSON_ROWS, TableVersion, digest
+from tailer.sources.model import RawBatch
+
+_LISTINGS_MAX: Final = 10
+"""A job adds and removes its files one by one. Its end is awaited for this many listings."""
+
+
+class ListedTable:
+    """The files that a source's URL matches. Methods raise AlderError and OSError."""
+
+    def __init__(self, source: Source, settings: TailerSettings) -> None:
+        self._lister = Lister(source.url, settings.files_listed_max, source.confined)
+        self._reader = FileReader.of(source, read_limits(settings))
+        self._settings = settings
+        self._files: dict[str, str] = {}
+
+    def newer_than(self, name: str) -> TableVersion | None:
+        """The files that have settled; None if they are those of the last version."""
+        listing = self._list()
+        if name and listing.files == self._files:
+            return None
+        for _ in range(_LISTINGS_MAX):
+            time.sleep(self._settings.discovery_settle_s)
+            before, listing = listing.files, self._list()
+            if listing.files == before:
+                break
+        files = {
+            path: identity if before.get(path) == identity else self._files[path]
+            for path, identity in listing.files.items()
+            if before.get(path) == identity or path in self._files
+        }
+        finder = None if self._reader.options.tables else listing.tables()
+        for table in filter(None, map(finder.of, files.keys() - self._files) if finder else ()):
+            raise unavailable(table.refusal())
+        self._files = files
+        listed = sorted(ListedFile(*file, RULES) for file in files.items())
+        listed.sort(key=lambda file: file.time_us)
+        reads = {digest(*file[:2]): partial(self._read, file) for file in listed}
+        return TableVersion(digest(*reads), (), reads)
+
+    def _list(self) -> Listing:
+        """Refuses a listing that may lack files, because their rows would be deleted."""
+        listing, files_max = self._lister.list(), self._settings.files_per_source_max
+        if listing.is_cut or len(listing.files) > files_max:
+            raise over_limit(f"it has more than {files_max} files; use fewer, larger files")
+        if listing.failure:
+            raise unavailable(listing.failure)
+        if not listing.files:
+            raise unavailable("no file matches it; rows are kept until one does")
+        return listing
+
+    def _read(self, file: ListedFile) -> Iterator[pa.RecordBatch]:
+        for batch in self._reader.batches(file, 0):
+            if isinstance(batch.records, pa.Table):
+                yield from batch.records.to_batches()
+            elif len(batch.records):
+                yield from _texts(batch)
+            if batch.quarantined:
+                refusals = [_refusal(one.reason, one.value) for one in batch.quarantined]
+                yield pa.record_batch({JSON_ROWS: refusals})
+
+
+def _texts(batch: RawBatch) -> Iterator[pa.RecordBatch]:
+    """Splits JSON records into runs that declare the same types."""
+    try:
+        texts = batch.records.cast(pa.string())
+    except pa.ArrowInvalid:
+        texts = pa.array(map(_valid_text, batch.records.to_pylist()), pa.string())
+    types = batch.types
+    if batch.schemas is not None:
+        types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))
+    if types is None:
+        yield pa.record_batch({JSON_ROWS: texts})
+        return
+    codes = np.asarray(types.dictionary_encode("encode").indices)
+    for begin, end in pairwise([0, *(np.flatnonzero(np.diff(codes)) + 1).tolist(), len(codes)]):
+        yield pa.record_batch({JSON_ROWS + (types[begin].as_py() or ""): texts[begin:end]})
+
+
+def _valid_text(record: bytes) -> str:
+    try:
+        return record.decode()
+    except UnicodeDecodeError:
+        return _refusal("the record is not valid UTF-8", record)
+
+
+def _refusal(reason: str, record: bytes) -> str:
+    """A record that is not JSON, and so goes to quarantine."""
+    return f"unreadable: {reason}: {record.decode(errors='backslashreplace')}"
