@@ -15,6 +15,8 @@ NOTE: Final = b"\xffalder connector note 1\n"
 """It starts a record that only its connector reads, and that gives no row."""
 HISTORY_KEY: Final = b"\xffalder history"
 """The key of a record whose row must lose to all rows of its key that lack this mark."""
+HISTORY_CHANGE: Final = '{"history":true}'
+"""Such a row is pushed with this in :data:`alder_common.records.change_events.CHANGE`."""
 STATE_FORMAT: Final = 1
 _SPANS_MAX: Final = 64
 

@@ -52,14 +52,14 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
     if old and any(kind_of(url).is_connector for url in urls):
         raise unsupported(f"{min(old)} runs a release without such sources; upgrade all nodes")
-    is_archive = any(one.is_history for one in collection.sources if one.url in urls)
+    added = [one for one in collection.sources if one.url in urls]
+    is_archive = any(one.is_history or one.kind.is_lake for one in added)
     if is_archive and (old := older_nodes(snapshot, PROTOCOL_ARCHIVES)):
-        raise unsupported(f"{old[0]} runs a release without history sources; upgrade all nodes")
-    if is_archive and collection.settings.merge:
+        raise unsupported(f"{old[0]} runs a release without such sources; upgrade all nodes")
+    if collection.settings.merge and any(one.is_history for one in added):
         raise invalid("all patches of a key must be in one source, so --merge can't have history")
     if urls and collection.has_lake_sources:
         _check_lake_tables(collection)
-        check_upgraded(snapshot)
     if not any(one.kind.is_database for one in collection.sources):
         return
     kept = collection.settings

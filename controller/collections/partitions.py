@@ -9,13 +9,13 @@ from urllib.parse import urlencode
 
 from alder.catalog.file_url import FileUrl
 from alder.catalog.lake_url import LakeUrl
-from controller.collections import connectors
 from alder.catalog.model import PROTOCOL_ARCHIVES, Collection, Snapshot, next_name
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import Change, PutCollection
+from controller.collections import connectors
 from controller.collections.file_assignment import files_of, with_files
 from controller.collections.requests import TEXT_CHARACTERS_MAX, found_source
 from controller.nodes import older_nodes

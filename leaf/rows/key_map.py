@@ -23,6 +23,10 @@ ROW_ID, NUMBER, TIME_US = range(3)
 """The column indexes in an array of versions."""
 UNNUMBERED: Final = -(1 << 63)
 """The version number of a deletion or a snapshot row that arrived without one."""
+HISTORY_SHIFT_US: Final = 1 << 62
+"""This is subtracted from the time of a row that came through the log as history."""
+LIVE_US_MIN: Final = -HISTORY_SHIFT_US // 2
+"""The times of all other versions are later."""
 Versions = NDArray[np.int64]
 Mask = NDArray[np.bool_]
 
@@ -38,6 +42,16 @@ class Version(NamedTuple):
     row_id: int
     number: int
     time_us: int
+
+    @property
+    def is_live(self) -> bool:
+        """False if it came through the log as history."""
+        return self.time_us >= LIVE_US_MIN
+
+    @property
+    def log_time_us(self) -> int:
+        """``time_us`` without the mark of history."""
+        return self.time_us + (0 if self.is_live else HISTORY_SHIFT_US)
 
     @property
     def stream(self) -> int:

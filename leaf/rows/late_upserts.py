@@ -128,9 +128,9 @@ class KeyHistory:
         mine = self._streams.setdefault(late.stream, [])
         place = bisect([version.row_id for version in mine], late.row_id)
         before, after = mine[:place], mine[place:]
-        if before:
-            late = late._replace(time_us=max(late.time_us, *(one.time_us for one in before)))
-        if after and late.time_us > after[0].time_us:
+        latest_us = max(one.log_time_us for one in (late, *before))
+        late = late._replace(time_us=late.time_us + latest_us - late.log_time_us)
+        if after and latest_us > after[0].log_time_us:
             return False
         top = max((one.number for one in before), default=UNNUMBERED)
         is_row = are_rows(np.asarray([one.row_id for one in after], dtype=np.int64))

@@ -22,6 +22,7 @@ from alder.conversion.sent_types import declared_types
 from alder.errors import AlderError
 from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.records.change_events import CHANGE, DECLARED_TYPES, TRUNCATE
+from alder_common.records.lake_commits import HISTORY_CHANGE
 from alder_common.records.row_layout import LAYOUTS, LAYOUTS_TYPE, decode_layout
 from alder_common.records.sparse_columns import (
     TableColumns,
@@ -31,7 +32,7 @@ from alder_common.records.sparse_columns import (
     packed_type,
 )
 from alder_common.records.template_hashes import TEMPLATE_HASHES
-from leaf.rows.key_map import UNNUMBERED
+from leaf.rows.key_map import HISTORY_SHIFT_US, UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
 
 SYSTEM_COLUMNS: Final = {
@@ -113,6 +114,13 @@ class PushedRows:
         )
         numbers = self.numbers[rows]
         return PushedRows(self.places[rows], table, numbers, self.ordinal_bits, changes, types)
+
+    def version_times(self, times_us: NDArray[np.int64]) -> NDArray[np.int64]:
+        """Marks the ordering times of the rows that are history."""
+        if self.changes is None:
+            return times_us
+        is_history = np.asarray(pc.equal(self.changes, HISTORY_CHANGE).fill_null(False))
+        return np.where(is_history, times_us - HISTORY_SHIFT_US, times_us)
 
     def declarations(self) -> pa.Array:
         """The declared types of each row; empty for a row without any."""

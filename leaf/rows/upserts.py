@@ -5,8 +5,8 @@ ordered by (version number, running maximum of the log time within the partition
 offset). If the collection has no version field, all version numbers are equal, so the versions
 within a partition are ordered by offset. A deletion without a version number inherits the key's
 highest number so far in its partition, so it deletes all earlier versions from that partition. So
-does a row of a database snapshot that has no number. The versions from history sources come before
-all others, whatever their numbers.
+does a row of a database snapshot that has no number. History comes before all other versions,
+whatever their numbers: the rows of history sources, and the log's rows that are marked as history.
 
 A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
 this fact. They depend only on the log, not on the order in which partitions arrive. This keeps
@@ -32,6 +32,7 @@ from numpy.typing import NDArray
 
 from alder.catalog.positions import HISTORY, PartitionKey
 from leaf.rows.key_map import (
+    LIVE_US_MIN,
     NUMBER,
     ROW_ID,
     TIME_US,
@@ -132,11 +133,12 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
     rows of a key must be in arrival order.
     """
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
+    levels += len(numbers) * (rows[:, TIME_US] >= LIVE_US_MIN)
     # Shift the ranks of each key above those of all earlier keys, so one pass handles all keys.
-    base = owners * len(numbers)
+    base = owners * 2 * len(numbers)
     tops = np.maximum.accumulate(base + levels)
     unnumbered = rows[:, NUMBER] == UNNUMBERED
-    rows[unnumbered, NUMBER] = numbers[(tops - base)[unnumbered]]
+    rows[unnumbered, NUMBER] = numbers[tops[unnumbered] % len(numbers)]
     mask: NDArray[np.bool_] = (base + levels == tops) | unnumbered
     return mask
 
@@ -156,7 +158,7 @@ class _Resolver:
         in place.
         """
         previous = lasts.get(version.stream)
-        if previous is not None and version.number == UNNUMBERED:
+        if previous is not None and version.number == UNNUMBERED and previous.is_live:
             version = version._replace(number=previous.number)
         if previous is not None and self._order(previous) > self._order(version):
             self._delete(version, previous)
@@ -212,7 +214,8 @@ class _Resolver:
     def _order(self, version: Version) -> tuple[bool, int, int, PartitionKey, int]:
         row_id, number, time_us = version
         key = self._streams[row_id >> PLACE_BITS]
-        return not key[0].startswith(HISTORY), number, time_us, key, row_id
+        is_live = time_us >= LIVE_US_MIN and not key[0].startswith(HISTORY)
+        return is_live, number, time_us, key, row_id
 
     def _predecessor(self, version: Version) -> Version | None:
         """Finds the row or deletion that ``version`` replaced in its source partition, or None.

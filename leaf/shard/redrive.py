@@ -155,7 +155,7 @@ def redrive_of(
     insertion: Insertion | None = None
     if lookup is not None:
         parsed, times_us = _in_order(view, stream, parsed)
-        insertion = _inserted(view, stream, parsed, times_us, lookup)
+        insertion = _inserted(view, stream, parsed, parsed.version_times(times_us), lookup)
         kept = ~np.isin(pack_row_ids(stream, parsed.places), list(insertion.refused))
         parsed = parsed.taken(np.flatnonzero(kept))
         last_us = times_us[kept].max(initial=record.log_time_us)

@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
-from numpy.typing import NDArray
 
 from alder_common.catalog.schema import Schema
 from alder_common.store.rocksdb import Batch
@@ -183,7 +182,7 @@ def _of_rows(
         record = replace(record, step_starts=log_time.streams[stream])
     resolution = None
     if lookup is not None:
-        resolution, record = _resolved(view, record, table, parsed.numbers, lookup)
+        resolution, record = _resolved(view, record, table, parsed, lookup)
         table = table.filter(pa.array(~is_deletion(table)))
     tombstones = view.tombstones.added(resolution.tombstones) if resolution else view.tombstones
     deletes = tombstones is not view.tombstones
@@ -247,12 +246,13 @@ def _resolved(
     view: ShardView,
     record: StreamRecord,
     table: pa.Table,
-    numbers: NDArray[np.int64],
+    parsed: PushedRows,
     lookup: Lookup,
 ) -> tuple[Resolution, StreamRecord]:
     log_times = table.column("_log_time").cast(pa.int64()).to_numpy()
     times_us = running_maximum(log_times, record.log_time_us)
-    versions = np.stack([table.column("_birth").to_numpy(), numbers, times_us], axis=1)
+    row_ids = table.column("_birth").to_numpy()
+    versions = np.stack([row_ids, parsed.numbers, parsed.version_times(times_us)], axis=1)
     keys = table.column("_key").combine_chunks()
     resolution = resolve(keys, versions, view.streams, view.tombstones, lookup)
     return resolution, replace(record, log_time_us=int(times_us[-1]))

@@ -9,15 +9,15 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.records.lake_commits import HISTORY_KEY, NOTE
+from alder_common.records.change_events import CHANGE
+from alder_common.records.lake_commits import HISTORY_CHANGE, HISTORY_KEY, NOTE
 from tailer.rows.row_builder import Builder, Rows
-from tailer.rows.versions import NUMBER_MIN
 from tailer.sources.model import Offsets, RawBatch
 
 
 @dataclass(frozen=True, slots=True)
 class LakeRecords:
-    """Hides notes from another builder, and gives the rows of history the lowest versions."""
+    """Hides notes from another builder, and marks the rows of history."""
 
     documents: Builder
 
@@ -31,16 +31,11 @@ class LakeRecords:
         if raw.keys is None or not (is_history := pc.equal(raw.keys, HISTORY_KEY)).true_count:
             return built
         history = raw.offsets[np.asarray(is_history.fill_null(False))]
-        return [replace(one, table=_with_low_versions(one.table, history)) for one in built]
+        return [replace(one, table=_with_marks(one.table, history)) for one in built]
 
 
-def _with_low_versions(table: pa.Table, history: Offsets) -> pa.Table:
-    """Shifts the versions below zero, which keeps their order. Without a version, a row has 0."""
+def _with_marks(table: pa.Table, history: Offsets) -> pa.Table:
     if "_key" not in table.column_names:
         return table
-    versions = pa.repeat(0, len(table))
-    if "_version" in table.column_names:
-        versions, table = table["_version"], table.drop_columns("_version")
-    lowered = pc.add(pc.max_element_wise(versions, 0), NUMBER_MIN)
     is_history = np.isin(table["_offset"].to_numpy(), history)
-    return table.append_column("_version", pc.if_else(is_history, lowered, versions))
+    return table.append_column(CHANGE, pc.if_else(is_history, HISTORY_CHANGE, None))

@@ -12,12 +12,12 @@ from alder.catalog.lake_url import DELTA, FILES, LakeUrl
 from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unavailable, unsupported
 from alder.errors import AlderError
+from tailer.settings import TailerSettings
 from tailer.sources.connector import Connector, Target
 from tailer.sources.driver import SourceDriver
 from tailer.sources.lake.folder import Folder
 from tailer.sources.lake.follower import Follower
 from tailer.sources.lake.ledger import Ledger
-from tailer.settings import TailerSettings
 from tailer.sources.lake.listed import ListedTable
 from tailer.sources.lake.model import LakeTable
 from tailer.sources.lake.records import RecordWriter

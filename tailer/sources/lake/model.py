@@ -37,6 +37,13 @@ class LakeTable(Protocol):
         ...
 
 
+def json_rows(table: pa.Table) -> tuple[pa.Array, str | None] | None:
+    """The documents and their types if a file has JSON (:data:`JSON_ROWS`); otherwise None."""
+    if not (name := table.field(0).name).startswith(JSON_ROWS):
+        return None
+    return table.column(0).combine_chunks(), name.removeprefix(JSON_ROWS) or None
+
+
 def digest(*parts: object) -> str:
     """A short, stable id for some strings and numbers."""
     return xxhash.xxh3_128_hexdigest("\0".join(map(str, parts)).encode())

@@ -13,7 +13,7 @@ from alder_common.records.lake_commits import HISTORY_KEY
 from tailer.decode import TableDecoder
 from tailer.decode.engine import Engine
 from tailer.sources.connector import BATCH_BYTES
-from tailer.sources.lake.model import ReadFile
+from tailer.sources.lake.model import ReadFile, json_rows
 from tailer.sources.lake.row_hashes import NEW, ROW, Rows, hashed, notes_of
 from tailer.sources.model import ReadLimits
 
@@ -49,7 +49,7 @@ class RecordWriter:
     ) -> Iterator[Append]:
         """Reads files in order. ``claim`` sets the offsets of the rows that are not new."""
         for table, numbers in self._tables(files):
-            texts, types = self._decoder.typed_documents(table)
+            texts, types = json_rows(table) or self._decoder.typed_documents(table)
             claim(rows := hashed(texts, generation, self._key_paths, self._engine))
             added = len(types or "") + log_records.FIXED_BYTES
             sizes = (pc.binary_length(texts).to_numpy() + added) * (rows["offset"] == NEW)

@@ -3,6 +3,7 @@
 import os
 from datetime import UTC, date, datetime
 
+import deltalake
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
@@ -99,3 +100,54 @@ def test_columns_in_lower_case_are_warned_of_or_get_their_spelling(server, tmp_p
         assert counted("userId", "halves") == ([(1,)], True)
         assert counted("coalesce(userId, userid)", "halves") == ([(3,)], False)
         assert counted("userId", "spelled") == ([(3,)], False)
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "jsonl"])
+def test_a_source_follows_compaction_and_overwritten_partitions(server, tmp_path, suffix):
+    def put(name, *ids):
+        path = tmp_path / "t" / f"{name}.{suffix}"
+        if suffix == "parquet":
+            return write(path, id=ids)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        return path.write_text("".join(f'{{"id":{n}}}\n' for n in ids))
+
+    def remove(*names):
+        for one in names:
+            (tmp_path / "t" / f"{one}.{suffix}").unlink()
+
+    def await_ids(first, second):
+        days = [(date(2026, 3, 1), first), (date(2026, 3, 2), second)]
+        await_rows(
+            server, f"SELECT day, list(id ORDER BY id) FROM {name} GROUP BY 1 ORDER BY 1", days
+        )
+
+    name, first, second = f"followed_{suffix}", "day=2026-03-01", "day=2026-03-02"
+    put(f"{first}/a", 1, 2), put(f"{first}/b", 2), put(f"{second}/a", 4, 5)
+    with server.connect() as connection:
+        connection.create_collection(name, source_urls=[f"file://{tmp_path}/t?removed=delete"])
+    await_ids([1, 2, 2], [4, 5])
+    put(f"{first}/merged", 2, 1, 2), remove(f"{first}/a", f"{first}/b"), put(f"{second}/a", 5, 6, 7)
+    server.restart("serve")
+    await_ids([1, 2, 2], [5, 6, 7])
+    (tmp_path / "t").rename(tmp_path / "unmounted")
+    eventually(lambda: "rows are kept until" in server.alder("status").stdout, "the error")
+    assert server.alder("rebuild", name).returncode == 0
+    await_ids([1, 2, 2], [5, 6, 7])
+    (tmp_path / "unmounted").rename(tmp_path / "t")
+    remove(f"{first}/merged")
+    (tmp_path / "t" / first / "c.jsonl").write_bytes(b'{"id":8}\n\xffalder\n{"id":\n')
+    await_ids([8], [5, 6, 7])
+    with server.connect() as connection:
+        assert len(list(connection.quarantine(name))) == 2
+
+
+def test_a_pattern_for_the_files_of_a_delta_table_reads_the_table(server, tmp_path):
+    for ids in ([1, 2, 3], [3, 4]):
+        deltalake.write_deltalake(tmp_path, pa.table({"id": ids}), mode="overwrite")
+    with server.connect() as connection:
+        url = f"file://{tmp_path}/**/*.parquet?history=true"
+        connection.create_collection("found", source_urls=[url])
+    await_rows(server, "SELECT id FROM found ORDER BY id", [(3,), (4,)])
+    assert "?format=delta&history=true" in "".join(
+        server.alder("source", "found", "list").stdout.split()
+    )
