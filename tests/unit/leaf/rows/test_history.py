@@ -30,12 +30,16 @@ def partitions_of(rng):
 
 def tombstones_of(partitions, rng):
     left, keys, tombstones = [list(one) for one in partitions], {}, Tombstones()
+
+    def lookup(names):
+        return list(map(keys.get, names))
+
     while any(left):
         records = rng.choice([one for one in left if one])
         pushed = [records.pop(0) for _ in records[: rng.randint(1, 9)]]
         names, versions = pa.array(one[0] for one in pushed), np.array([o[1:4] for o in pushed])
-        done = resolve(names, versions, STREAMS, tombstones, lambda n: list(map(keys.get, n)))
-        keys |= done.keys
+        done = resolve(names, versions, STREAMS, tombstones, lookup)
+        keys.update(done.keys)
         tombstones = tombstones.added(done.tombstones)
     every = tombstones.whole()
     return set(zip(every.deleted.tolist(), every.deleted_by.tolist(), strict=True))
