@@ -54,6 +54,11 @@ class Capabilities:
         part of the key."""
         self.template_hashes: Final = rules >= 8
         """Pushes may have the hashes of their documents' templates. This changes no row."""
+        self.typed_record_keys: Final = rules >= 8
+        """A record's key is converted by its Kafka Connect schema, like its value."""
+        self.keeps_large_values: Final = rules >= 8
+        """Values that Debezium omits survive a key change, and a row whose values are unknown goes
+        to quarantine. Otherwise it lacks them, or has the placeholders."""
         self.plain_exports: Final = rules >= 8
         """The documents of MongoDB's exports lose their type wrappers."""
         self.slot_hash: Final = 8 if self.hashes_normal_form else min(rules, 3)

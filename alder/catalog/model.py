@@ -46,7 +46,7 @@ COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
 HISTORY_SHARE: Final = 8
 """If ``history`` is not set, it is 1/N of the retention period."""
-_DEBEZIUM_DELETED: Final = "__deleted"
+DEBEZIUM_DELETED: Final = "__deleted"
 """The deletion flag in rows that the connector has already unwrapped from Debezium envelopes."""
 _NEXT: Final = "#next"
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
@@ -292,7 +292,7 @@ class Collection:
         events as they arrive.
         """
         settings = self.settings
-        of_database = bool(settings.envelope) or settings.deleted_path == _DEBEZIUM_DELETED
+        of_database = bool(settings.envelope) or settings.deleted_path == DEBEZIUM_DELETED
         return settings.merge or (of_database and self.capabilities.logical_types)
 
     @property

@@ -7,6 +7,7 @@ Only the leaf has the earlier documents, so the tailer passes such an event on i
 
 import base64
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -68,6 +69,10 @@ class Placeholders:
 
     texts: frozenset[bytes]
     pattern: str
+
+    def names_in(self, row: Mapping[str, object]) -> set[str]:
+        """The members of a row whose value is a placeholder."""
+        return {name for name, value in row.items() if orjson.dumps(value) in self.texts}
 
 
 def _unscaled(number: int) -> str:

@@ -5,7 +5,15 @@ from copy import copy
 from dataclasses import replace
 from typing import Final
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings, LogTrimming, Snapshot
+from alder.catalog.kafka_url import KAFKA_SCHEME, TopicUrl
+from alder.catalog.model import (
+    DEBEZIUM_DELETED,
+    RULES_NEWEST,
+    Collection,
+    CollectionSettings,
+    LogTrimming,
+    Snapshot,
+)
 from alder.catalog.source_kinds import kind_of
 from alder.catalog.table_copy import TableCopy
 from alder.catalog.time_paths import stored_time_path
@@ -25,6 +33,15 @@ _SPREAD_MAX: Final = 16
 
 Each leaf with a shard adds an RPC to every query, which pays off only for large collections.
 """
+
+
+def _may_be_flat_changes(request: catalog_pb2.CreateCollectionRequest) -> bool:
+    """Debezium's unwrap transform needs its deletion flag, which also makes leaves keep values."""
+    kept = request.settings
+    if not request.key_path or kept.envelope or kept.merge or kept.deleted_path:
+        return False
+    urls = (url for url in request.source_urls if url.startswith(KAFKA_SCHEME))
+    return any(TopicUrl.parse(url).value_format == "connect" for url in urls)
 
 
 def created(
@@ -49,6 +66,8 @@ def created(
     if replicas > 1:
         check_upgraded(state.snapshot)
     kept = CollectionSettings.from_proto(request.settings)
+    if _may_be_flat_changes(request):
+        kept = replace(kept, deleted_path=DEBEZIUM_DELETED)
     collection = Collection(
         name=request.name,
         collection_id=state.next_collection_id,

@@ -3,8 +3,9 @@
 Debezium writes a placeholder if the database does not send such a value (see "Toasted values" in
 https://debezium.io/documentation/reference/stable/connectors/postgresql.html). The placeholder is
 replaced by the field's value in the previous document with the same key. If that value is unknown,
-it is taken from the event's row before the change, or else the field is omitted. Likewise,
-MongoDB's description of an update is applied to the previous document.
+it is taken from the event's row before the change, or else the row goes to quarantine. Before
+rules 8, the field is omitted instead. Likewise, MongoDB's description of an update is applied to
+the previous document.
 
 For this purpose, the current document of each key is stored in the same way as for merge patches
 (:mod:`leaf.rows.merge_patches`). The stored document depends only on its partition's log (invariant
@@ -67,6 +68,10 @@ _OWN: Final = BEFORE + TYPES
 _NO_EARLIER: Final = (
     f"{NOT_UPDATED}: it omits large values, and the row's previous version is in quarantine; write "
     "these values again in the database"
+)
+_UNKNOWN: Final = (
+    f"{NOT_UPDATED}: Debezium has left out the large value of {{!r}}, and its earlier value was "
+    "not found; set REPLICA IDENTITY FULL on the table, and update the row or take a new snapshot"
 )
 _TAGS: Final = ("date", "time", "timestamp", "float")
 """The types whose values a change event can have as strings."""
@@ -142,8 +147,13 @@ class UnsentValues:
                 continue
             elif is_part:
                 earlier = None if is_late else state.text
-                document = _completed(document, earlier, change, forms)
-                completed[place] = document, types
+                whole, unknown = _completed(document, earlier, change, forms)
+                is_own = (change or "").startswith(_OWN)
+                if unknown and self.documents.can.keeps_large_values and not (is_late or is_own):
+                    refusals[place] = _UNKNOWN.format(min(unknown)[:100]), document
+                    state.text, state.types = None, ""  # Its other values may be outdated now.
+                    continue
+                document, _ = completed[place] = whole, types
             if place in completed:
                 states.size_bytes += len(document)
             if not is_late:
@@ -263,21 +273,18 @@ def _declared_types(table: pa.Table, tags: Sequence[str]) -> pa.Array | None:
 
 def _completed(
     document: bytes, earlier: bytes | None, change: str | None, forms: Placeholders
-) -> bytes:
+) -> tuple[bytes, set[str]]:
     """Replaces Debezium's placeholders in a document with values from the ``earlier`` document.
 
     The row before the change comes second, because it may have defaults instead of real values.
+    Also returns the members that are left out because their values are unknown.
     """
     members, known = _members(document.decode()), _members((earlier or b"{}").decode())
-    unsent = {name for name, value in members.items() if orjson.dumps(value) in forms.texts}
+    unsent = forms.names_in(members)
     known = _sent_before(change, forms) | known
-    return orjson.dumps(
-        {
-            name: known[name] if name in unsent else value
-            for name, value in members.items()
-            if name not in unsent or name in known
-        }
-    )
+    unknown = unsent.difference(known)
+    values = members | {name: known[name] for name in unsent - unknown}
+    return orjson.dumps({name: values[name] for name in values if name not in unknown}), unknown
 
 
 def _sent_before(change: str | None, forms: Placeholders) -> dict[str, Json]:

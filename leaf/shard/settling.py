@@ -107,7 +107,9 @@ class Settling:
         if isinstance(self.patches, UnsentValues):
             taken = rows.taken(np.flatnonzero(np.isin(rows.places, late.places)))
             made = self.patches.apply(stream, taken, may_end_early=False)
-            assert made.rows is not None
+            refused |= {one["offset"]: one["reason"] for one in made.refused.to_pylist()}
+            if made.rows is None:
+                return refused
             batch.put_all(keyspace.LIVING, made.living)
             late = redrive_of(
                 self.replica.view, record, push, made.rows, overflow or made.overflow, lookup

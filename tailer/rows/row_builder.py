@@ -5,7 +5,7 @@ nothing is dropped (invariant I7). Only a truncation goes to every shard. The re
 depends only on that record and the collection, never on other records of the batch (invariant I1).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
@@ -16,13 +16,14 @@ from numpy.typing import NDArray
 
 from alder.catalog.arrow_types import has_maps
 from alder.catalog.field_types import split_column_name
+from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.time_paths import is_auto, is_usual
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.records import patch_modes
-from alder_common.records.change_events import CHANGE, DECLARED_TYPES
+from alder_common.records.change_events import CHANGE, DECLARED_TYPES, PLACEHOLDERS
 from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import unpack
 from alder_common.records.template_hashes import TEMPLATE_HASHES
@@ -35,6 +36,12 @@ from tailer.rows.composite_keys import missing_shard_key, paired_keys, shard_val
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
 from tailer.rows.event_time import event_times, warn_if_missing
+from tailer.rows.flat_changes import (
+    HAS_PLACEHOLDER,
+    OTHER_KEY,
+    deletable_keys,
+    without_placeholders,
+)
 from tailer.rows.path_values import deletes_key, has_simple_value, key_texts, shard_by_texts
 from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows, take_rows
 from tailer.rows.rules import rules_of
@@ -331,12 +338,14 @@ class RowBuilder:
             hashed = self._hashed_in(keys)
             hashed = pc.if_else(pc.not_equal(hashed, shard_by).fill_null(False), None, hashed)
             required.append((hashed, missing_shard_key(self._sharding)))
+        if split.raw.columns is not None and split.raw.keys is not None and not spec.envelope:
+            required += self._required_of_flat_changes(split.raw, kept, keys, docs)
         added = {"_key": keys}
         if split.changes is not None:
             added[CHANGE] = split.changes.take(kept)
-        types = split.raw.types if spec.merge and self._rules.can.typed_patches else split.types
+        types = self._leaf_types(split, kept)
         if types is not None and types.null_count < len(types):
-            added[DECLARED_TYPES] = types.take(kept)
+            added[DECLARED_TYPES] = types
         if split.numbers is not None:
             added["_version"] = split.numbers.take(kept)
         elif spec.version_path:
@@ -362,6 +371,30 @@ class RowBuilder:
         if refused:
             return table.filter(is_whole), hashed.filter(is_whole), refused
         return table, hashed, refused
+
+    def _leaf_types(self, split: Split, kept: pa.Array) -> pa.Array | None:
+        """The declared types of the rows from which a leaf builds documents."""
+        spec, can, raw = self._spec, self._rules.can, split.raw
+        types = raw.types if spec.merge and can.typed_patches else split.types
+        if raw.types is not None and can.keeps_large_values and self._is_flat_change():
+            lacks = pc.match_substring_regex(raw.records, PLACEHOLDERS.pattern)
+            types = pc.if_else(lacks, raw.types, None)
+        return None if types is None else types.take(kept)
+
+    def _is_flat_change(self) -> bool:
+        return self._spec.deleted_path == DEBEZIUM_DELETED and not self._spec.merge
+
+    def _required_of_flat_changes(
+        self, raw: RawBatch, kept: pa.Array, keys: pa.Array, docs: pa.Array
+    ) -> Iterator[tuple[pa.Array, str]]:
+        """Yields values that are null for the Kafka records to refuse, each with the reason."""
+        assert raw.keys is not None
+        rules, own = self._rules, raw.keys.take(kept)
+        if rules.can.keeps_large_values and not self._is_flat_change():
+            yield without_placeholders(docs, own), HAS_PLACEHOLDER
+        if rules.can.typed_record_keys and raw.types is not None:
+            types = raw.types.take(kept)
+            yield deletable_keys(keys, own, types, self._sharding, rules, self._engine), OTHER_KEY
 
     def _rejected(
         self, raw: RawBatch, decoded: Decoded, originals: pa.Array | None

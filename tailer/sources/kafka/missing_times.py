@@ -14,9 +14,9 @@ from confluent_kafka import Consumer, TopicPartition
 
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.sources import SkippedRange
-from alder_common.kafka.brokers import unreadable
 from tailer.sources.kafka.clients import KafkaClients
-from tailer.sources.kafka.records import before_error, offsets_of, times_of
+from tailer.sources.kafka.records import times_of
+from tailer.sources.kafka.rereading import records_before
 from tailer.sources.model import TimesUs
 
 _WINDOW: Final = 1_000
@@ -70,19 +70,10 @@ def _last_time(
     end: int,
     skipped: Sequence[SkippedRange],
 ) -> int | None:
-    """Returns the timestamp of the last record before offset ``end`` that has a timestamp.
-
-    The partition must have a record at or after ``end``, because that record ends the search.
-    """
+    """Returns the timestamp of the last record before offset ``end`` that has a timestamp."""
     found = None
-    while messages := consumer.consume(1, clients.settings.timeout_s):
-        records, trouble = before_error(messages + consumer.consume(_WINDOW, 0))
-        if trouble is not None:
-            raise clients.failure(url, trouble)
-        is_before, times = offsets_of(records) < end, times_of(records, skipped)
-        known = times[is_before & (times >= 0)]
-        if len(known):
+    for records in records_before(clients, url, consumer, end):
+        times = times_of(records, skipped)
+        if len(known := times[times >= 0]):
             found = int(known[-1])
-        if not is_before.all():
-            return found
-    raise unreadable(url, "no broker responded in time; check that the brokers are reachable")
+    return found

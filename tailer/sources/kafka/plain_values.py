@@ -99,6 +99,30 @@ class ConnectValues:
         return replace(_texts(given, payloads, _NOT_CONNECT), types=types)
 
 
+class ConnectKeys:
+    """Removes Kafka Connect's schema from record keys, and converts their logical types.
+
+    Otherwise a tombstone would not find a document whose key is a date or a decimal.
+    """
+
+    def __init__(self, collection: Collection) -> None:
+        self._can = collection.capabilities
+        self._engine = Engine()
+
+    def convert(self, keys: pa.Array) -> pa.Array:
+        """Converts the keys (binary) that have a schema. A string loses its quotes."""
+        if not pc.match_substring(keys, '"payload"').true_count:
+            return keys
+        engine = self._engine
+        both = engine.map(f"json_extract({_JSON}, ['/schema', '/payload'])", keys)
+        schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
+        payloads = pc.if_else(schemas.is_valid(), payloads, None)
+        schemas = pc.if_else(payloads.is_valid(), schemas, None)
+        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._can)
+        bare = "IF(starts_with(v, '\"'), nullif(v ->> '$', ''), nullif(v, 'null'))"
+        return pc.coalesce(engine.map(bare, payloads).cast(pa.binary()), keys)
+
+
 def _texts(given: pa.Array, made: pa.Array, reason: str) -> Texts:
     made = pc.if_else(pc.equal(pc.binary_length(given), 0), given, made.cast(pa.binary()))
     refused = np.flatnonzero(made.is_null().to_numpy(zero_copy_only=False))

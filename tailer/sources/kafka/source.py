@@ -28,8 +28,10 @@ from alder_common.cluster.log_reach import seek_past_gap
 from alder_common.kafka.brokers import unreadable
 from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.future_times import FutureTimes
+from tailer.sources.kafka.key_changes import KeyChanges
 from tailer.sources.kafka.lost_offsets import Expired, judged
 from tailer.sources.kafka.missing_times import filled, time_before
+from tailer.sources.kafka.plain_values import ConnectKeys
 from tailer.sources.kafka.records import (
     before_error,
     binary_array,
@@ -86,6 +88,14 @@ class KafkaSource(PartitionSource):
         self._format, self._key_format = clients.formats(url, collection)
         if url.value_format == "json" and not added_us:
             self._format = JsonValues()
+        self._connect_keys, self._key_changes = None, None
+        if collection and collection.keyed:
+            can, kept = collection.capabilities, collection.settings
+            if can.typed_record_keys and (kept.envelope or url.value_format == "connect"):
+                self._connect_keys = ConnectKeys(collection)
+            if can.keeps_large_values and collection.builds_on_earlier and not kept.merge:
+                formats = self._format, self._key_format
+                self._key_changes = KeyChanges(clients, url, self._partition, collection, formats)
         self._added_us = added_us
         self._last_time_us: int | None = None
         """The time of the last record that this consumer returned."""
@@ -202,6 +212,8 @@ class KafkaSource(PartitionSource):
         if keys is not None and self._key_format is not None:
             keys, of_keys = self._key_format.texts(keys)
             reasons = of_keys | reasons
+        elif keys is not None and self._connect_keys is not None:
+            keys = self._connect_keys.convert(keys)
         whole = replace(
             batch,
             records=binary_array(texts.texts),
@@ -212,6 +224,8 @@ class KafkaSource(PartitionSource):
             schemas=texts.schemas,
             types=texts.types,
         )
+        if self._key_changes is not None:
+            whole = self._key_changes.complete(whole, records)
         return self._without_refused(whole, values, reasons) if reasons else whole
 
     def _times(self, records: Sequence[Message]) -> TimesUs:

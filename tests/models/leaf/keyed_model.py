@@ -147,7 +147,10 @@ class Model:
                 return
         if document is not None and self.settings.envelope:
             is_late = made.number is not None and number < made.number
-            document = completed({} if is_late else made.document or {}, document)
+            sent, document = document, completed({} if is_late else made.document or {}, document)
+            if len(document) < len(sent) and not is_late:
+                self.refused, made.document = self.refused + 1, None
+                return
         if made.number is None or number >= made.number:
             made.number, made.document = number, document
         self.rows.append((record.key, (number, time_us, stream, offset), stream, offset, document))

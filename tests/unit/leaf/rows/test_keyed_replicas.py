@@ -30,7 +30,8 @@ def check(replica: Fed, model: Model, chance: random.Random) -> None:
     assert replica.rows(whole) == model.at(whole)
     quarantine = replica.shard.quarantine
     records = [one for s, r in model.log.items() for one in quarantine.between(s, 0, len(r))]
-    assert [one for one in records if "exceeds the limit" not in one.reason] == []
+    expected = "was not found" if model.settings.envelope else "exceeds the limit"
+    assert [one for one in records if expected not in one.reason] == []
     assert len(records) == model.refused
 
 

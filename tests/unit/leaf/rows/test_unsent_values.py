@@ -2,6 +2,7 @@
 
 import json
 from base64 import b64encode
+from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
@@ -24,8 +25,8 @@ COLLECTION = Collection(
 class Shard:
     """A fake shard that keeps the stored documents of keys between pushes."""
 
-    def __init__(self, versioned: bool = False) -> None:
-        made = merged_documents(DecodeLimits())(COLLECTION, ())
+    def __init__(self, versioned: bool = False, rules: int = RULES_NEWEST) -> None:
+        made = merged_documents(DecodeLimits())(replace(COLLECTION, rules=rules), ())
         self._stored: dict[bytes, bytes] = {}
         self._values = UnsentValues(
             made, lambda names: [self._stored.get(name) for name in names], versioned
@@ -94,8 +95,20 @@ def test_a_string_that_only_mentions_the_placeholder_is_a_value() -> None:
     assert documents(shard.push(("k", {"a": 1, "b": 2, "c": 3}), ("k", sent)))[1] == sent
 
 
-def test_a_placeholder_of_an_unknown_or_deleted_key_is_omitted() -> None:
-    shard = Shard()
+def test_a_row_with_an_unknown_value_goes_to_quarantine_and_outdates_the_earlier_one() -> None:
+    made = Shard().push(
+        ("new", {"big": TEXT}),
+        ("k", {"big": "x"}),
+        ("k", {"big": "y", "renamed": TEXT}),
+        ("k", {"big": TEXT, "renamed": "z"}),
+        ("k", {"big": "y", "renamed": "z"}),
+    )
+    assert documents(made) == [{"big": "x"}, {"big": "y", "renamed": "z"}]
+    assert made.refused.column("offset").to_pylist() == [0, 2, 3]
+
+
+def test_earlier_rules_omit_the_placeholder_of_an_unknown_or_deleted_key() -> None:
+    shard = Shard(rules=7)
     made = shard.push(
         ("new", {"a": 1, "big": TEXT}),
         ("k", {"big": "x"}),

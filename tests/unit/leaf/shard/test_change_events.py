@@ -185,7 +185,10 @@ def test_the_row_before_gives_the_unsent_values_that_are_unknown(feed):
     before = {"id": 1, "a": "default", "b": ["x"], "c": None, "d": "", "e": UNSENT}
     after = {"id": 1, "a": UNSENT, "b": [UNSENT], "c": UNSENT, "d": UNSENT, "e": UNSENT}
     events = event("c", {"id": 1, "a": "long"}), event("u", after, before=before)
-    assert feed().push(*events).documents() == [{"id": 1, "a": "long", "b": ["x"]}]
+    assert feed(rules=7).push(*events).documents() == [{"id": 1, "a": "long", "b": ["x"]}]
+    known = event("u", {name: after[name] for name in ("id", "a", "b")}, before=before)
+    assert feed().push(events[0], known).documents() == [{"id": 1, "a": "long", "b": ["x"]}]
+    assert ["of 'c'" in reason for reason in feed().push(*events).reasons()] == [True]
     assert feed(rules=2).push(*events).documents() == [{"id": 1, "a": "long"}]
 
 

@@ -152,7 +152,7 @@ def test_a_database_change_is_redriven_if_its_key_has_no_later_change(tmp_path: 
     documents = partial(merged_documents(DecodeLimits()), collection)
     with opened(tmp_path, True, kept, documents) as shard:
         header = PushHeader(1, 1, "log", 0, "t", 0, 4)
-        sent = {0: {"big": "x"}, 3: {"big": unsent, "n": 3}}
+        sent = {0: {"big": "x"}, 3: {"n": 3}}
         waiting = quarantine_bytes([(offset, "bad", b"{") for offset in (1, 2)])
         shard.apply(header, 1, rows_bytes(sent, {0: "k", 3: "l"}), waiting, False)
         late = PushHeader(1, 1, "log", 0, "t", 1, 3)
@@ -168,6 +168,9 @@ def test_a_database_change_is_redriven_if_its_key_has_no_later_change(tmp_path: 
             (0, 3, '{"n":3}'),
         ]
         assert content(shard.view) == [(0, 3, '{"n":3}'), (0, 4, '{"big":"x","n":4}')]
+        unknown = PushHeader(1, 1, "log", 0, "t", 5, 6), 1, rows_bytes({5: {"a": unsent}}, {5: "m"})
+        shard.apply(*unknown, b"", False)
+        assert "was not found" in shard.redrive(*unknown, [5], b"", False)[5]
 
 
 def test_a_row_whose_time_affects_later_rows_stays_in_quarantine(tmp_path: Path) -> None:
