@@ -104,7 +104,7 @@ def collection_names(files: Sequence[str]) -> list[str]:
     """Derives a valid, unique collection name from each file name."""
     names: dict[str, None] = {}
     for file in files:
-        stem = Path(re.sub(r"\.(gz|zst|zstd)$", "", file.casefold())).stem
+        stem = Path(re.sub(r"\.(gz|zst|zstd|bz2|xz|lz4|snappy|deflate)$", "", file.casefold())).stem
         plain = unicodedata.normalize("NFKD", stem).encode("ascii", "ignore").decode().lower()
         name = "_".join(re.findall("[a-z0-9]+", plain))[:_STEM_LENGTH_MAX] or "data"
         name = "t_" * name[0].isdigit() + name

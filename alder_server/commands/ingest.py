@@ -80,8 +80,8 @@ def ingest(
 
     A file holds JSON documents, or is a table whose rows become documents: CSV, a spreadsheet,
     Parquet, Arrow, ORC or Avro. It may also be a text log, such as an access log or syslog, and it
-    may be compressed (gzip, zstd). Documents that can't be decoded go to quarantine; the others are
-    kept. JSON, logs and CSV from a pipe are sent as they arrive.
+    may be compressed (gzip, zstd, bzip2, xz, deflate, snappy, lz4). Documents that can't be decoded
+    go to quarantine; the others are kept. JSON, logs and CSV from a pipe are sent as they arrive.
 
     If a run is interrupted, run it again: it resumes where it stopped in each FILE that has not
     changed. After a completed run, the next run appends everything again.

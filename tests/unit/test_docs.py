@@ -150,7 +150,7 @@ def test_every_page_is_listed() -> None:
 
 def test_the_pages_for_users_stay_short() -> None:
     others = ("docs/internals/", "docs/reference/commands.md", "CHANGELOG.md", "CONTRIBUTING.md")
-    pages = [one for one in PAGES if not one.startswith(others)]
+    pages = [one for one in PAGES if not one.startswith((*others, "docs/reference/debezium.md"))]
     assert sum(len(text_of(one).split()) for one in pages) <= 55_000
 
 

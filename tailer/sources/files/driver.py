@@ -7,6 +7,7 @@ from alder.catalog.sources import Source
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.sources.driver import Gap, Opening, SourceDriver
 from tailer.sources.files.discovery import Discovery
+from tailer.sources.files.json.mongodb_exports import keeps_wrappers
 from tailer.sources.files.listing import Lister
 from tailer.sources.files.partition import FilePartition, FileSource
 from tailer.sources.files.reader import FileReader
@@ -20,6 +21,7 @@ class Driver(SourceDriver):
 
     def open(self, what: Opening) -> FilePartition:
         reader, file = FileReader.of(what.source, self.limits), what.partition
+        reader.keeps_wrappers = keeps_wrappers(what.collection)
         if file.blocks:
             source = what.current_source or (lambda: what.source)
             return FileSequence(source, file.partition, reader, what.executor)
@@ -32,6 +34,7 @@ class Driver(SourceDriver):
             file.rules,
             reader.links,
             reader.root,
+            reader.keeps_wrappers,
         )
 
     def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> Discovery:

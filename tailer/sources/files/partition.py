@@ -71,6 +71,7 @@ class FileSource(FilePartition):
         rules: int = RULES,
         links: Links = ANY_LINKS,
         root: str = "",
+        keeps_wrappers: bool = False,
     ) -> None:
         """Creates the reader of a file.
 
@@ -79,7 +80,7 @@ class FileSource(FilePartition):
         """
         super().__init__(executor)
         self._file = ListedFile(name, identity, rules)
-        self._reader = FileReader(limits, options, links, root)
+        self._reader = FileReader(limits, options, links, root, keeps_wrappers)
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         return self._reader.batches(self._file, offset)

@@ -21,8 +21,10 @@ from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
+from tailer.decode.engine import Engine
 from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
 from tailer.sources.files.hive import partition_values, with_spelling, with_values
+from tailer.sources.files.json.mongodb_exports import without_wrappers
 from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.pattern import fixed_folder
@@ -44,6 +46,8 @@ class FileReader:
     options: ReadOptions = NO_OPTIONS
     links: Links = ANY_LINKS
     root: str = ""
+    keeps_wrappers: bool = False
+    _engine: Engine = field(default_factory=Engine)
     _formats: dict[ListedFile, FileFormat] = field(default_factory=dict)
     """That of the last file, because choosing it may take a pass over the whole file."""
 
@@ -66,6 +70,8 @@ class FileReader:
                 for note in () if offset else rows.notes:
                     logger.info("%s: %s", file.name, note)
                 batch, offset = _from_offset(batch, offset), batch.end
+                if FileCapabilities(file.rules).lake_files and not self.keeps_wrappers:
+                    batch = without_wrappers(batch, self._engine)
                 if adds_origin(rows, self.options):
                     # Every tailer must build the same rows, so they can't name its host.
                     batch = replace(batch, records=with_origin(batch.records, origin_of(file.name)))

@@ -5,13 +5,16 @@ from decimal import Decimal
 from random import Random
 
 import pytest
-from text_files import reader
+from text_files import LIMITS, reader
 
+from alder.catalog.file_blocks import ListedFile
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
 from alder_server.ingest.document_input import DocumentInput
 from alder_server.ingest.local_file import MemoryFile
 from tailer.decode.engine import Engine
 from tailer.sources.files.json.mongodb_exports import keeps_wrappers, without_wrappers
+from tailer.sources.files.reader import FileReader
+from tailer.sources.files.storage import LocalFile
 
 OID = "65f000000000000000000001"
 VALUES = [
@@ -65,6 +68,15 @@ def test_ingest_declares_decimals():
     data = bytearray(b'{"a":{"$numberDecimal":"1.50"}}\n{"a":{"$numberInt":"1"}}\n')
     documents = DocumentInput(MemoryFile("a.json", data, 0)).first_documents()
     assert documents == [('{"a":1.50}', '{"a":"decimal(38,9)"}'), b'{"a":1}']
+
+
+@pytest.mark.parametrize(("rules", "value"), [(5, {"$numberDecimal": "1.5"}), (6, 1.5)])
+def test_sources_convert_the_files_of_newer_rules(tmp_path, rules, value):
+    (path := tmp_path / "a.json").write_text('{"a":{"$numberDecimal":"1.5"}}\n' * 2)
+    file = ListedFile(str(path), LocalFile(str(path)).identity(), rules)
+    (batch,) = FileReader(LIMITS).batches(file, 1)
+    assert [json.loads(one) for one in batch.records.to_pylist()] == [{"a": value}]
+    assert (batch.types is None) == (rules == 5)
 
 
 def test_collections_that_depend_on_wrappers_keep_them():
