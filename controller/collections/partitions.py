@@ -33,7 +33,7 @@ def registered(
     Returns the source unchanged if no partition is new. Without ``may_share``, each file gets a
     partition to itself.
 
-    Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, LIMIT).
+    Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, CONFLICT, LIMIT).
     """
     found = [SourcePartition.from_proto(entry) for entry in request.found]
     if source.kind.is_stream:
@@ -45,7 +45,7 @@ def registered(
     # Blocks are not searched for names, so the tailer must have compared with all of them.
     must_be_current = files or any(entry.blocks for entry in source.partitions)
     if must_be_current and request.known_files != source.file_count:
-        return source
+        raise conflict(f"the tailer lacks files of {source.name}; if this lasts, upgrade it")
     after = registered_files(source, found, reread=request.reread)
     after = with_files(after, files) if files else after
     if after.file_count > settings.files_max:

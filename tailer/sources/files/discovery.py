@@ -15,7 +15,7 @@ from typing import Final
 from alder.catalog.file_blocks import FileBlock, ListedFile, decoded, list_of
 from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder.states.source_state import WHOLE_SOURCE
 from alder.v1 import catalog_pb2
 from alder_common.interfaces.tiers import CatalogClient
@@ -91,8 +91,10 @@ class Discovery:
             try:
                 await self._register(source, settled, search)
             except AlderError as error:
-                what = f"the table {search.table.url}" if search.table else "new files"
-                search.errors[WHOLE_SOURCE] = f"{what} can't be registered: {error.message}"
+                # A conflict means that the next search will see a newer catalog.
+                if error.reason is not Reason.CONFLICT:
+                    what = f"the table {search.table.url}" if search.table else "new files"
+                    search.errors[WHOLE_SOURCE] = f"{what} can't be registered: {error.message}"
             self.errors, self.warning = search.errors, "; ".join(filter(None, search.warnings))
             await asyncio.sleep(
                 settings.discovery_settle_s
@@ -128,6 +130,8 @@ class Discovery:
         return search
 
     def _registered(self, source: Source) -> dict[str, str]:
+        if source.file_count < len(self._known):  # The catalog may have been restored.
+            self._blocks, self._known = set(), {}
         blocks = {block for entry in source.partitions for block in entry.blocks}
         for block in blocks - self._blocks:
             self._known.update(file[:2] for file in decoded(block))
@@ -199,8 +203,6 @@ class Discovery:
             response = await self._catalog.register_partitions(sent, timeout_s=10)
             self.source = source = Source.from_proto(response.source)
             count, found = count + len(found) + len(files), []
-            if source.file_count != count:  # Another tailer has registered files too.
-                return
 
     def _count(
         self, source: Source, waiting: list[ListedFile], search: _Search

@@ -57,7 +57,9 @@ def with_missing_members(records: pa.Array, members: Mapping[str, object]) -> pa
         if _has_text(texts, f'"{name}"'):
             has_own = pc.match_substring_regex(texts, _member(name))
             changed = pc.if_else(has_own, records.cast(pa.binary()), changed)
-        records = changed
+        # Spark writes a row of nulls as an empty object.
+        is_empty = pc.equal(texts, b"{}")
+        records = pc.if_else(is_empty, orjson.dumps({name: value}), changed)
     return records
 
 

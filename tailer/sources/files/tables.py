@@ -7,7 +7,6 @@ one. Only the table's metadata says which rows exist.
 import os
 import re
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from functools import cache
 from itertools import islice
 from typing import Final, NamedTuple
@@ -19,6 +18,7 @@ from tailer.sources.files.s3.objects import S3_SCHEME, list_objects, split_url
 _MARKERS: Final = {"_delta_log": "Delta", ".hoodie": "Hudi", "metadata": "Iceberg"}
 _ICEBERG_FILE: Final = re.compile(r".*\.metadata\.json(\.gz)?|snap-.*\.avro|.*-m\d+\.avro")
 _TRANSACTION: Final = re.compile(r"(.*/)(?:base_\d{7}|(?:delete_)?delta_\d{7}_\d{7})(?:_\w+)?/")
+_DENIED: Final = re.compile("403 Forbidden|AccessDenied")
 _NAMES_MAX: Final = 100
 
 
@@ -89,10 +89,15 @@ def is_marker(name: str) -> bool:
 
 def _names_in(folder: str) -> Iterator[str]:
     """The first names in a folder; none if it does not exist or is not accessible."""
-    with suppress(FileNotFoundError, NotADirectoryError, PermissionError):
+    try:
         if folder.startswith(S3_SCHEME):
             for key, _ in islice(list_objects(*split_url(folder)), _NAMES_MAX):
                 yield key.rpartition("/")[2]
         else:
             with os.scandir(folder) as entries:
                 yield from (entry.name for entry in islice(entries, _NAMES_MAX))
+    except OSError as error:
+        # A store's policy often allows listing only the source's own folder.
+        is_denied = isinstance(error, PermissionError) or _DENIED.search(str(error))
+        if not (is_denied or isinstance(error, FileNotFoundError | NotADirectoryError)):
+            raise

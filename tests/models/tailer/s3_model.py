@@ -34,7 +34,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
         path, _, query = self.path.partition("?")
         data = self.server.objects.get(unquote(path[1:].partition("/")[2]))
-        if "list-type" in query:
+        if dict(parse_qsl(query)).get("prefix", "").startswith("denied/_"):
+            self._send(403, b"<Error><Code>AccessDenied</Code></Error>", {})
+        elif "list-type" in query:
             self._send(200, self._page(dict(parse_qsl(query))).encode(), {})
         elif data is None:
             self._send(404, b"<Error><Code>NoSuchKey</Code></Error>", {})

@@ -76,10 +76,11 @@ def test_a_request_that_is_repeated_or_outdated_adds_no_file():
     files = [file(n, n) for n in range(20)]
     source = registered(SOURCE, request(files), SETTINGS)
     assert source.file_count == 20
-    assert registered(source, request(files), SETTINGS) is source
     # A tailer of an earlier release sees only the first file of each partition.
     found = [catalog_pb2.SourcePartition(name=files[3].name, identity=files[3].identity)]
-    assert registered(source, request([], found=found), SETTINGS) is source
+    for outdated in (request(files), request([], found=found)):
+        with pytest.raises(AlderError, match="lacks files of file1"):
+            registered(source, outdated, SETTINGS)
     with pytest.raises(AlderError, match="at most 20 files"):
         registered(source, request([file(20, 20)], 20), replace(SETTINGS, files_max=20))
     with pytest.raises(AlderError, match="each new file needs"):

@@ -122,12 +122,13 @@ def test_rows_get_partition_values_and_spellings_but_keep_their_own_fields(tmp_p
         found = FileReader.of(source, LIMITS).batches(file, 0)
         return [row for batch in found for _, row in rows_of(batch)]
 
-    lines = '{"userid":1,"in":{"é":0,"userid":0}}\n{"s":"\\"é\\":","é" : 5}\n[]\n'
+    lines = '{"userid":1,"in":{"é":0,"userid":0}}\n{"s":"\\"é\\":","é" : 5}\n[]\n{}\n'
     touch(tmp_path, "é=7/a.jsonl", text=lines)
     assert list(map(json.loads, rows("é=7/a.jsonl"))) == [
         {"userId": 1, "in": {"é": 0, "userid": 0}, "é": 7},
         {"s": '"é":', "é": 5},
         [],
+        {"é": 7},
     ]
     (tmp_path / "é=7/Day=1").mkdir()
     pq.write_table(pa.table({"userid": [1], "day": [2]}), tmp_path / "é=7/Day=1/b")

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from file_reading import LIMITS, read_all
 from s3_model import LISTED_NS, S3Model, tag_of
+from tailer_world import World
 from waiting import until
 
 from alder.catalog.sources import Source, SourcePartition
@@ -126,3 +127,27 @@ def test_the_same_bytes_with_another_time_are_not_a_change(bucket: Bucket) -> No
     asyncio.run(look())
     assert list(discovery.errors) == [1]
     assert [bool(_file_problem(one.name, identity)) for one in known] == [False, True]
+
+
+def test_many_objects_are_read_once_with_their_partitions_and_without_a_table(bucket: Bucket):
+    url, objects = bucket
+    objects |= {f"t/n={n % 3}/part-{n}.json": b'{"id":%d}' % n for n in range(40)}
+    objects |= {"t/n=1/.part-1.json.crc": b"x", "t/_temporary/n=1/a.json": b"{}"}
+    objects |= {"t/n=9/_delta_log/0.json": b"{}", "t/n=9/part-0.json": b"{}"}
+
+    async def main() -> None:
+        world = World(url=f"{url}/t")
+        async with world.running():
+            await until(lambda: len(world.rows()) >= 40)
+        found = sorted((row["int:id"], row["int:n"]) for row in world.rows())
+        assert found == [(n, n % 3) for n in range(40)]
+        assert len(world.catalog.snapshot.collections["events"].source("file1").partitions) == 1
+
+    asyncio.run(main())
+    tables = list_files(f"{url}/t/n=9/part*", 99).tables()
+    assert tables.of(f"{url}/t/n=9/part-0.json") == (f"{url}/t/n=9/", "Delta")
+    # The store refuses to list denied/_delta_log/.
+    assert list_files(f"{url}/denied/own/", 99).tables().of(f"{url}/denied/own/a") is None
+    objects["metadata/v3.metadata.json"] = b"{}"
+    tables = list_files(f"{url}/t/n=1/", 99).tables()
+    assert tables.of(f"{url}/t/n=1/part-1.json") == (f"{url}/", "Iceberg")
