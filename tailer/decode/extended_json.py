@@ -50,19 +50,25 @@ _MARKED: Final = f"""IF(regexp_matches(v, '^[0-9A-Fa-f]+ '),
 """SQL for the JSON text of a marked value: a subtype and base64, or else a date."""
 
 
-def declare_decimals(texts: pa.Array, engine: Engine, has_dotted_keys: bool = False) -> pa.Array:
-    """Declares the decimals of each document (:mod:`alder.conversion.sent_types`), or gives null.
+def declare_types(
+    texts: pa.Array, engine: Engine, has_dotted_keys: bool = False, with_dates: bool = False
+) -> pa.Array:
+    """Declares the decimals of each document, and if wanted its dates; null if it has none.
 
-    It looks at each distinct structure once, because documents have few.
+    The format is that of :mod:`alder.conversion.sent_types`. Each distinct structure is examined
+    once, because documents have few.
     """
     texts = pc.replace_substring_regex(texts, _FINE_DECIMAL, r'"$fineDecimal"\1')
     structures = engine.map("IF(json_valid(v), json_structure(v), NULL)", texts)
     distinct = structures.cast(pa.string()).dictionary_encode()
-    found = [_declaration(text, has_dotted_keys) for text in distinct.dictionary.to_pylist()]
+    wanted = _DECIMAL_TAGS | ({"$date": "timestamp"} if with_dates else {})
+    found = [
+        _declaration(text, has_dotted_keys, wanted) for text in distinct.dictionary.to_pylist()
+    ]
     return take_rows(pa.array(found, pa.string()), distinct.indices)
 
 
-def _declaration(structure: str, has_dotted_keys: bool) -> str | None:
+def _declaration(structure: str, has_dotted_keys: bool, wanted: dict[str, str]) -> str | None:
     try:
         members = orjson.loads(structure)
     except ValueError:  # It is nested too deeply, and its document goes to quarantine.
@@ -70,20 +76,20 @@ def _declaration(structure: str, has_dotted_keys: bool) -> str | None:
     tags: dict[str, str] = {}
     for key, member in members.items() if isinstance(members, dict) else ():
         keys = key.split(".") if has_dotted_keys else [key]
-        tags.update(_decimal_tags(member, join(keys)))
+        tags.update(_tags(member, join(keys), wanted))
         if len(keys) > 1 and keys[-1].isdecimal():  # It may be an element of a list.
-            tags.update(_decimal_tags([member], join(keys[:-1])))
+            tags.update(_tags([member], join(keys[:-1]), wanted))
     return orjson.dumps(tags).decode() if tags else None
 
 
-def _decimal_tags(structure: object, path: str) -> Iterator[tuple[str, str]]:
+def _tags(structure: object, path: str, wanted: dict[str, str]) -> Iterator[tuple[str, str]]:
     pending = [(structure, path)]
     while pending:
         value, path = pending.pop()
         element = value[0] if isinstance(value, list) and value else value
         if not isinstance(element, dict):
             continue
-        if tags := [tag for name, tag in _DECIMAL_TAGS.items() if name in element]:
+        if tags := [tag for name, tag in wanted.items() if name in element]:
             yield path, tags[-1] if element is value else f"list<{tags[-1]}>"
         elif element is value:
             pending += [(member, child(path, key)) for key, member in element.items()]

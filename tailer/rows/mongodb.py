@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from alder_common.records.change_events import UPDATE
 from tailer.decode.engine import Engine
-from tailer.decode.extended_json import declare_decimals, plain_json
+from tailer.decode.extended_json import declare_types, plain_json
 from tailer.rows.record_keys import document_keys
 from tailer.rows.rules import Rules
 
@@ -63,7 +63,7 @@ def _decimal_types(values: pa.Array, pointer: str, engine: Engine) -> pa.Array:
     if not is_chosen.true_count:
         return types
     texts = engine.map(f"v ->> '{pointer}'", values.filter(is_chosen)).cast(pa.string())
-    declared = declare_decimals(texts, engine, is_update)
+    declared = declare_types(texts, engine, is_update)
     return pc.replace_with_mask(types, is_chosen, declared)
 
 

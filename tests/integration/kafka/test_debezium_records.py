@@ -1,12 +1,16 @@
 """Key changes, typed keys and omitted values, in records of the form that Debezium writes."""
 
+import io
 import json
 from base64 import b64encode
+from decimal import Decimal
 from random import Random
 
+import fastavro
 import pytest
 from deployment import standalone
 from kafka_cluster import Record
+from schema_registry import registry_server
 from topics import read_up_to
 from waiting import eventually
 
@@ -126,6 +130,28 @@ def test_a_key_change_goes_to_quarantine_unless_its_partition_has_the_old_row(lo
     documents, reasons = load("lost", records)
     assert documents == [{"id": 2, "a": "outdated"}]
     assert ["REPLICA IDENTITY FULL" in reason for reason in reasons] == [True] * 3
+
+
+def test_a_key_change_in_avro(load):
+    key = {
+        "name": "id",
+        "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2},
+    }
+    with registry_server() as registry:
+
+        def encode(row):
+            fields = [key, {"name": "a", "type": "string"}][: len(row)]
+            schema, data = {"type": "record", "name": "r", "fields": fields}, io.BytesIO()
+            fastavro.schemaless_writer(data, schema, row)
+            return b"\0" + registry.add(json.dumps(schema), "AVRO").to_bytes(4) + data.getvalue()
+
+        old, new = {"id": Decimal("1.50")}, {"id": Decimal("2.00")}
+        records = [Record(encode(old | {"a": "kept"}), encode(old)), Record(None, encode(old))]
+        header = "__debezium.oldkey", b'{"id":1.50}'
+        records.append(Record(encode(new | {"a": UNSENT}), encode(new), (header,)))
+        options = f"format=avro&registry={registry.url}&keys=schema"
+        found = load("in_avro", records, CollectionSettings(deleted_path="__deleted"), options)
+    assert found == ([{"id": "2.00", "a": "kept"}], [])
 
 
 def test_tombstones_delete_dates_and_a_key_without_its_schema_is_refused(load):

@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.model import Collection
 from tailer.decode.engine import Engine
-from tailer.decode.extended_json import declare_decimals, plain_json
+from tailer.decode.extended_json import declare_types, plain_json
 from tailer.sources.model import RawBatch
 
 _NAME: Final = r"\$(?:oid|date|binary|number(?:Int|Long|Double|Decimal))"
@@ -49,10 +49,10 @@ def without_wrappers(batch: RawBatch, engine: Engine) -> RawBatch:
     converted = pc.if_else(
         pc.starts_with(plain, "{").fill_null(False), plain.cast(pa.binary()), given
     )
-    has_decimal = pc.match_substring(texts, "$numberDecimal")
+    is_typed = pc.match_substring_regex(texts, r"\$(?:numberDecimal|date)")
     types = None
-    if has_decimal.true_count:
-        declared = declare_decimals(pc.if_else(has_decimal, texts, None), engine)
+    if is_typed.true_count:
+        declared = declare_types(pc.if_else(is_typed, texts, None), engine, with_dates=True)
         types = pc.replace_with_mask(pa.nulls(len(records), pa.string()), has_wrapper, declared)
     return replace(
         batch, records=pc.replace_with_mask(records, has_wrapper, converted), types=types

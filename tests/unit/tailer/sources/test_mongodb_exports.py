@@ -64,10 +64,12 @@ def test_invalid_records_and_the_servers_log_stay_as_they_are():
     assert converted(b"\n".join([*lines, b""])) == lines
 
 
-def test_ingest_declares_decimals():
+def test_ingest_declares_decimals_and_dates():
     data = bytearray(b'{"a":{"$numberDecimal":"1.50"}}\n{"a":{"$numberInt":"1"}}\n')
+    data += b'{"a":[{"$date":{"$numberLong":"0"}}]}\n'
     documents = DocumentInput(MemoryFile("a.json", data, 0)).first_documents()
-    assert documents == [('{"a":1.50}', '{"a":"decimal(38,9)"}'), b'{"a":1}']
+    dates = '{"a":["1970-01-01T00:00:00.000Z"]}', '{"a":"list<timestamp>"}'
+    assert documents == [('{"a":1.50}', '{"a":"decimal(38,9)"}'), b'{"a":1}', dates]
 
 
 @pytest.mark.parametrize(("rules", "value"), [(5, {"$numberDecimal": "1.5"}), (6, 1.5)])
