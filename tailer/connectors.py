@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.sources import Source
 from alder.catalog.table_copy import TableCopy
@@ -163,7 +164,8 @@ class Connectors:
     def _target(self, collection: Collection, source: Source) -> Target:
         assert self._log is not None
         topic_id, name = target_id(collection, source.name)
-        log = ConnectorLog(self._log, collection.name, topic_id, name)
+        producer = LakeUrl.parse(source.url).producer if source.kind.is_lake else name
+        log = ConnectorLog(self._log, collection.name, topic_id, producer)
         declare = partial(self._declare, collection.name, topic_id, name)
         request = catalog_pb2.AllowDeletionsRequest(collection=collection.name)
         return Target(

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.v1 import log_pb2
@@ -47,8 +48,8 @@ class WholeCommits:
     async def cut(self, collection: Collection, at: PositionVector, timeout_s: float) -> WholeCut:
         """The last positions up to ``at``, which the leaves have reached. Raises AlderError."""
         offset, name = at[_LOG], collection.name
-        sources = (one.name for one in collection.sources if one.kind.is_lake)
-        tables = [await self._commits(collection, one, offset, timeout_s) for one in sources]
+        urls = (one.url for one in collection.sources if one.kind.is_lake)
+        tables = [await self._commits(collection, one, offset, timeout_s) for one in urls]
         while (earlier := min(one.whole_at(offset) for one in tables)) < offset:
             offset = earlier
         opened_us = [one.opened_us for one in tables if one.open_from is not None]
@@ -65,13 +66,13 @@ class WholeCommits:
         )
 
     async def _commits(
-        self, collection: Collection, source: str, offset: int, timeout_s: float
+        self, collection: Collection, url: str, offset: int, timeout_s: float
     ) -> Commits:
-        key = collection.collection_id, collection.restore_id, source
+        key = collection.collection_id, collection.restore_id, url
         if (known := self._known.get(key)) and offset <= known[0]:
             return known[1]
         request = log_pb2.ProducerRequest(
-            topic=collection.log_topic, producer=source, connector=True
+            topic=collection.log_topic, producer=LakeUrl.parse(url).producer, connector=True
         )
         stored = await self.log.producer(request, timeout_s)
         end = max((one.next_offset for one in stored.token.positions), default=0)

@@ -4,6 +4,7 @@ A table is named by its root folder, as in ``s3://bucket/table?format=delta``, o
 pyiceberg's configuration, as in ``iceberg://catalog/namespace.table``.
 """
 
+import hashlib
 import re
 from dataclasses import dataclass
 from typing import Final
@@ -67,6 +68,12 @@ class LakeUrl:
             )
         location = unquote(name).removeprefix("file://").rstrip("/")
         return cls(options["format"], location, "", is_history, links)
+
+    @property
+    def producer(self) -> str:
+        """The connector's name in the log. A source that is added again thereby continues."""
+        named = f"{self.format}\0{self.catalog}\0{self.location}"
+        return f"table-{hashlib.sha256(named.encode()).hexdigest()[:32]}"
 
 
 def _split(url: str) -> tuple[str, dict[str, str]]:

@@ -59,7 +59,7 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     if collection.settings.merge and any(one.is_history for one in added):
         raise invalid("all patches of a key must be in one source, so --merge can't have history")
     if urls and collection.has_lake_sources:
-        _check_lake_tables(collection)
+        check_lake_tables(collection)
     if not any(one.kind.is_database for one in collection.sources):
         return
     kept = collection.settings
@@ -74,7 +74,13 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
             raise invalid("the URLs of a mirror may differ only in the options table and exclude")
 
 
-def _check_lake_tables(collection: Collection) -> None:
+def check_lake_tables(collection: Collection) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if a Delta or Iceberg source would give wrong rows."""
+    tables = {one.url: LakeUrl.parse(one.url) for one in collection.sources if one.kind.is_lake}
+    if not tables:
+        return
+    if len({one.producer for one in tables.values()}) < len(tables):
+        raise invalid("the collection reads this table already; remove that source first")
     if collection.builds_on_earlier or collection.settings.envelope:
         raise invalid(
             "a Delta or Iceberg table has whole rows, and they can be deleted, so it can't be a "
@@ -85,10 +91,10 @@ def _check_lake_tables(collection: Collection) -> None:
         raise invalid(f"the rows of a Delta or Iceberg table have no {_RECORD_KEY}; name a column")
     has_stream = any(one.kind.is_external_stream for one in collection.sources)
     if has_stream and collection.keyed and not collection.settings.version_path:
-        for table in (one for one in collection.sources if one.kind.is_lake):
-            if not LakeUrl.parse(table.url).is_history:
+        for url, table in tables.items():
+            if not table.is_history:
                 raise invalid(
-                    f"the rows of {table.url} would replace newer records of the Kafka topic; add "
+                    f"the rows of {url} would replace newer records of the Kafka topic; add "
                     "the option history=true to its URL, or order the rows with --version"
                 )
 

@@ -10,6 +10,7 @@ from alder_common.cluster.log_reach import expired_in, missing_in_log
 from alder_common.interfaces.tiers import LogClient, SourceReach
 from alder_common.rpc.caller import IDENTITY
 from controller.collections import rebuild, sources
+from controller.collections.connectors import check_lake_tables
 from controller.collections.redefinition import check_reveals_nothing, redefined
 from controller.collections.transformations import checked_ordinal_bits
 
@@ -35,6 +36,7 @@ async def checked_copy(
     def changed(collection: Collection) -> Collection:
         wanted = redefined(collection, request, ordinal_bits)
         check_reveals_nothing(IDENTITY.get(), collection, wanted)
+        check_lake_tables(wanted)
         return wanted
 
     wanted = changed(serving)

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable, Set
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
 from typing import Any, Final
@@ -72,6 +73,7 @@ class TableConnector(Connector):
             else:
                 table = await run(open_table, url, target.source.confined)
             await ledger.load()
+            self._keep_history_option(ledger, url)
             writer = await run(
                 RecordWriter, self._limits, url.is_history, target.collection.key_paths
             )
@@ -88,6 +90,16 @@ class TableConnector(Connector):
                 await asyncio.sleep(self._interval_s)
         finally:
             thread.shutdown(wait=False)
+
+    def _keep_history_option(self, ledger: Ledger, url: LakeUrl) -> None:
+        """Rows of history would lose to the table's earlier rows, which are then deleted."""
+        state = ledger.state
+        if state.records and state.is_history != url.is_history and self._target.collection.keyed:
+            raise unsupported(
+                f"the table was loaded with history={str(state.is_history).lower()}; add its "
+                "source with that option, or create the collection again"
+            )
+        ledger.state = replace(state, is_history=url.is_history)
 
     async def _run_blocking(
         self, thread: ThreadPoolExecutor, function: Callable[..., Any], *arguments: object

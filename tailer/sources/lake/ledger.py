@@ -31,6 +31,7 @@ class State:
 
     - ``version``: the version of the table that the log has, or is getting; empty if an incomplete
       commit has rows of several.
+    - ``is_history``: the option with which the rows were appended.
     - ``columns``, ``width``: a digest of the table's columns, and their number.
     - ``generation``: increases when the columns change so that all rows are appended again.
     - ``records``: counts the connector's records, to find out whether the log has others.
@@ -42,6 +43,7 @@ class State:
     """
 
     version: str = ""
+    is_history: bool = False
     columns: str = ""
     width: int = 0
     generation: int = 0

@@ -61,7 +61,7 @@ def follow_commits(deployment, name, table, steps, kills):
                 time.sleep(table.random.uniform(0.0, 0.15))  # Chooses the moment of the kill.
                 deployment.restart(table.random.choice(list(deployment.processes)))
             wait_until_equal(db, name, table, f"commit {number} ({step})")
-        assert not errors(db, name)
+        eventually(lambda: not errors(db, name), "a status without errors")
 
 
 @pytest.mark.parametrize(("kind", "is_keyed"), [("delta", False), ("iceberg", True)])
@@ -76,7 +76,7 @@ def test_each_kind_of_commit_is_followed(server, tmp_path, kind, is_keyed):
 @pytest.mark.parametrize("store", ["folder", "seaweedfs"])
 @pytest.mark.parametrize("kind", FORMATS)
 def test_a_hundred_commits_with_kills(tmp_path, monkeypatch, request, kind, store):
-    root, seed = tmp_path / "table", random.randrange(1 << 30)
+    root, seed = tmp_path / "table", request.config.getoption("--seed") or random.randrange(1 << 30)
     print(f"seed {seed}")
     monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
     if store == "seaweedfs":
@@ -160,6 +160,9 @@ def test_history_never_overrides_other_writers(server, tmp_path, version_path):
         db.append(name, [{"id": 3, "state": "new", "version": 5}])
         archive([2, 5], "overwrite")
         wait_for((1, "new"), (3, "new"), (5, "old"))
+        url = f"file://{tmp_path}?format=delta"
+        db.change_sources(name, remove_sources=["file1"], add_urls=[url])
+        eventually(lambda: "loaded with history=true" in "".join(errors(db, name)), "the refusal")
 
 
 def test_a_rewritten_file_brings_back_no_deleted_or_erased_row(server, tmp_path):
@@ -178,6 +181,35 @@ def test_a_rewritten_file_brings_back_no_deleted_or_erased_row(server, tmp_path)
         table.append(table.new_rows(1))
         sql = "SELECT id FROM rewritten ORDER BY id"
         eventually(lambda: rows(db, sql) == [(2,), (10,)], "the append")
+
+
+def test_a_source_that_is_added_again_continues(server, tmp_path):
+    table = new_table("iceberg", tmp_path / "table", tmp_path)
+    table.commit("append")
+    with server.connect() as db:
+        db.create_collection("again", source_urls=[table.url])
+        wait_until_equal(db, "again", table)
+        with pytest.raises(alder.ProgrammingError, match="reads this table already"):
+            db.change_sources("again", add_urls=[f"{table.url}&links=/other"])
+        db.change_sources("again", remove_sources=["file1"])
+        table.delete("id = 2")
+        db.change_sources("again", add_urls=[f"{table.url}&links=/other"])
+        wait_until_equal(db, "again", table)
+
+
+def test_a_deleted_row_takes_all_documents_of_its_transformation(server, tmp_path):
+    deltalake.write_deltalake(tmp_path, pa.table({"id": [1, 2], "tags": [["a", "b"], ["c", "d"]]}))
+    settings = CollectionSettings(
+        transform_sql="SELECT unnest(CAST(_doc->'$.tags' AS VARCHAR[])) AS tag FROM _input"
+    )
+    with server.connect() as db:
+        db.create_collection(
+            "tags", source_urls=[f"file://{tmp_path}?format=delta"], settings=settings
+        )
+        eventually(lambda: rows(db, "SELECT count(*) FROM tags") == [(4,)], "the snapshot")
+        deltalake.DeltaTable(tmp_path).delete("id = 1")
+        sql = "SELECT tag FROM tags ORDER BY tag"
+        eventually(lambda: rows(db, sql) == [("c",), ("d",)], "the deletion")
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,8 @@ import uuid
 from collections.abc import Iterator
 from pathlib import Path
 
+import deltalake
+import pyarrow as pa
 import pytest
 from click.testing import CliRunner
 from confluent_kafka.admin import AclBinding
@@ -268,3 +270,22 @@ def test_sources_are_added_to_a_collection_that_has_rows(
     assert "added kafka1 to c" in said
     assert "added file1 to c" in said
     has(connection, "c", [0, 1, 2])
+
+
+def test_a_delta_table_is_the_history_of_a_topic(kafka, connection, tmp_path) -> None:
+    def archive(*ids: int) -> None:
+        deltalake.write_deltalake(tmp_path, pa.table({"id": ids, "n": ids}), mode="append")
+
+    topic = kafka.new_topic()
+    kafka.produce(topic, [Record(b'{"id": 1, "n": 10}', key=b"1"), Record(None, key=b"2")])
+    archive(1, 2, 3)
+    urls = [kafka.url(topic), f"file://{tmp_path}?format=delta&history=true"]
+    connection.create_collection("archived", key_path="id", source_urls=urls)
+    has(connection, "archived", [3, 10])
+    kafka.produce(topic, [Record(b'{"id": 4, "n": 40}', key=b"4"), Record(None, key=b"3")])
+    has(connection, "archived", [10, 40])
+    deltalake.DeltaTable(tmp_path).update({"n": "n + 100"})
+    archive(4, 5)
+    has(connection, "archived", [5, 10, 40])
+    deltalake.DeltaTable(tmp_path).delete()
+    has(connection, "archived", [10, 40])

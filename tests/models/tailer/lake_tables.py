@@ -146,13 +146,12 @@ class Iceberg(GeneratedTable):
         location = f"{'file://' * root.startswith('/')}{root}"
         self.root, self.url, properties = root, f"{location}?format=iceberg", {}
         if root.startswith("s3:"):
-            variables = {
-                "endpoint": "AWS_ENDPOINT_URL",
-                "region": "AWS_REGION",
-                "access-key-id": "AWS_ACCESS_KEY_ID",
-                "secret-access-key": "AWS_SECRET_ACCESS_KEY",
+            # SeaweedFS without users refuses pyarrow's signed uploads.
+            properties = {
+                "s3.endpoint": os.environ["AWS_ENDPOINT_URL"],
+                "s3.region": os.environ["AWS_REGION"],
+                "s3.anonymous": "true",
             }
-            properties = {f"s3.{name}": os.environ[one] for name, one in variables.items()}
         self.catalog = SqlCatalog("lake", uri=f"sqlite:///{catalog}", **properties)
         self.catalog.create_namespace_if_not_exists("shop")
         self.name = f"shop.{root.rpartition('/')[2]}"
