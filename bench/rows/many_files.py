@@ -89,6 +89,6 @@ def _mean_ms(servers: list[Alder], query: str) -> list[float]:
     for number in range(_ROUNDS):
         for alder, own in zip(servers, taken, strict=True):
             begun_s = time.perf_counter()
-            alder.run_memoised(query.format(number * 97))
+            alder.memoising.execute(query.format(number * 97)).fetchall()
             own.append(time.perf_counter() - begun_s)
     return [statistics.mean(own[_ROUNDS // 10 :]) * 1e3 for own in taken]

@@ -148,10 +148,10 @@ def test_every_page_is_listed() -> None:
     assert [one for one in PAGES if one.startswith("docs/") and ROOT / one not in listed] == []
 
 
-def test_the_pages_for_users_stay_short() -> None:
-    others = ("docs/internals/", "docs/reference/commands.md", "CHANGELOG.md", "CONTRIBUTING.md")
-    pages = [one for one in PAGES if not one.startswith((*others, "docs/reference/debezium.md"))]
-    assert sum(len(text_of(one).split()) for one in pages) <= 55_000
+def test_the_guides_stay_short() -> None:
+    others = ("docs/internals/", "docs/reference/", "CHANGELOG.md", "CONTRIBUTING.md")
+    guides = [one for one in PAGES if not one.startswith(others)]
+    assert sum(len(text_of(one).split()) for one in guides) <= 50_000
 
 
 # Command lines
