@@ -40,7 +40,10 @@ for name in "json_ JsonType uuid UuidType opaque decimal32 decimal64".split():
 
 import alder
 for module in pkgutil.walk_packages(alder.__path__, "alder."):
-    importlib.import_module(module.name)
+    try:
+        importlib.import_module(module.name)
+    except ImportError as error:
+        assert module.name == "alder.spark" and "extra `spark`" in str(error)
 
 from alder.cli.main import cli
 from alder.cli.prompt.loop import exiting_on_signals
