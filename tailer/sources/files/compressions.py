@@ -10,6 +10,7 @@ import io
 import lzma
 import re
 import zlib
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -27,6 +28,11 @@ _INPUT_BYTES: Final = 1 << 18
 _BLOCK_BYTES_MAX: Final = 64 << 20
 """Limits the memory that a damaged length can claim. Hadoop's blocks have 256 KiB by default."""
 _XZ_MEMORY_BYTES_MAX: Final = 256 << 20
+_EMPTY_BLOCKS_MAX: Final = 1_000
+"""Concatenated files may each end with one. More are the zeros of an interrupted copy."""
+_BZIP2_PIECE_BYTES: Final = 1 << 20
+_BZIP2_PIECES_MAX: Final = 45
+"""No block of bzip2 expands to more."""
 _CUT_OFF: Final = "it is cut off"
 _SNAPPY: Final = b"\xff\x06\x00\x00sNaPpY"
 _HADOOP: Final = re.compile(rb"[\x00-\x08]...[\x00-\x03]|\x00{4}\Z", re.DOTALL)
@@ -143,8 +149,11 @@ def _hadoop_blocks(
     decompress: Callable[[bytes, int], bytes], opened: pa.NativeFile
 ) -> Iterator[bytes]:
     """A block has its uncompressed length, and then chunks that begin with their own length."""
+    empty = 0
     for header in _headers(opened):
         left = int.from_bytes(header)
+        if (empty := 0 if left else empty + 1) > _EMPTY_BLOCKS_MAX:
+            raise OSError("it continues with zeros")
         while left:
             chunk = _read_exactly(opened, int.from_bytes(_read_exactly(opened, 4)))
             if not chunk:
@@ -173,10 +182,21 @@ def _snappy_frames(opened: pa.NativeFile) -> Iterator[bytes]:
         yield bytes(cramjam.snappy.decompress(_SNAPPY + header + chunk))
 
 
+def _bzip2_blocks(opened: pa.NativeFile) -> Iterator[bytes]:
+    """Holds a block back until its checksum is verified, because damage garbles all of it."""
+    streams, held = _Streams(bz2.BZ2Decompressor, opened), deque[bytes]()
+    while piece := streams.read(_BZIP2_PIECE_BYTES):
+        held.append(piece)
+        # A short piece means that the decompressor has finished its blocks and waits for input.
+        while len(held) > _BZIP2_PIECES_MAX * (len(piece) == _BZIP2_PIECE_BYTES):
+            yield held.popleft()
+    yield from held
+
+
 gunzip: Final[Decompress] = partial(_Streams, partial(zlib.decompressobj, wbits=31))
 _inflate: Final[Decompress] = partial(_Streams, zlib.decompressobj)
 _BY_MAGIC: Final[dict[bytes, Decompress]] = {
-    rb"BZh[1-9](?:1AY&SY|\x17rE8P\x90)": partial(_Streams, bz2.BZ2Decompressor),
+    rb"BZh[1-9](?:1AY&SY|\x17rE8P\x90)": partial(_Blocks, _bzip2_blocks),
     rb"\xfd7zXZ\x00": partial(
         _Streams, partial(lzma.LZMADecompressor, lzma.FORMAT_XZ, _XZ_MEMORY_BYTES_MAX)
     ),

@@ -23,7 +23,7 @@ def orc_runs(
 
     If ``far_times`` is true, times outside the range of nanosecond timestamps are read correctly.
     Otherwise such a time makes the stripe count as damaged. With ``rebases``, values in the legacy
-    calendar are converted.
+    calendar and Spark's local times are converted.
     """
     with file.open() as opened:
         watched = _Watched(opened)
@@ -45,7 +45,19 @@ def _read(
         from tailer.sources.files.typed.orc_far_times import read_far_stripe  # Rarely needed.
 
         batch = watched.checked(partial(read_far_stripe, file, stripes, index, rebases))
-    yield watched.checked(partial(rebase_stripe, batch, file, stripes, index)) if rebases else batch
+    if rebases:
+        batch = watched.checked(partial(rebase_stripe, batch, file, stripes, index))
+        batch = _with_local_times(batch, stripes.schema)
+    yield batch
+
+
+def _with_local_times(batch: pa.RecordBatch, stored: pa.Schema) -> pa.RecordBatch:
+    """Spark stores a TIMESTAMP_NTZ as microseconds, and names the type in an attribute."""
+    for place, field in enumerate(stored):
+        spark_type = (field.metadata or {}).get(b"spark.sql.catalyst.type")
+        if spark_type == b"timestamp_ntz" and field.type == pa.int64():
+            batch = batch.set_column(place, field.name, batch[place].cast(pa.timestamp("us")))
+    return batch
 
 
 class _Watched(io.RawIOBase):

@@ -100,6 +100,23 @@ def test_a_damaged_length_is_not_allocated(name):
         assert "can't be read from here on" in entry.reason
 
 
+@pytest.mark.parametrize("name", ["hadoop.snappy", "hadoop.lz4"])
+def test_zeros_in_place_of_later_blocks_are_damage(name):
+    assert read_in_steps(name, CODECS[name](TEXT) + bytes(40), lambda: 999) == (TEXT, False)
+    assert read_in_steps(name, CODECS[name](TEXT) + bytes(8_000), lambda: 999) == (TEXT, True)
+
+
+def test_bzip2_gives_no_byte_of_a_damaged_block():
+    whole, random = two_streams("bzip2.bz2"), Random(1)
+    for _ in range(60):
+        data = bytearray(whole)
+        data[random.randrange(10, len(data))] ^= 1
+        read, is_broken = read_in_steps("a.bz2", bytes(data), lambda: 999)
+        assert TEXT.startswith(read) if is_broken else read == TEXT
+    large = TEXT * 300
+    assert read_in_steps("a.bz2", bz2.compress(large, 1), lambda: 1 << 19) == (large, False)
+
+
 def test_other_files_are_not_taken_for_compressed_ones():
     assert rows(TEXT, name="a.json.snappy") == rows(TEXT.decode().encode("utf-16-be")) == DOCUMENTS
     assert compressed_file(File("a", b"x^2,y\n4,2\n")) is None

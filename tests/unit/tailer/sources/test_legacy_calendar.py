@@ -121,6 +121,12 @@ def test_avro(metadata, other):
     assert read["at"].startswith("0001-01-01")
 
 
+def test_spark_s_local_times_in_orc_are_timestamps():
+    field = pa.field("at", pa.int64(), metadata={"spark.sql.catalyst.type": "timestamp_ntz"})
+    orc.write_table(pa.table([[1_716_199_868_123_456]], pa.schema([field])), sink := io.BytesIO())
+    assert str(records(sink.getvalue(), "a.orc")["at"][0]) == "2024-05-20 10:11:08.123456"
+
+
 @pytest.mark.parametrize(("fields", "shift"), [(b"", 0), (b"H\0X\1", 2), (b"H\0X\2", 0)])
 def test_the_footer_of_orc_decides(fields, shift):
     """The fields, which name the Java library and a calendar, override those of the footer."""
