@@ -8,6 +8,7 @@ data frame, and applies them to all its scans, so an unfiltered scan would lose 
 ``where`` and ``columns`` are pushed down instead.
 """
 
+import time
 import warnings
 from collections.abc import Iterator, Mapping, MutableMapping, Sequence
 from dataclasses import dataclass, field
@@ -16,10 +17,11 @@ from typing import Final
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
-from alder.client import Connection, Part, Token, connect
+from alder.client import Connection, Cursor, Part, Token, connect
 from alder.client.channel import resolve_target
 from alder.conversion.json_type import is_json, with_schema
 from alder.dbapi_errors import invalid_argument
+from alder.errors import AlderError, Reason
 
 try:
     from pyspark.sql import SparkSession
@@ -33,6 +35,8 @@ except ImportError as error:
 
 TASK_TIMEOUT_S: Final = 3_600.0
 """A task fetches rows only as fast as Spark consumes them, which counts towards its timeout."""
+_RESTART_S_MAX: Final = 60.0
+_RETRY_S: Final = 0.5
 _CREDENTIALS: Final = ("token", "tls_ca", "tls_cert", "tls_key")
 _OPTIONS: Final = (
     *("server", *_CREDENTIALS, "timeout_s", "path", "query", "columns", "where", "parts"),
@@ -120,8 +124,20 @@ class _Reader(DataSourceReader):  # type: ignore[misc]
 
     def read(self, partition: InputPartition) -> Iterator[pa.RecordBatch]:
         with self.server.connect() as connection:
-            for batch in connection.read_part(self.parts[partition.value]).fetch_record_batch():
+            for batch in _begin(connection, self.parts[partition.value]).fetch_record_batch():
                 yield with_schema(batch, self.columns)
+
+
+def _begin(connection: Connection, part: Part) -> Cursor:
+    """Waits for a server that restarts, because Spark repeats a failed task without a pause."""
+    until_s = time.monotonic() + _RESTART_S_MAX
+    while True:
+        try:
+            return connection.read_part(part)
+        except AlderError as error:
+            if error.reason is not Reason.UNAVAILABLE or time.monotonic() > until_s:
+                raise
+        time.sleep(_RETRY_S)
 
 
 def _plan_parts(connection: Connection, options: Mapping[str, str]) -> tuple[list[Part], pa.Schema]:

@@ -34,10 +34,11 @@ def find_divided_table(statement: Query) -> str | None:
     """
     nodes = tree.walk(statement)
     has_sample = any(one.sample for one in nodes if isinstance(one, Select | TableRef))
-    if has_sample or is_volatile(statement):
+    is_positional = any(one.form == "POSITIONAL" for one in nodes if isinstance(one, Join))
+    if has_sample or is_positional or is_volatile(statement):
         raise unsupported(
-            "a statement with a sample, random() or uuid() can't be read in parts, because a retry "
-            "would get other rows; filter by hash(_id) instead"
+            "a statement with a sample, a positional join, random() or uuid() can't be read in "
+            "parts, because a retry would get other rows; filter by hash(_id) instead"
         )
     uses = Counter(one.name.lower() for one in nodes if isinstance(one, BaseTable))
     query = statement

@@ -126,7 +126,14 @@ def test_rows_that_depend_on_each_other_are_one_part(db, sql):
     refused(Reason.UNSUPPORTED, "can't be divided", db.parts, sql, count=2)
 
 
-@pytest.mark.parametrize("sql", ["SELECT random() FROM orders", "FROM orders USING SAMPLE 10%"])
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT random() FROM orders",
+        "FROM orders USING SAMPLE 10%",
+        "FROM orders POSITIONAL JOIN range(3)",
+    ],
+)
 def test_random_rows_are_refused(db, sql):
     refused(Reason.UNSUPPORTED, "a retry would get other rows", db.parts, sql)
 

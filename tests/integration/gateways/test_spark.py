@@ -10,7 +10,7 @@ import local_spark
 import numpy as np
 import pyarrow as pa
 import pytest
-from deployment import cluster
+from deployment import cluster, standalone
 from jvm import ToolsMissing
 from listening_server import listening
 from waiting import WAIT_S_MAX
@@ -239,6 +239,22 @@ def join(a, b):
 
 def wide_rows(ids, step, version=0):
     return pa.table({"id": ids, "v": ids % 100 + version, "text": TEXTS.take(ids * step % 997)})
+
+
+def test_a_task_waits_for_a_server_that_restarts(tmp_path, request):
+    deployment = standalone(tmp_path, {})
+    request.addfinalizer(deployment.stop)
+    deployment.start()
+    with deployment.connect() as db:
+        db.execute("CREATE TABLE t AS FROM range(10)")
+    with local_spark.start_script(
+        SESSION, deployment.target, log=tmp_path / "spark.log"
+    ) as process:
+        assert evaluate(process, "globals().update(frame=load('t')) or frame.count()") == 10
+        deployment.stop()
+        (starter := threading.Timer(3, deployment.start)).start()
+        assert evaluate(process, "frame.count()") == 10
+        starter.join()
 
 
 def test_two_executors_join_ten_times_the_memory_of_the_aggregator(tmp_path):
