@@ -19,7 +19,7 @@ from aggregator.statement.names import (
     nearest_of,
     stored_column,
 )
-from aggregator.statement.scope import MISFITS, OTHER_CASE, Bindings, Reference
+from aggregator.statement.scope import KEEPS_DELETED, MISFITS, OTHER_CASE, Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, exact_numbers, followed, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
@@ -27,7 +27,7 @@ from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Exact, Value
 from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
-from alder.catalog.model import LOG_SOURCE
+from alder.catalog.model import DEBEZIUM_DELETED, LOG_SOURCE
 from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
@@ -82,6 +82,8 @@ class CollectionTable(Table):
         self._reference = reference
         self._bindings = bindings
         bindings.has_dotted_keys |= names.has_dotted_keys
+        if names.keeps_deleted_rows:
+            bindings.warn(KEEPS_DELETED)
 
     def columns(self) -> Sequence[Column]:
         self._bindings.omits_fields |= self._names.overflow
@@ -100,6 +102,8 @@ class CollectionTable(Table):
 
     def find(self, parts: Sequence[str]) -> Found | None:
         entry = self._names.resolve(parts)
+        if entry and entry.path == DEBEZIUM_DELETED:
+            self._bindings.withdraw_warning(KEEPS_DELETED)
         if entry and (name := parts[0].lower()) in self._names.shadowed:
             self._warn(
                 entry,

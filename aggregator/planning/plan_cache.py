@@ -379,10 +379,11 @@ class PlanCache:
             name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
         )
         has_whole_maps = not collection.capabilities.maps_are_objects
-        key = id(schema), changes, derived, has_whole_maps
+        ignores_flags = collection.keyed and not collection.settings.deleted_path
+        key = id(schema), changes, derived, has_whole_maps, ignores_flags
         found = self._names.get(key)
         if found is None:
-            found = schema, Names(schema, changes, derived, has_whole_maps)
+            found = schema, Names(schema, *key[1:])
             self._names.put(key, found)
         return found[1]
 

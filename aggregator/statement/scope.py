@@ -27,7 +27,11 @@ ONLY_DOTTED_KEY: Final = "a quoted name with a dot leaves out the nested fields 
 MISFITS: Final = "some values don't fit the declared type"
 NUMBERS_AND_TIMES: Final = "a field has both numbers and times"
 OTHER_CASE: Final = "two fields differ only in letter case"
-HARMLESS_WARNINGS: Final = OTHER_CASE, ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
+KEEPS_DELETED: Final = (
+    "rows that Debezium has marked as deleted are counted; filter by __deleted, or create the "
+    "collection with --deleted __deleted"
+)
+HARMLESS_WARNINGS: Final = KEEPS_DELETED, OTHER_CASE, ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
 """The starts of the warnings that don't stop a write.
 
 A quoted name may be meant, and an odd value must affect only its own row.

@@ -1,5 +1,7 @@
 """``alder collection``: create, list, show and drop collections."""
 
+from collections.abc import Sequence
+
 import click
 
 from alder.catalog.index_settings import KINDS, IndexSetting
@@ -25,10 +27,25 @@ def collection() -> None:
     """Create, list, show and drop collections."""
 
 
+def _one_key(_context: click.Context, _option: click.Parameter, paths: Sequence[str]) -> str | None:
+    """Refuses several fields, of which only the last would count."""
+    if "," in (key := ", ".join(dict.fromkeys(paths))):
+        raise click.BadParameter(
+            f"{key!r} names several fields, but it takes one path. For two fields, use --key A "
+            "--shard-by B; for more, name an object that has them all, or use --key _key for the "
+            "key of a Kafka record"
+        )
+    return key or None
+
+
 @collection.command()
 @click.argument("name")
 @click.option(
-    "--key", metavar="PATH", help="Primary key: a document replaces earlier ones with the same key."
+    "--key",
+    metavar="PATH",
+    multiple=True,
+    callback=_one_key,
+    help="Primary key: a document replaces earlier ones with the same key.",
 )
 @click.option(
     "--version",
@@ -142,13 +159,6 @@ def create(
 
     A PATH is the name of a field; nested keys are joined by dots, as in actor.login.
     """
-    if "," in (key or ""):
-        raise click.BadParameter(
-            f"{key!r} names several fields, but it takes one path. For two fields, use --key A "
-            "--shard-by B; for more, name an object that has them all, or use --key _key for the "
-            "key of a Kafka record",
-            param_hint="--key",
-        )
     with connect(server) as connection:
         made = connection.create_collection(
             name,

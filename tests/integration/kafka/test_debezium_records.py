@@ -168,3 +168,19 @@ def test_a_collection_that_keeps_no_values_refuses_placeholders(load):
     documents, (reason,) = load("schemaless", records, options="")
     assert documents == rows[1:]
     assert "--deleted __deleted" in reason
+
+
+@pytest.mark.parametrize("flag", ["", "__deleted"])
+def test_deleted_rows_that_stay_are_warned_of(connection, flag):
+    def is_warned(sql):
+        cursor = connection.execute(sql, min_positions=token)
+        cursor.fetchall()
+        return "marked as deleted" in "".join(cursor.trailer.warnings)
+
+    name, settings = f"marked{flag}", CollectionSettings(deleted_path=flag)
+    connection.create_collection(name, key_path="id", settings=settings)
+    token = connection.append(
+        name, [{"id": 1, "__deleted": "false"}, {"id": 2, "__deleted": "true"}]
+    )
+    assert is_warned(f"SELECT count(*) FROM {name}") == (not flag)
+    assert not is_warned(f"SELECT id FROM {name} WHERE __deleted = 'false'")

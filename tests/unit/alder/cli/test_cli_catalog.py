@@ -16,8 +16,9 @@ def run(server: tuple[str, Model], *arguments: str, stdin: str | None = None) ->
     return CliRunner().invoke(cli, [*arguments, "--server", server[0]], input=stdin)
 
 
-def test_a_key_of_several_fields_is_refused(server: tuple[str, Model], model: Model) -> None:
-    result = run(server, "collection", "create", "new", "--key", "a, b")
+@pytest.mark.parametrize("key", [["a, b"], ["a", "--key", "b"]])
+def test_a_key_of_several_fields_is_refused(server, model, key) -> None:
+    result = run(server, "collection", "create", "new", "--key", *key)
     assert (result.exit_code, model.requests) == (2, [])
     assert "--key A --shard-by B" in result.stderr
 
