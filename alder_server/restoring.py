@@ -86,6 +86,7 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
                 if composed:
                     catalog.fill(composed.catalog)
                 snapshot = _prepare_catalog(catalog, plan, identity)
+            notes += _connector_notes(snapshot, plan)
         # A log in Kafka is not part of the backup, and may have newer records.
         is_complete = (plan.whole and LOG in plan.owners) or request.as_of_backup
         _prepare_shards(built, plan, is_complete, tell)
@@ -118,6 +119,16 @@ def fork(store: BackupStore, data: Path) -> str:
         catalog.commit(state, [*_without_addresses(state), *renamed, PutIdentity(identity)])
         Ownership(store, data, "", "").advance(identity.name)
     return identity.name
+
+
+def _connector_notes(snapshot: Snapshot, plan: Plan) -> Iterator[str]:
+    """A connector keeps only its newest state, which is lost with the records that it describes."""
+    for collection in (one for one in snapshot.collections.values() if one.name in plan.cut):
+        for source in collection.sources:
+            if source.kind.is_connector and not source.kind.is_database:
+                fate = "stops" if source.kind.is_lake else "reads its files again, as duplicates"
+                name = f"{collection.name}/{source.name}"
+                yield f"if --to has removed rows of {name}, that source {fate}"
 
 
 def _chosen(

@@ -58,6 +58,8 @@ class WholeCommits:
             warnings.append(f"a table of {name} is not loaded yet, so its rows are missing")
         elif opened_us and self.wall_clock_us() - min(opened_us) > _SLOW_COMMIT_US:
             warnings.append(f"{name} lacks a commit that is being loaded, and later appends")
+        if any(one.is_cut or one.differs_at > collection.copy_begin for one in tables):
+            warnings.append(f"{name} lacks rows of its table")
         return WholeCut(
             at if offset == at[_LOG] else PositionVector({**at.offsets, _LOG: offset}),
             all(offset >= one.known_from for one in tables),

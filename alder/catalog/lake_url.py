@@ -15,9 +15,10 @@ from alder.common_errors import invalid
 
 DELTA, ICEBERG = FORMATS = "delta", "iceberg"
 FILES: Final = "files"
-"""The format of plain files whose source follows their removal. Its location is the whole URL."""
+"""The format of plain files whose source follows their removal. Its location is their pattern."""
 CATALOG_SCHEME: Final = "iceberg://"
-_OPTIONS: Final = ("format", "history", "links")
+_OPTIONS: Final = ("format", "history", "links", "moved_from")
+PRODUCER_PREFIX: Final = "table-"
 _FOLDER: Final = re.compile(r"file:///[^*\0]+|s3://[a-z0-9][a-z0-9.-]+(/[^*\0]*)?")
 _IN_CATALOG: Final = re.compile(rf"{CATALOG_SCHEME}([\w-]+)/([^/@]+\.[^/@]+)")
 
@@ -35,6 +36,7 @@ class LakeUrl:
     - ``location``: an absolute path, an S3 URL, or the table's name in ``catalog``.
     - ``is_history``: its rows never replace those that others wrote with the same key.
     - ``links``: further folders that may have the table's files.
+    - ``moved_from``: where the collection first read the table, if that has moved since.
     """
 
     format: str
@@ -42,12 +44,13 @@ class LakeUrl:
     catalog: str = ""
     is_history: bool = False
     links: tuple[str, ...] = ()
+    moved_from: str = ""
 
     @classmethod
     def parse(cls, url: str) -> "LakeUrl":
         """Raises AlderError(INVALID_ARGUMENT), which never repeats a possible password."""
         if not is_lake_url(url) and (files := FileUrl.parse(url)).follows_removal:
-            return cls(FILES, url, is_history=files.is_set("history"))
+            return cls(FILES, files.pattern.rstrip("/"), is_history=files.is_set("history"))
         name, options = _split(url)
         if options.keys() - {*_OPTIONS}:
             raise invalid(f"a Delta or Iceberg table has only the options {', '.join(_OPTIONS)}")
@@ -59,21 +62,25 @@ class LakeUrl:
             raise invalid("the option links takes absolute paths and S3 URLs, separated by commas")
         is_history = history in ("true", "yes")
         if (found := _IN_CATALOG.fullmatch(name)) and options.get("format", ICEBERG) == ICEBERG:
-            return cls(ICEBERG, unquote(found[2]), found[1], is_history, links)
+            first = options.get("moved_from", "")
+            return cls(ICEBERG, unquote(found[2]), found[1], is_history, links, first)
         if not _FOLDER.fullmatch(unquote(name)) or options.get("format") not in FORMATS:
             raise invalid(
                 "name a table by its root folder, without wildcards, as in "
                 "file:///path/table?format=delta or s3://bucket/table?format=iceberg, or by its "
                 f"catalog, as in {CATALOG_SCHEME}catalog/namespace.table"
             )
-        location = unquote(name).removeprefix("file://").rstrip("/")
-        return cls(options["format"], location, "", is_history, links)
+        location, first = (
+            one.removeprefix("file://").rstrip("/")
+            for one in (unquote(name), options.get("moved_from", ""))
+        )
+        return cls(options["format"], location, "", is_history, links, first)
 
     @property
     def producer(self) -> str:
         """The connector's name in the log. A source that is added again thereby continues."""
-        named = f"{self.format}\0{self.catalog}\0{self.location}"
-        return f"table-{hashlib.sha256(named.encode()).hexdigest()[:32]}"
+        named = f"{self.format}\0{self.catalog}\0{self.moved_from or self.location}"
+        return PRODUCER_PREFIX + hashlib.sha256(named.encode()).hexdigest()[:32]
 
 
 def _split(url: str) -> tuple[str, dict[str, str]]:

@@ -201,7 +201,7 @@ class CollectionCalls(Calls):
             raise errors.NotSupportedError(
                 Reason.UNSUPPORTED, "the server is too old to remove sources; upgrade it"
             )
-        if copy_again and not changed.table:
+        if copy_again and not (changed.table or changed.has_lake_sources):
             raise errors.NotSupportedError(
                 Reason.UNSUPPORTED, "the server is too old to copy a table again; upgrade it"
             )

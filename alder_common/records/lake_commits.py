@@ -31,6 +31,8 @@ class Commits:
     - ``open_from``: where the incomplete commit begins, if there is one. An append does not know
       its own offsets, so the first one of a commit stores a negative distance from its end.
     - ``opened_us``: when the incomplete commit was begun.
+    - ``differs_at``: the collection lacks keys of the table, unless its copy begins here or later.
+    - ``is_cut``: a restore or repair has removed records of the connector, so it can't continue.
     """
 
     spans: tuple[tuple[int, int], ...] = ()
@@ -38,6 +40,8 @@ class Commits:
     loaded_at: int | None = None
     open_from: int | None = None
     opened_us: int = 0
+    differs_at: int = 0
+    is_cut: bool = False
 
     def appended_at(self, end: int) -> "Commits":
         """Makes ``open_from`` an offset, given the end of the append that stored it."""
@@ -50,7 +54,7 @@ class Commits:
         spans = self.spans if self.open_from is None else (*self.spans, (self.open_from, end))
         known_from = spans[0][1] if len(spans) > _SPANS_MAX else self.known_from
         loaded_at = end if self.loaded_at is None else self.loaded_at
-        return Commits(spans[-_SPANS_MAX:], known_from, loaded_at)
+        return Commits(spans[-_SPANS_MAX:], known_from, loaded_at, differs_at=self.differs_at)
 
     def whole_at(self, offset: int) -> int:
         """The last offset up to ``offset`` that divides none of the listed commits."""
@@ -62,6 +66,11 @@ class Commits:
 def encode_state(commits: Commits, own: object) -> bytes:
     """The state of a connector. Only the connector reads ``own``."""
     return orjson.dumps([STATE_FORMAT, commits, own])
+
+
+def cut_state() -> bytes:
+    """Replaces a state whose records are gone. Without any, the table would be loaded twice."""
+    return encode_state(Commits(loaded_at=0, is_cut=True), {})
 
 
 def decode_state(state: bytes, end: int) -> tuple[Commits, dict[str, Any]]:

@@ -5,12 +5,14 @@ from collections.abc import Mapping
 from contextlib import closing
 from pathlib import Path
 
+from alder.catalog.lake_url import PRODUCER_PREFIX
 from alder.errors import AlderError, Reason
+from alder_common.records.lake_commits import cut_state
 from alder_common.store.rocksdb import Store
 from alder_log.archive.reader import ArchiveReader
 from alder_log.block import partition_prefix
 from alder_log.offline.from_archive import fetch
-from alder_log.producers import Producer
+from alder_log.producers import Producer, connector_key
 from alder_log.storage import FAMILIES, LogStorage
 
 
@@ -63,6 +65,7 @@ def forget_producers_ahead(storage: LogStorage) -> None:
     """Deletes the stored progress of each producer whose newest records were removed.
 
     Otherwise, if such a producer sent those records again, the log would drop them as duplicates.
+    The connector of a lake table is stopped instead, because it would repeat the remaining records.
     """
     recovered = storage.recover()
     bounds = {one.spec.key: one.bounds for one in recovered.topics}
@@ -71,6 +74,13 @@ def forget_producers_ahead(storage: LogStorage) -> None:
         ends = producer.ends.items()
         return topic_id not in bounds or any(end > bounds[topic_id][n].end for n, end in ends)
 
-    entries = recovered.producers.items()
-    ahead = [key for key, entry in entries if is_ahead(key[:16], Producer.decode(entry))]
-    storage.write((), {}, dict.fromkeys(ahead))
+    def replacement(key: bytes, producer: Producer) -> bytes | None:
+        topic_id = key[:16]
+        is_table = key.startswith(connector_key(topic_id, PRODUCER_PREFIX))
+        if not (is_table and topic_id in bounds and (end := bounds[topic_id][0].end)):
+            return None
+        return producer._replace(ends={0: end}, state=cut_state()).encode()
+
+    producers = {key: Producer.decode(entry) for key, entry in recovered.producers.items()}
+    ahead = {key: one for key, one in producers.items() if is_ahead(key[:16], one)}
+    storage.write((), {}, {key: replacement(key, one) for key, one in ahead.items()})

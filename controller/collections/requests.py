@@ -9,6 +9,7 @@ from typing import Final
 from alder.catalog import paths
 from alder.catalog.file_url import FileUrl
 from alder.catalog.index_settings import check_index_settings
+from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
@@ -264,6 +265,7 @@ def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) 
     kind = kind_of(url)
     taken = {*removed, *(one.name for one in others)}
     is_history = is_file_url(url) and FileUrl.parse(url).is_set("history")
+    is_history |= kind.is_lake and LakeUrl.parse(url).is_history
     names = (f"{HISTORY if is_history else kind.prefix}{number}" for number in itertools.count(1))
     added_us = time.time_ns() // 1_000 if kind.is_stream else 0
     name = next(name for name in names if name not in taken)

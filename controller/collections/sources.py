@@ -86,12 +86,14 @@ def changed(
 
 def _with_copy_requested(collection: Collection) -> Collection:
     sources = tuple(
-        replace(one, copies_requested=one.copies_requested + one.kind.is_database)
+        replace(one, copies_requested=one.copies_requested + 1)
+        if one.kind.is_database or one.kind.is_lake
+        else one
         for one in collection.sources
     )
     if sources == collection.sources:
-        raise invalid(f"{collection.name} follows no PostgreSQL table; see `alder rebuild`")
-    return replace(collection.outdated(), sources=sources)
+        raise invalid(f"{collection.name} follows no PostgreSQL or lake table; see `alder rebuild`")
+    return replace(collection.outdated(not collection.has_lake_sources), sources=sources)
 
 
 def _extended(

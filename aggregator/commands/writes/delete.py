@@ -1,6 +1,6 @@
 """``DELETE`` and ``TRUNCATE``, and how they, UPDATE and ERASE find their rows."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar, Final
@@ -42,6 +42,7 @@ ROWS_MAX: Final = 10_000_000
 """Leaves hold 32 bytes in memory for each deleted row."""
 _LOCATION: Final = ("_source", "_partition", "_offset")
 _AFTER_TABLE: Final = frozenset({";", "WHERE", "SET", "USING", "RETURNING", "ORDER", "LIMIT"})
+_Maker = Callable[[pa.Table], Iterator[Part]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,19 +65,26 @@ class Delete:
         return len(await self._rows(run, server, collection))
 
     async def _rows(self, run: Run, server: Server, collection: Collection) -> pa.Table:
-        run.node = await query_of(run, server, collection, self.sql, collection.settings.merge)
+        run.node = await query_of(run, server, collection, self.sql, _needs_keys(collection))
         return await matching_rows(run, server, collection, self.sql)
 
     async def _attempt(self, run: Run, server: Server, collection: Collection) -> Stored:
         rows, is_patched = await self._rows(run, server, collection), collection.settings.merge
         if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
-        make = partial(_by_key if is_patched else _by_location, rows)
-        records = Records(make, are_valid=not is_patched, truncates=self.truncates)
+        makers = [_by_location] * (not is_patched) + [_by_key] * _needs_keys(collection)
+        records = Records(
+            partial(_parts, makers, rows), are_valid=not is_patched, truncates=self.truncates
+        )
         if rows.num_rows and any(one.kind.is_database for one in collection.sources):
             records.warnings.append(
                 f"{collection.name} now differs from its PostgreSQL table; to undo that, run "
                 f"`alder source {collection.name} copy`"
+            )
+        elif rows.num_rows and collection.has_lake_sources and not _needs_keys(collection):
+            records.warnings.append(
+                f"{collection.name} now differs from its table, whose changes can bring the rows "
+                f"back; to get them back now, run `alder source {collection.name} copy`"
             )
         if rows.num_rows and self.truncates and collection.settings.version_path:
             records.warnings.append(
@@ -85,6 +93,19 @@ class Delete:
             )
         await records.check(run, server, collection, with_keys=is_patched)
         return await commit(run, server, collection, records)
+
+
+def _needs_keys(collection: Collection) -> bool:
+    """Only the deletion of a key clears what its next patch is applied to, and outlasts history."""
+    has_history = any(one.is_history for one in collection.sources)
+    return collection.settings.merge or (collection.keyed and has_history)
+
+
+def _parts(makers: Sequence[_Maker], rows: pa.Table) -> Iterator[Part]:
+    """The rows count once, also if they are deleted in two ways."""
+    yield from makers[0](rows)
+    for make in makers[1:]:
+        yield from (part._replace(rows=0) for part in make(rows))
 
 
 def _by_location(rows: pa.Table) -> Iterator[Part]:
@@ -97,7 +118,6 @@ def _by_location(rows: pa.Table) -> Iterator[Part]:
 
 
 def _by_key(rows: pa.Table) -> Iterator[Part]:
-    """Only the deletion of a key also clears the document that its next patch is applied to."""
     for _, partition, own in by_partition(rows):
         for batch in own.to_batches(MESSAGE_RECORDS_MAX):
             keys = batch["_id"].cast(pa.binary())

@@ -81,6 +81,11 @@ class Update:
         return await appending.commit(run, server, collection, records)
 
     async def _records(self, run: Run, server: Server, collection: Collection) -> appending.Records:
+        if collection.has_lake_sources and not collection.keyed:
+            raise unsupported(
+                f"{collection.name} follows a table and has no key, so an updated row would count "
+                "twice once the table changes it; update the table instead"
+            )
         query = await delete.query_of(run, server, collection, self.sql, collection.settings.merge)
         fields, request = await fields_of(run, server, collection), run.request
         plan = await self._plan(run, server, collection, query, fields)

@@ -98,7 +98,8 @@ def remove(
     Unless no file or partition of these sources was ever found, this rebuilds the collection from
     its other sources. If the command is interrupted, run it again to wait for the rebuild.
 
-    The rows of a PostgreSQL table or of followed files stay, because they are in the log.
+    The rows of a table, of followed files and of files with removed=delete stay, because they are
+    in the log.
     """
     listed = ", ".join(sources)
     with connect(server) as connection:
@@ -113,6 +114,14 @@ def remove(
         else:
             connection.change_sources(name, remove_sources=sources, keep_slots=keep_slot)
     click.echo(f"removed {listed} from {name}")
+    for one in (one for one in found if one.kind.is_connector):
+        advice = "The same path continues where this source stopped; under another path, "
+        advice += "the same rows would count twice"
+        click.echo(
+            f"warning: the rows of {one.name} stay, because they are in the log"
+            + f". {advice}" * one.kind.is_lake,
+            err=True,
+        )
 
 
 @source.command()
@@ -145,7 +154,7 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
 @server_option
 @click.pass_obj
 def copy(name: str, server: str | None) -> None:
-    """Copy the PostgreSQL table again. Queries read the old copy until the new one is complete."""
+    """Copy a PostgreSQL or lake table again. Queries read the old copy until that is done."""
     with connect(server) as connection:
         connection.change_sources(name, copy_again=True)
     click.echo(f"copying the table of {name} again; see `alder status`")

@@ -143,15 +143,18 @@ class Lister:
         quiet_ns, real = time.time_ns() - _QUIET_NS, os.path.realpath(name) + "/"
         with os.scandir(name) as entries:
             for entry in entries:
+                # A broken link may lead to a folder on a disk that is not mounted.
+                is_broken = entry.is_symlink() and not os.path.exists(entry.path)
                 if not _is_folder(entry):
                     if pattern.takes(states, name, entry.name):
                         newest_ns = max(newest_ns, self._add(folder, entry.path, real, allowed))
-                    continue
+                    if not is_broken:
+                        continue
                 if is_marker(entry.name):
                     folder.markers.append(f"{entry.path}/")
                 if inside := pattern.enter(states, name, entry.name):
                     folder.subfolders.append((f"{entry.path}/", inside))
-        folder.time_ns = time_ns if newest_ns < quiet_ns else None
+        folder.time_ns = time_ns if newest_ns < quiet_ns and not folder.failure else None
         return folder
 
     def _add(self, folder: _Folder, name: str, real_folder: str, allowed: tuple[str, ...]) -> int:
@@ -206,6 +209,7 @@ class Lister:
 
 def _failure(name: str, error: OSError) -> str:
     is_absent = isinstance(error, FileNotFoundError | NotADirectoryError)
+    is_absent &= not os.path.islink(name.removesuffix("/"))
     return "" if is_absent else f"{name} can't be listed: {error.strerror or error}"
 
 

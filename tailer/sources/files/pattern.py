@@ -12,7 +12,7 @@ from tailer.sources.files.links import FILE_SCHEME
 
 _ANY_DEPTH: Final = "**"
 _PARTITIONS: Final = "//"
-"""Matches any number of ``key=value`` folders. No part of a path can have this text."""
+"""Matches ``key=value`` folders and the folders in them. No part of a path can have this text."""
 _BOOKKEEPING: Final = re.compile(
     r"_(SUCCESS|temporary|tmp|SCRATCH|metadata|common_metadata|spark_metadata|started_|committed_"
     r"|impala_insert_staging|symlink_format_manifest|orc_acid_version|task_tmp|part-)"
@@ -20,6 +20,7 @@ _BOOKKEEPING: Final = re.compile(
 )
 """What Hadoop, Hive, Spark and Impala write beside the finished files of a job."""
 _UNFINISHED: Final = ("._COPYING_", ".tmp", ".inprogress", ".pending", "_$folder$")
+_UNION: Final = "HIVE_UNION_SUBDIR_"
 States = frozenset[int]
 """The indexes of the pattern's parts that the next name of a path may match."""
 
@@ -70,9 +71,10 @@ class Pattern:
         following = []
         for index in states - {len(self._parts) - 1}:
             part = self._parts[index]
-            if self._is_hidden(parent, name, part):
+            # The value of a partition may end like the name of an unfinished file.
+            if self._is_hidden(parent, f"{name}/" if "=" in name else name, part):
                 continue
-            if part == _ANY_DEPTH or (part == _PARTITIONS and "=" in name):
+            if part == _ANY_DEPTH or (part == _PARTITIONS and self._is_of_table(parent, name)):
                 following.append(index)
             elif self._matches[index](name):
                 following.append(index + 1)
@@ -92,6 +94,10 @@ class Pattern:
             if index in states and part in (_ANY_DEPTH, _PARTITIONS):
                 states.add(index + 1)
         return frozenset(states)
+
+    def _is_of_table(self, parent: str, name: str) -> bool:
+        """True for a partition, for any folder inside one, and for a part of Hive's UNION ALL."""
+        return "=" in parent[len(self.folder) :] + name or name.startswith(_UNION)
 
     def _is_hidden(self, parent: str, name: str, part: str) -> bool:
         """True for a name that only a part which spells out its beginning or end can match."""

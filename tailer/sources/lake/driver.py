@@ -25,6 +25,10 @@ from tailer.sources.lake.records import RecordWriter
 from tailer.sources.model import ReadLimits
 
 _MESSAGE_CHARACTERS_MAX: Final = 400
+_LOWERED: Final = (
+    "the table has lowered the --version of some keys, so they are missing; unless the table is "
+    "being copied again, create the collection again"
+)
 
 
 class Driver(SourceDriver):
@@ -73,26 +77,30 @@ class TableConnector(Connector):
             else:
                 table = await run(open_table, url, target.source.confined)
             await ledger.load()
-            self._keep_history_option(ledger, url)
-            writer = await run(
-                RecordWriter, self._limits, url.is_history, target.collection.key_paths
-            )
+            self._check_continues(ledger, url)
+            paths = target.collection.key_paths, target.collection.settings.version_path
+            writer = await run(RecordWriter, self._limits, url.is_history, *paths)
             follower, name = Follower(target, ledger, writer, run), ""
             while True:
                 begun_s = time.monotonic()
-                if version := await run(table.newer_than, name):
+                if version := await run(table.newer_than, "" if follower.needs_copy else name):
                     target.backlog_bytes = None
                     await follower.apply(version)
                     name, version = version.name, None
                 target.problem, target.activity = "", ""
                 target.current_at_s, target.backlog_bytes = begun_s, 0
-                await self._drop_old_columns(ledger)
+                await self._swap_copy(ledger)
                 await asyncio.sleep(self._interval_s)
         finally:
             thread.shutdown(wait=False)
 
-    def _keep_history_option(self, ledger: Ledger, url: LakeUrl) -> None:
-        """Rows of history would lose to the table's earlier rows, which are then deleted."""
+    def _check_continues(self, ledger: Ledger, url: LakeUrl) -> None:
+        if ledger.commits.is_cut:
+            raise unavailable(
+                "a restore or repair of the log has removed some of its commits, so it can't "
+                "continue; create the collection again, or remove the source to keep these rows"
+            )
+        # Rows of history would lose to the table's earlier rows, which are then deleted.
         state = ledger.state
         if state.records and state.is_history != url.is_history and self._target.collection.keyed:
             raise unsupported(
@@ -112,14 +120,14 @@ class TableConnector(Connector):
                 f"{self._target.source.url} can't be read: {_cause(error)}"
             ) from error
 
-    async def _drop_old_columns(self, ledger: Ledger) -> None:
-        """Swaps in a copy without the earlier generations, since a collection keeps its fields.
+    async def _swap_copy(self, ledger: Ledger) -> None:
+        """Swaps in a copy without earlier generations, whose fields and versions would remain.
 
         The copy is built from the end of the log, so the table must be all that the collection has.
         """
         target, begin = self._target, ledger.state.copy_from
         collection = target.collection
-        target.warning = ""
+        target.warning = _LOWERED * (ledger.commits.differs_at > collection.copy_begin)
         if begin <= collection.copy_begin or len(collection.sources) > 2:
             return
         if await target.log.has_other_partitions():
@@ -127,7 +135,7 @@ class TableConnector(Connector):
         try:
             # Later commits wait, or the swap could take queries back to an earlier one.
             while (await target.declare(TableCopy(begin, target.log.end))).topic:
-                target.activity = "indexing a copy with the table's new columns"
+                target.activity = "indexing a new copy of the table"
                 await asyncio.sleep(self._interval_s / 4)
         except AlderError as error:
             target.warning = f"the table's former columns are still listed: {error.message}"

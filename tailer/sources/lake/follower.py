@@ -45,6 +45,15 @@ class Follower:
         self._writer = writer
         self._run = run
 
+    @property
+    def needs_copy(self) -> bool:
+        """True if all rows must be appended again, even if the table has not changed."""
+        state, target = self._ledger.state, self._target
+        is_alone = state.records == target.log.end
+        return state.copies_requested != target.source.copies_requested or (
+            is_alone and self._ledger.commits.differs_at > state.copy_from
+        )
+
     async def apply(self, version: TableVersion) -> None:
         """Appends one commit with all that differs from the log. Raises AlderError."""
         ledger, before = self._ledger, self._ledger.state
@@ -53,6 +62,7 @@ class Follower:
         files = {digest(state.generation, name): read for name, read in version.files.items()}
         known = ledger.files().keys()
         is_current = ledger.commits.loaded_at is not None and state.columns == before.columns
+        is_current &= state.generation == before.generation
         if is_current and not is_open and known == files.keys():
             return
         released, lost = known - files.keys(), None
@@ -64,7 +74,10 @@ class Follower:
             if lost is not None:
                 break
             lost = await self._run(LostKeys, loose.unclaimed())
-            if not (to_repeat := await self._files_with(lost, ledger.files() | unsettled)):
+            to_repeat = await self._files_with(lost, ledger.files() | unsettled)
+            if lost.has_only_lower_versions:
+                ledger.note_difference()
+            if not to_repeat:
                 break
             released = to_repeat - unsettled.keys()
         await self._delete(loose)
@@ -76,10 +89,11 @@ class Follower:
         state, columns, end = self._ledger.state, version.columns, self._target.log.end
         keeps_rows = digest(*columns[: state.width]) == state.columns
         keeps_rows &= len(columns) == state.width or not version.has_defaults
-        if state.width and not keeps_rows:
+        if state.width and (self.needs_copy or not keeps_rows):
             copy_from = end if state.records == end else 0
             state = replace(state, generation=state.generation + 1, copy_from=copy_from)
         name = "" if is_open and state.version != version.name else version.name
+        state = replace(state, copies_requested=self._target.source.copies_requested)
         return replace(state, version=name, columns=digest(*columns), width=len(columns))
 
     async def _loose_rows(self) -> LooseRows:

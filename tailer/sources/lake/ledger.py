@@ -34,6 +34,7 @@ class State:
     - ``is_history``: the option with which the rows were appended.
     - ``columns``, ``width``: a digest of the table's columns, and their number.
     - ``generation``: increases when the columns change so that all rows are appended again.
+    - ``copies_requested``: the requests for a new copy that have been seen.
     - ``records``: counts the connector's records, to find out whether the log has others.
     - ``copy_from``: where the generation begins, if the collection needs no earlier record.
     - ``chain``, ``chained``: the offset of the chain's newest note, and its entries in all.
@@ -47,6 +48,7 @@ class State:
     columns: str = ""
     width: int = 0
     generation: int = 0
+    copies_requested: int = 0
     records: int = 0
     copy_from: int = 0
     chain: int | None = None
@@ -101,6 +103,10 @@ class Ledger:
         for offset in notes:
             self._set(f"{_LOOSE}{offset}", None)
         self._set(file, notes)
+
+    def note_difference(self) -> None:
+        """Records that only a new copy of the collection can equal the table again."""
+        self.commits = replace(self.commits, differs_at=self._log.end)
 
     async def append(self, records: pa.Table, loose: int) -> range:
         """Appends a part of a commit, and returns the offsets of its last, ``loose`` records."""

@@ -14,6 +14,7 @@ import pyarrow as pa
 
 from alder.catalog.capabilities import capabilities_of
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_url import FileUrl
 from alder.catalog.model import RULES_NEWEST
 from alder.catalog.sources import Source
 from alder.common_errors import over_limit, unavailable
@@ -37,6 +38,9 @@ class ListedTable:
         self._lister = Lister(source.url, settings.files_listed_max, source.confined)
         self._reader = FileReader.of(source, read_limits(settings))
         self._settings = settings
+        options = FileUrl.parse(source.url).options
+        self._options = digest(*sorted(one for one in options.items() if one[0] != "links"))
+        """They take the place of a table's columns, because they decide how rows are read."""
         self._files: dict[str, str] = {}
 
     def newer_than(self, name: str) -> TableVersion | None:
@@ -61,15 +65,15 @@ class ListedTable:
         listed = sorted(ListedFile(*file, RULES) for file in files.items())
         listed.sort(key=lambda file: file.time_us)
         reads = {digest(*file[:2]): partial(self._read, file) for file in listed}
-        return TableVersion(digest(*reads), (), reads)
+        return TableVersion(digest(*reads), [self._options], reads)
 
     def _list(self) -> Listing:
         """Refuses a listing that may lack files, because their rows would be deleted."""
         listing, files_max = self._lister.list(), self._settings.files_per_source_max
         if listing.is_cut or len(listing.files) > files_max:
             raise over_limit(f"it has more than {files_max} files; use fewer, larger files")
-        if listing.failure:
-            raise unavailable(listing.failure)
+        if problem := listing.failure or listing.warning:
+            raise unavailable(problem)
         if not listing.files:
             raise unavailable("no file matches it; rows are kept until one does")
         return listing

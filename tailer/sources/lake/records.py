@@ -37,10 +37,12 @@ class Append(NamedTuple):
 class RecordWriter:
     """Builds the records of one source. Not thread-safe."""
 
-    def __init__(self, limits: ReadLimits, is_history: bool, key_paths: Sequence[str]) -> None:
+    def __init__(
+        self, limits: ReadLimits, is_history: bool, key_paths: Sequence[str], version_path: str = ""
+    ) -> None:
         self._limits = limits
         self._is_history = is_history
-        self._key_paths = key_paths
+        self._paths = key_paths, version_path
         self._decoder = TableDecoder()
         self._engine = Engine()
 
@@ -50,7 +52,7 @@ class RecordWriter:
         """Reads files in order. ``claim`` sets the offsets of the rows that are not new."""
         for table, numbers in self._tables(files):
             texts, types = json_rows(table) or self._decoder.typed_documents(table)
-            claim(rows := hashed(texts, generation, self._key_paths, self._engine))
+            claim(rows := hashed(texts, generation, *self._paths, self._engine))
             added = len(types or "") + log_records.FIXED_BYTES
             sizes = (pc.binary_length(texts).to_numpy() + added) * (rows["offset"] == NEW)
             firsts = _run_starts(np.cumsum(sizes + ROW.itemsize) // BATCH_BYTES)

@@ -13,26 +13,41 @@ from alder_common.records.lake_commits import NOTE
 from tailer.decode.engine import Engine, sql_text
 from tailer.sources.lake.disk_array import DiskArray, as_bytes, chunks, zeros
 
-ROW: Final = np.dtype([("hash", "S16"), ("offset", ">i8"), ("key", "S8")])
-"""The hash of a row's document, the offset of its record, and the hash of its key, if any."""
+ROW: Final = np.dtype([("hash", "S16"), ("offset", ">i8"), ("key", "S8"), ("version", ">i8")])
+"""The hash of a row's document, the offset of its record, its key's hash and its version."""
 Rows = NDArray[np.void]
 Offsets = NDArray[np.int64]
 NEW: Final = -1
 
 
-def hashed(documents: pa.Array, generation: int, key_paths: Sequence[str], engine: Engine) -> Rows:
+def hashed(
+    documents: pa.Array,
+    generation: int,
+    key_paths: Sequence[str],
+    version_path: str,
+    engine: Engine,
+) -> Rows:
     """The rows of some documents, without offsets. Those of two generations never match."""
     # A new column adds a null to the end of each document.
     texts = {"hash": rf"""'{generation}' || regexp_replace(v, '(,"[^"\\]*":null)+}}$', '}}')"""}
-    if pointers := [sql_text(paths.json_pointer(paths.split(one))) for one in key_paths]:
-        texts["key"] = " || chr(0) || ".join(f"TRY(v ->> {one})" for one in pointers)
+    if members := list(map(_member, key_paths)):
+        texts["key"] = " || chr(0) || ".join(members)
     found = engine.project([f"unhex(md5({one}))" for one in texts.values()], documents)
     rows = np.zeros(len(documents), ROW)
     for name, column in zip(texts, found, strict=True):
         hashes = column.fill_null(bytes(16)).cast(pa.binary(16))
         rows[name] = np.frombuffer(hashes.buffers()[1], "S16", len(rows), 16 * hashes.offset)
+    if version_path:
+        number = _member(version_path)
+        time = f"epoch_us(TRY_CAST({number} AS TIMESTAMPTZ))"
+        order = f"coalesce(TRY_CAST({number} AS BIGINT), {time}, 0)"
+        rows["version"] = engine.project([order], documents)[0].to_numpy()
     rows["offset"] = NEW
     return rows
+
+
+def _member(path: str) -> str:
+    return f"TRY(v ->> {sql_text(paths.json_pointer(paths.split(path)))})"
 
 
 def notes_of(rows: Rows, firsts: Sequence[int]) -> list[bytes]:

@@ -83,6 +83,9 @@ def test_history_neither_overrides_nor_revives_what_the_stream_wrote(server, tmp
         await_rows(server, select, [(1, "paid"), (3, "old"), (4, "corrected")])
         connection.append(name, [{"id": 3, "state": "paid", "v": 1}])
         await_rows(server, select, [(1, "paid"), (3, "paid"), (4, "corrected")])
+        connection.execute(f"DELETE FROM {name} WHERE id = 4")
+        write(tmp_path / "c", future_s + 2, id=[4, 5], state=["compacted"] * 2, v=[2] * 2)
+        await_rows(server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
 
 
 def test_columns_in_lower_case_are_warned_of_or_get_their_spelling(server, tmp_path):
@@ -139,6 +142,9 @@ def test_a_source_follows_compaction_and_overwritten_partitions(server, tmp_path
     await_ids([8], [5, 6, 7])
     with server.connect() as connection:
         assert len(list(connection.quarantine(name))) == 2
+        url = f"file://{tmp_path}/t/?removed=delete&types=day:text"
+        connection.change_sources(name, remove_sources=["file1"], add_urls=[url])
+    await_rows(server, f"SELECT typeof(day), count(*) FROM {name} GROUP BY 1", [("VARCHAR", 4)])
 
 
 def test_a_pattern_for_the_files_of_a_delta_table_reads_the_table(server, tmp_path):

@@ -1,6 +1,7 @@
 """Collections that follow Delta and Iceberg tables equal their libraries' reads, despite kills."""
 
 import random
+import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,6 +10,7 @@ import pyarrow as pa
 import pytest
 import volume
 from catalog_stores import SeaweedFS
+from click.testing import CliRunner
 from deployment import cluster, standalone
 from lake_tables import STEPS, new_table, rows_of
 from topics import errors
@@ -16,6 +18,7 @@ from waiting import eventually
 
 import alder
 from alder.catalog.model import CollectionSettings
+from alder.cli.main import cli
 
 TAILER = {"discovery_interval_s": 0.05}
 FORMATS = ["delta", "iceberg"]
@@ -86,6 +89,8 @@ def test_a_hundred_commits_with_kills(tmp_path, monkeypatch, request, kind, stor
         request.addfinalizer(seaweed.kill)
         for name, value in seaweed.environment.items():
             monkeypatch.setenv(name, value)
+        # SeaweedFS would store the chunk headers of an unsigned upload with a checksum.
+        monkeypatch.setenv("AWS_REQUEST_CHECKSUM_CALCULATION", "when_required")
         root = f"{seaweed.url}/table"
     is_keyed, settings = (kind == "delta") == (store == "folder"), TAILER | {"batch_rows_max": 8}
     if store == "folder":
@@ -161,7 +166,10 @@ def test_history_never_overrides_other_writers(server, tmp_path, version_path):
         archive([2, 5], "overwrite")
         wait_for((1, "new"), (3, "new"), (5, "old"))
         url = f"file://{tmp_path}?format=delta"
-        db.change_sources(name, remove_sources=["file1"], add_urls=[url])
+        assert rows(db, f"DELETE FROM {name} WHERE id = 5")[0][0] == 1
+        archive([5, 6])
+        wait_for((1, "new"), (3, "new"), (6, "old"))
+        db.change_sources(name, remove_sources=["history1"], add_urls=[url])
         eventually(lambda: "loaded with history=true" in "".join(errors(db, name)), "the refusal")
 
 
@@ -195,6 +203,71 @@ def test_a_source_that_is_added_again_continues(server, tmp_path):
         table.delete("id = 2")
         db.change_sources("again", add_urls=[f"{table.url}&links=/other"])
         wait_until_equal(db, "again", table)
+        assert "would count twice" in server.alder("source", "again", "remove", "file2").stderr
+        table.delete("id = 1")
+        shutil.copytree(table.root, tmp_path / "moved")
+        moved = f"file://{tmp_path}/moved?format=iceberg&moved_from={table.root}"
+        db.change_sources("again", add_urls=[moved])
+        wait_until_equal(db, "again", table)
+
+
+def test_sql_writes_warn_or_are_refused_and_a_new_copy_undoes_them(server, tmp_path):
+    table = new_table("delta", tmp_path / "table", tmp_path)
+    table.commit("append")
+    with server.connect() as db:
+        db.create_collection("written", source_urls=[table.url])
+        wait_until_equal(db, "written", table)
+        with pytest.raises(alder.NotSupportedError, match="update the table instead"):
+            db.execute("UPDATE written SET ratio = 1")
+        cursor = db.execute("TRUNCATE written")
+        cursor.fetchall()
+        assert "differs from its table" in cursor.trailer.warnings[0]
+        assert server.alder("source", "written", "copy").returncode == 0
+        wait_until_equal(db, "written", table)
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_a_table_that_lowers_versions_is_copied_again_or_warned_of(server, tmp_path, is_alone):
+    def read():
+        cursor = db.execute(f"SELECT id, version FROM {name} WHERE id < 9 ORDER BY id")
+        return cursor.fetchall(), "lacks rows of its table" in "".join(cursor.trailer.warnings)
+
+    name, first = f"lowered_{is_alone:d}", [(1, 1), (2, 1)]
+    deltalake.write_deltalake(tmp_path, pa.table({"id": [1, 2], "version": [1, 1]}))
+    with server.connect() as db:
+        settings = CollectionSettings(version_path="version")
+        db.create_collection(name, key_path="id", settings=settings)
+        db.append(name, [{"id": 9, "version": 1}] * (not is_alone))
+        db.change_sources(name, add_urls=[f"file://{tmp_path}?format=delta"])
+        eventually(lambda: read() == (first, False), "the snapshot", alder.ProgrammingError)
+        deltalake.DeltaTable(tmp_path).update({"version": "2"})
+        eventually(lambda: read() == ([(1, 2), (2, 2)], False), "the update")
+        deltalake.DeltaTable(tmp_path).restore(0)
+        eventually(lambda: read() == ((first, False) if is_alone else ([], True)), "the restore")
+
+
+def test_a_table_is_not_loaded_twice_after_a_restore_to_a_position(tmp_path, request):
+    table = new_table("delta", tmp_path / "table", tmp_path, is_keyed=True)
+    table.append(table.new_rows(2))
+    deployment = standalone(tmp_path, {}, tailer_settings=TAILER)
+    request.addfinalizer(deployment.stop)
+    deployment.start()
+    with deployment.connect() as db:
+        db.create_collection("t", source_urls=[table.url])
+        wait_until_equal(db, "t", table)
+        table.append(table.new_rows(10))
+        wait_until_equal(db, "t", table)
+    assert deployment.alder("backup", "create", f"{tmp_path}/backups").returncode == 0
+    deployment.stop()
+    shutil.rmtree(data := tmp_path / "data")
+    restore = ["backup", "restore", f"{tmp_path}/backups", "--data", str(data), "--to", "log/0:4"]
+    assert "t/file1, that source stops" in CliRunner().invoke(cli, restore).output
+    deployment.start()
+    with deployment.connect() as db:
+        eventually(lambda: "can't continue" in "".join(errors(db, "t")), "the refusal", Exception)
+        cursor = eventually(lambda: db.execute("SELECT count(*) FROM t"), "rows", Exception)
+        assert cursor.fetchall() == [(2,)]
+        assert "lacks rows of its table" in cursor.trailer.warnings[0]
 
 
 def test_a_deleted_row_takes_all_documents_of_its_transformation(server, tmp_path):

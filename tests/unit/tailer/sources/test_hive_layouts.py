@@ -68,6 +68,23 @@ def test_a_root_means_its_partitions_without_unfinished_and_hidden_files(tmp_pat
     assert names(tmp_path, "day=1/*.17*", is_growing=True) == ["day=1/events.17.tmp"]
 
 
+def test_a_root_means_odd_partition_values_and_the_subfolders_of_unions(tmp_path):
+    files = ["HIVE_UNION_SUBDIR_1/0_0", "day=1/1/0_0", "kind=order.pending/a", "kind=x.tmp/a"]
+    touch(tmp_path, *files, "day=1/_temporary/0_0", "day=1/a=b.tmp", "day=1/job.tmp/a")
+    assert names(tmp_path, "") == names(tmp_path, "**") == files
+
+
+@pytest.mark.parametrize("pattern", ["", "**/*.json"])
+def test_a_link_to_a_missing_folder_is_a_failure_and_no_removal(tmp_path, pattern):
+    touch(tmp_path, "disk/a.json", "t/day=1/a.json")
+    (tmp_path / "t/day=2").symlink_to(tmp_path / "disk")
+    lister = Lister(f"file://{tmp_path}/t/{pattern}", 100)
+    for target, count in (("unmounted", 2), ("disk", 1), ("unmounted", 2)):
+        found = lister.list()
+        assert (len(found.files), "day=2" in found.failure) == (count, count == 1)
+        (tmp_path / ("disk" if count == 2 else "unmounted")).rename(tmp_path / target)
+
+
 def test_a_quiet_folder_is_scanned_again_only_when_it_changes(tmp_path, monkeypatch):
     touch(tmp_path, *(f"day={n}/a" for n in range(5)))
     for path in [tmp_path, *tmp_path.rglob("*")]:

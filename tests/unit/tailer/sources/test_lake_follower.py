@@ -29,6 +29,7 @@ from tailer.sources.model import ReadLimits
 
 LIMITS = ReadLimits(1 << 20, 4, 1_000, 100)
 WRITERS = {"": RecordWriter(LIMITS, False, []), "id": RecordWriter(LIMITS, False, ["id"])}
+VERSIONED = RecordWriter(LIMITS, False, ["id"], "v")
 OTHER = b'{"from": "a client"}'
 
 
@@ -98,7 +99,7 @@ class Table:
         yield pa.RecordBatch.from_pylist(self._named(self.files[name]), schema)
 
 
-def started(log, key=""):
+def started(log, key="", writer=None):
     async def run(function, *arguments):
         return function(*arguments)
 
@@ -106,7 +107,10 @@ def started(log, key=""):
     ledger = Ledger(log)
     asyncio.run(ledger.load())
     return Follower(
-        Target(collection, Source("file1", ""), log, None, None), ledger, WRITERS[key], run
+        Target(collection, Source("file1", ""), log, None, None),
+        ledger,
+        writer or WRITERS[key],
+        run,
     )
 
 
@@ -188,6 +192,23 @@ def test_a_key_keeps_a_row_as_long_as_the_table_has_one(seed):
                 break
         assert log.rows() == table.rows()
         assert {row[0] for row in log.rows(key="id")} == {row[0] for row in table.rows()}
+
+
+@pytest.mark.parametrize("seed", range(int(volume.size(4, 200))))
+def test_a_key_that_is_left_with_lower_versions_is_noticed(seed):
+    def highest():
+        return dict(sorted(row for rows in table.files.values() for row in rows))
+
+    rng, table, log = random.Random(seed), Table(), Log()
+    for step in range(15):
+        before, noted = highest(), decode_state(log.state, log.end)[0].differs_at
+        removed = rng.sample(sorted(table.files), min(rng.randrange(3), len(table.files)))
+        rows = [row for name in removed for row in table.files.pop(name) if rng.random() < 0.6]
+        rows += [(rng.randrange(4), rng.randrange(-2, 2)) for _ in range(rng.randrange(5))]
+        table.files |= {f"{step}a": rows[::2], f"{step}b": rows[1::2]}
+        asyncio.run(started(log, "id", VERSIONED).apply(table.version()))
+        is_lowered = any(one < before.get(key, one) for key, one in highest().items())
+        assert (decode_state(log.state, log.end)[0].differs_at > noted) == is_lowered
 
 
 def test_small_files_share_appends_and_an_update_reads_no_other_notes():
