@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pyarrow as pa
@@ -50,11 +51,15 @@ def test_a_query_that_exceeds_memory_spills_and_returns_the_same_result(spilling
 
 
 @pytest.mark.slow
-def test_spill_size_is_limited_and_the_engine_stays_usable(spilling: Engine) -> None:
-    with pytest.raises(AlderError, match="more disk space than") as caught:
-        answer(spilling, SORTED.format(4_000_000))
-    assert caught.value.reason is Reason.LIMIT
-    assert answer(spilling, "SELECT 1 AS one").to_pylist() == [{"one": 1}]
+def test_spill_size_is_limited_and_the_engine_stays_usable(tmp_path: Path) -> None:
+    # With the memory of SMALL, a sort of this size sometimes runs out of memory before disk space.
+    settings = EngineSettings(memory_bytes_max=64 << 20, spill_bytes_max=64 << 20)
+    with closing(Engine(settings, tmp_path / "spill")) as engine:
+        engine.start()
+        with pytest.raises(AlderError, match="more disk space than") as caught:
+            answer(engine, SORTED.format(4_000_000))
+        assert caught.value.reason is Reason.LIMIT
+        assert answer(engine, "SELECT 1 AS one").to_pylist() == [{"one": 1}]
 
 
 def test_a_large_result_is_kept_in_an_unlinked_file(spilling: Engine) -> None:
