@@ -17,7 +17,7 @@ from typing import Final
 from alder.system.import_blocker import leave_out_pandas
 from alder.system.quick_import import quick_import
 from alder_common.logs.setup import log_like_parent
-from alder_common.processes.child_process import end_with_parent
+from alder_common.processes.child_process import end_with_parent, spawn_with_safe_path
 from alder_common.processes.memory_allocator import share_memory
 
 LOWEST_PRIORITY: Final = 19
@@ -25,6 +25,8 @@ SEAL_PRIORITY: Final = 5
 """With this nice value, a seal gets a quarter of a core that it shares with a query."""
 LOW_PRIORITY: Final = 10
 """The nice value for shard splits and merges. It is moderate, because a user waits for them."""
+
+spawn_with_safe_path()
 
 
 def seal_pool(workers: int) -> ProcessPoolExecutor:
