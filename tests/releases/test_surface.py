@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 from surface import SNAPSHOTS, surface
 
 import alder
@@ -26,6 +27,18 @@ def test_the_public_names_of_each_release_still_exist(path: Path, today: Surface
     lines = path.read_text().splitlines()
     released = {name: what for name, _, what in (line.partition(": ") for line in lines)}
     assert "\n".join(broken(released, today)) == ""
+
+
+@pytest.mark.quick
+def test_the_version_is_greater_than_that_of_every_earlier_release(today: Surface) -> None:
+    """A release may keep its own recorded version until the changelog or the interface grows."""
+    recorded = {Version(path.stem): path for path in SNAPSHOTS.glob("*.txt")}
+    current = Version(alder.__version__)
+    changelog = (Path(__file__).parents[2] / "CHANGELOG.md").read_text()
+    if current in recorded and changelog.split("\n## ")[1].startswith(alder.__version__):
+        names = {line.partition(": ")[0] for line in recorded.pop(current).read_text().splitlines()}
+        assert names == set(today), "the interface has changed; raise the version"
+    assert current > max(recorded), "raise the version in alder/__init__.py and the Helm chart"
 
 
 @pytest.mark.quick
