@@ -17,7 +17,7 @@ def _leave_out_working_directory() -> None:
 if __name__ == "__main__":
     _leave_out_working_directory()
 
-from alder.cli.main import main
+from alder.cli.main import main  # noqa: E402 - its imports need the corrected path
 
 if __name__ == "__main__":
     main()
