@@ -42,6 +42,10 @@ FIXED_BYTES: Final = 24
 """Fixed bytes per record: the Arrow offsets of value and key, original size and timestamp."""
 _OPTIONAL: Final = list(SCHEMA)[1:]
 _ALLOWED: Final = {field.name: field.type for field in (*SCHEMA, TYPES)}
+_VIEWS: Final = pa.binary_view(), pa.string_view()
+_STRINGS: Final = pa.binary(), pa.large_binary(), pa.string(), pa.large_string(), *_VIEWS
+"""The types that a client may send for a binary or string column. Libraries differ in which they
+write by default."""
 _NAMES: Final = ", ".join(f"{name} {kind}" for name, kind in _ALLOWED.items())
 _MESSAGE_HEADER: Final = 2
 _BATCH_COMPRESSION: Final = 3
@@ -74,11 +78,14 @@ def decode(data: bytes | memoryview) -> pa.Table:
     try:
         _check_messages(data)
         table = arrow_ipc.from_bytes(data)
+        columns = {
+            name: column if column.type == _ALLOWED[name] else column.cast(_ALLOWED[name])
+            for name, column in zip(table.column_names, table.columns, strict=True)
+        }
     except AlderError as error:
         raise invalid(f"{error.message}; {_advice()}") from error
     except (pa.ArrowException, OSError, ValueError, struct.error) as error:
         raise invalid(f"the records are not a valid Arrow stream ({error}); {_advice()}") from error
-    columns = dict(zip(table.column_names, table.columns, strict=True))
     table = pa.Table.from_arrays(
         [_whole(columns.get(field.name), field, table.num_rows) for field in SCHEMA], schema=SCHEMA
     )
@@ -169,7 +176,8 @@ def _check_messages(data: bytes | memoryview) -> None:
     if len(set(names)) < len(names) or VALUE not in names:
         raise invalid(f"the records lack the column {VALUE}, or have a duplicate column")
     for name, kind in found:
-        if _ALLOWED.get(name) != kind:
+        wanted = _ALLOWED.get(name)
+        if wanted != kind and not (wanted in _STRINGS and kind in _STRINGS):
             raise invalid(f"the records have an unsupported column {name!r} of type {kind}")
     _, *batches = pa.ipc.MessageReader.open_stream(pa.py_buffer(data))
     for message in batches:
@@ -177,6 +185,28 @@ def _check_messages(data: bytes | memoryview) -> None:
             raise invalid(
                 "the records are compressed, or the stream has messages other than record batches"
             )
+    if any(kind in _VIEWS for _, kind in found):
+        _check_views(data)
+
+
+def _check_views(data: bytes | memoryview) -> None:
+    """Rejects views that repeat the same bytes so often that they are larger than their message.
+
+    It reads only the lengths, because validating such views takes as long as copying them.
+    """
+    size_bytes = 0
+    for batch in pa.ipc.open_stream(pa.py_buffer(data)):
+        batch.validate()
+        for column in batch.columns:
+            if column.type in _VIEWS and len(column):
+                # A view is four 32-bit words, of which the first is the length.
+                words = np.frombuffer(column.buffers()[1], np.uint32, 4 * len(column))
+                size_bytes += int(words[::4].sum(dtype=np.uint64))
+    if size_bytes > len(data):
+        raise invalid(
+            f"the views of the records expand to {size_bytes} bytes, more than their message of "
+            f"{len(data)} bytes, so cast them to binary"
+        )
 
 
 def _is_compressed(metadata: bytes) -> bool:

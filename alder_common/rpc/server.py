@@ -60,6 +60,8 @@ SERVER_OPTIONS: Final = (
     ("grpc.http2.min_ping_interval_without_data_ms", 10_000),
     ("grpc.keepalive_permit_without_calls", 1),
 )
+REASON_KEY: Final = "alder-reason"
+"""The trailing metadata with an error's reason, for clients that don't decode status details."""
 _TRAILER: Final = "trailer"
 """The field that marks the last response of a query or a fragment."""
 _SERIALIZE: Final = methodcaller("SerializeToString")
@@ -336,5 +338,5 @@ async def _abort(context: Context, method: Method, error: Exception) -> None:
     await context.abort(error.code, error.message, _details(error))
 
 
-def _details(error: AlderError) -> tuple[tuple[str, bytes], ...]:
-    return ((DETAILS_KEY, error.to_status().SerializeToString()),)
+def _details(error: AlderError) -> tuple[tuple[str, bytes | str], ...]:
+    return (DETAILS_KEY, error.to_status().SerializeToString()), (REASON_KEY, error.reason.value)

@@ -25,6 +25,10 @@ SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
 EXPRESSION_DEPTH_MAX: Final = 128
 _SUPPORTED: Final = "write a SELECT, or another statement that the manual lists under SQL"
+_NO_SESSION: Final = (
+    "this call keeps no session; set a field of the request instead, such as time_zone, or send "
+    "`SET ...; SELECT ...` to Json.Execute"
+)
 _DEPTH_EXCEEDED: Final = "Max expression depth"
 _ESCAPED_NUL: Final = "Null character not permitted"
 _OPENING: Final = threading.Lock()
@@ -180,10 +184,12 @@ def _refusal(sql: str, fault: SyntaxFault) -> AlderError:
             return _not_one_statement(len(statements))
         kind = _kind(statements[0]) if statements else "this"
         first = re.match(r"\s*(\w+)", sql)
-        name = first[1].upper() if kind in {"MULTI", "INVALID"} and first else kind
+        name = first[1].upper() if kind in {"MULTI", "INVALID", "SET"} and first else kind
         if name in ROW_VERBS:
             advice = f"write a SELECT, or begin with {name}"
             return unsupported(f"nested {name} statements are not supported; {advice}")
+        if name in {"SET", "RESET"}:
+            return unsupported(f"{name} can't be run here, because {_NO_SESSION}")
         advice = "each statement commits by itself" if name == "TRANSACTION" else _SUPPORTED
         return unsupported(f"{name} statements are not supported; {advice}")
     place = ""

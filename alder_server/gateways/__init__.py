@@ -1,4 +1,4 @@
-"""The HTTP and PostgreSQL gateways, which call the same services as gRPC clients do.
+"""The gateways for HTTP, PostgreSQL and JSON over gRPC. They call the services that clients do.
 
-Authentication and privilege checks are the same for all three protocols.
+Authentication and privilege checks are the same for all protocols.
 """

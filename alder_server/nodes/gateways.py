@@ -128,6 +128,9 @@ async def serve_users(
             await import_module(f"alder_server.gateways.{name}.server").serve(
                 stack, backend, listener
             )
+    # It calls only the guarded services. Processes without users need not import it.
+    grpc_json = import_module("alder_server.gateways.grpc_json.service")
+    guarded = {**guarded, grpc_json.JSON: grpc_json.JsonService(backend)}
     # The connections whose load starts a sibling must be able to move there. Stopping a gRPC server
     # would cancel the calls on their way to it, and an age limit can't be set later. So a second
     # server with an age limit shares the port. A client reconnects until it gets one without.

@@ -1,23 +1,17 @@
 """Streams a query result as JSON or CSV, formatting values the same way as `alder sql`."""
 
-from functools import cache
 from typing import Final
 
-import duckdb
 import orjson
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from alder.client.results import ResultInfo
-from alder.common_errors import unsupported
-from alder.conversion.arrow_ipc import SQL_TYPE_KEY
-from alder.conversion.json_rows import column_names, csv_header, csv_row, json_object
+from alder.conversion.json_rows import csv_header
 from alder.conversion.json_type import marked, with_schema
-from alder.conversion.values import unique_names
-from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.pieces import Pieces
+from alder_server.gateways.row_text import describe_columns, joined, lines
 
 MEDIA_TYPES: Final = {
     "json": JSON,
@@ -59,7 +53,7 @@ class TextWriter:
 
     def _head(self, schema: pa.Schema) -> bytes:
         if self._form == "json":
-            return b'{"columns":%s,"rows":[' % columns_json(schema)
+            return b'{"columns":%s,"rows":[' % orjson.dumps(describe_columns(schema))
         return f"{csv_header(schema.names)}\n".encode() if self._form == "csv" else b""
 
     def _text(self, batch: pa.RecordBatch) -> bytes:
@@ -67,41 +61,6 @@ class TextWriter:
         if self._form == "json":
             return (b",\n" if self._rows else b"\n") + joined(rows, b",\n")
         return joined(rows, b"\n") + b"\n"
-
-
-def columns_json(schema: pa.Schema) -> bytes:
-    """The names and SQL types of a result's columns, as a JSON array."""
-    columns = [
-        {"name": name, "type": field.metadata[SQL_TYPE_KEY].decode()}
-        for name, field in zip(unique_names(schema.names), schema, strict=True)
-    ]
-    return orjson.dumps(columns)
-
-
-@cache
-def _engine() -> duckdb.DuckDBPyConnection:
-    return duckdb_engine.connect()
-
-
-def lines(batch: pa.RecordBatch, form: str) -> pa.Array:
-    """Each row as a line of CSV or as a JSON object. Raises AlderError(UNSUPPORTED)."""
-    row = (csv_row if form == "csv" else json_object)(batch.schema, column_names(batch.schema))
-    table = pa.table(batch.columns, names=column_names(batch.schema))
-    try:
-        with _engine().cursor() as cursor:
-            cursor.register("batch", table)
-            [rows] = cursor.sql(f"SELECT {row} FROM batch").to_arrow_table().columns
-    except duckdb.Error as error:
-        _engine.cache_clear()  # After an internal error, DuckDB refuses all further queries.
-        message = f"a value can't be written as text ({error}); ask for format=arrow"
-        raise unsupported(message) from error
-    return rows.combine_chunks().cast(pa.binary())
-
-
-def joined(rows: pa.Array, between: bytes) -> bytes:
-    """Concatenates the result of :func:`lines`."""
-    one_list = pa.ListArray.from_arrays([0, len(rows)], rows)
-    return bytes(pc.binary_join(one_list, between)[0].as_py())
 
 
 def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:

@@ -6,18 +6,13 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any, Final, cast
 
-from google.protobuf.message import DecodeError
-
-from alder.client.cursor import request_of
-from alder.client.settings import DEFAULTS, TIMEOUT_S_MAX, leading
-from alder.client.token import Token
-from alder.common_errors import forbidden, invalid
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 from alder_server.gateways.http.call import Call, media_type, members
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.formats import MEDIA_TYPES, TextWriter
+from alder_server.gateways.query_request import request_from
 
 MEMBERS: Final = {
     "sql": "string",
@@ -82,40 +77,6 @@ def body_members(call: Call, text: str, kinds: Mapping[str, str]) -> Mapping[str
     # No statement begins with a brace, and curl's -d does not set a JSON content type.
     is_object = media_type(call.headers) == JSON or text.lstrip().startswith("{")
     return members(text, kinds) if is_object else {"sql": text}
-
-
-def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
-    """The query that a body describes, and its timeout. Raises AlderError."""
-    script = leading(given.get("sql", ""))
-    if not script.rest.strip():
-        raise invalid(
-            "the request has no statement; SET applies only to a statement that follows it in "
-            "the same request"
-        )
-    if given.get("read_only") and (verb := verb_of(script.rest)) in CHANGING_VERBS:
-        raise forbidden(f"{verb} changes something, but the request has read_only")
-    settings = script.changed(DEFAULTS)
-    timeout_s = given.get("timeout_s", settings.timeout_s)
-    if timeout_s is not None and not 0 < timeout_s <= TIMEOUT_S_MAX:
-        raise invalid(f"timeout_s must be above 0 and at most {TIMEOUT_S_MAX:.0f}")
-    for name in "rows_max", "now_us":
-        if not 0 <= given.get(name, 0) < 1 << 63:
-            raise invalid(f"{name} must be a non-negative integer")
-    try:
-        request = request_of(
-            settings,
-            given.get("parameters"),
-            as_of=given.get("as_of"),
-            min_lsn=given.get("min_lsn"),
-        )
-    except (RecursionError, DecodeError):
-        raise invalid("the parameters are nested too deeply") from None
-    request.sql, request.query_id = script.rest, given.get("query_id", "")
-    request.time_zone = given.get("time_zone", request.time_zone)
-    request.now_us = given.get("now_us", 0)
-    if positions := given.get("min_positions"):
-        request.min_positions.extend(Token.from_text(positions).to_proto())
-    return request, timeout_s
 
 
 async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGenerator[bytes, None]:

@@ -10,17 +10,17 @@ from typing import Final, NamedTuple
 
 import orjson
 import pyarrow as pa
-import pyarrow.compute as pc
 
-from alder.conversion.json_type import marked, with_schema
 from alder.errors import AlderError
 from alder.rpc.subscriptions import subscription_of
 from alder.v1.query_pb2 import SubscribeRequest, SubscribeResponse
 from alder_server.gateways.backend import sized_work
-from alder_server.gateways.http import formats, query, small_batches
+from alder_server.gateways.http import query
 from alder_server.gateways.http.call import Call
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import error_response
+from alder_server.gateways.query_request import request_from
+from alder_server.gateways.row_text import json_changes
 from alder_server.gateways.subscribing import small_send_buffers
 
 MEMBERS: Final = {
@@ -32,7 +32,6 @@ MEMBERS: Final = {
     "query_id": "string",
 }
 _NO_PROXY_BUFFER: Final = b"x-accel-buffering", b"no"
-_REMOVED: Final = pa.scalar("removed")
 _ADDED: Final = b'],"added":['
 
 
@@ -62,24 +61,15 @@ async def answer(call: Call) -> None:
 
 def _request(call: Call, text: str) -> SubscribeRequest:
     given = query.body_members(call, text, MEMBERS)
-    request = subscription_of(query.request_from(given)[0])
+    request = subscription_of(request_from(given)[0])
     request.position = call.request.headers.get("last-event-id") or given.get("position", "")
     request.without_snapshot = not given.get("snapshot", True)
     return request
 
 
 def _encoded(table: pa.Table) -> _Rows:
-    last = table.num_columns - 1
-    rows = table.remove_column(last)
-    schema = pa.schema(map(marked, rows.schema))
-    removed = pc.equal(table.column(last), _REMOVED).combine_chunks().true_count
-    if (few := small_batches.json_rows(rows, schema)) is not None:
-        sides = orjson.dumps(few[:removed])[1:-1], orjson.dumps(few[removed:])[1:-1]
-        return _Rows(formats.columns_json(schema), *sides)
-    batches = filter(len, rows.combine_chunks().to_batches())
-    lines = pa.concat_arrays([formats.lines(with_schema(one, schema), "json") for one in batches])
-    sides = formats.joined(lines[:removed], b","), formats.joined(lines[removed:], b",")
-    return _Rows(formats.columns_json(schema), *sides)
+    columns, removed, added = json_changes(table)
+    return _Rows(orjson.dumps(columns), b",".join(removed), b",".join(added))
 
 
 async def _events(

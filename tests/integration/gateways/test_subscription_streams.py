@@ -19,7 +19,8 @@ from postgres_client import RawClient, connected, fails_with
 from pygwire import messages
 from waiting import WAIT_S_MAX, eventually
 
-from alder_server.gateways.http import connections, small_batches, subscription
+from alder_server.gateways import small_batches
+from alder_server.gateways.http import connections, subscription
 from alder_server.gateways.postgres import server as postgres_server
 
 AWKWARD = 'a\n\nid: 1\r\t"\\,é'

@@ -87,7 +87,8 @@ def mistakes(
 def test_everything_has_a_rule() -> None:
     assert METHODS.keys() == table.RPCS.keys() | table.NOT_SERVED
     own = {name.replace("/", ".") for name, one in METHODS.items() if "alder" in one.path}
-    assert own == RULES.keys() | {"Appends.Stream"}, "its entries are calls of Log.Append"
+    gateways = {"Appends.Stream", "Json.Append", "Json.Producer", "Json.Execute", "Json.Subscribe"}
+    assert own == RULES.keys() | gateways, "these call Log and Query, whose rules apply"
     assert set(ROUTES) - PUBLIC == table.ROUTES.keys()
     sendable = {*pg.FrontendMessage.__subclasses__(), *pg.CommonMessage.__subclasses__()}
     # By name: a dataclass with slots leaves a namesake behind until garbage is collected.

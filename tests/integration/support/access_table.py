@@ -43,6 +43,7 @@ _RPCS = {
         "DescribeCluster ChangeNode SetAutoBalance GiveUpObjects": OPERATE_ALL,
         "PlanJob SubmitJob ListJobs ChangeJob": OPERATE_ALL,
     },
+    "Json": {"Append Producer": APPEND, "Execute Subscribe": QUERY},
     "Leaf": {
         "Apply Advance Positions Execute Describe CheckIndex KeepPartials Replicas": NODES,
         "ListQuarantine Redrive DropQuarantined FindRecords Openings": NODES,
@@ -78,8 +79,8 @@ SERVICES = {
     "controller": _CONTROL,
     "leaf": _STANDARD | {"Leaf", "Proof", "Checkpoints"},
     "tailer": _STANDARD | {"Tailer"},
-    "aggregator": _CONTROL | {"Query", "Proof"},
-    "server": _CONTROL | {"Query", "Proof"},
+    "aggregator": _CONTROL | {"Query", "Proof", "Json"},
+    "server": _CONTROL | {"Query", "Proof", "Json"},
 }
 
 PUBLIC = ("GET /", "GET /v1/openapi.json", "GET /console/*")

@@ -149,7 +149,7 @@ def test_invalid_records_are_rejected_and_leave_the_log_usable(tmp_path: Path) -
         b"no stream",
         to_bytes(pa.table({"value": pa.array([None], pa.binary())})),
         to_bytes(pa.table({"value": pa.array([b"x"], pa.binary())}), "lz4"),
-        to_bytes(pa.table({"value": ["text"]})),
+        to_bytes(pa.table({"value": [1]})),
     ]
 
     async def scenario(log: EmbeddedLog) -> None:

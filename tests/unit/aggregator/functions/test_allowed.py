@@ -171,9 +171,9 @@ def test_every_other_kind_of_statement_is_refused_by_name(kind: str) -> None:
         parse_statement(STATEMENTS[kind])
     assert caught.value.reason in {Reason.UNSUPPORTED, Reason.SYNTAX}, caught.value
     advice = "each statement commits by itself" if "TRANSACTION" in kind else "write a SELECT"
-    assert f"statements are not supported; {advice}" in caught.value.message or (
-        caught.value.reason is Reason.SYNTAX
-    )
+    is_setting = STATEMENTS[kind].startswith(("SET ", "RESET "))
+    wanted = "keeps no session" if is_setting else f"statements are not supported; {advice}"
+    assert wanted in caught.value.message or caught.value.reason is Reason.SYNTAX
 
 
 def test_every_kind_of_statement_was_tried() -> None:

@@ -29,6 +29,7 @@ SAMPLES = [
     appended(Record(b"one"), Record(b"", key=b"k"), Record(b"cut", original_size_bytes=9)),
     appended(*(Record(b"x" * n) for n in range(200))),
     to_bytes(pa.table({"value": VALUES, "key": VALUES}), "lz4"),
+    to_bytes(pa.table({"value": pa.array(["{}", "more than twelve bytes"], pa.string_view())})),
 ]
 
 
@@ -89,12 +90,41 @@ def test_columns_in_another_order_and_several_batches_are_joined() -> None:
 
 
 @pytest.mark.parametrize(
+    "kind",
+    ["binary", "large_binary", "binary_view", "string", "large_string", "string_view"],
+)
+def test_every_string_and_binary_type_gives_the_same_records(kind: str) -> None:
+    texts = {
+        "value": ['{"day":"2026-01-02","city":"Łódź"}', "{}", ""],
+        "key": [None, "a key of more than twelve bytes", "k"],
+        "types": ['{"day":"date"}', None, None],
+    }
+    sent = pa.table({name: pa.array(one, getattr(pa, kind)()) for name, one in texts.items()})
+    table = log_records.decode(to_bytes(pa.concat_tables([sent, sent])))
+    assert table.schema == log_records.SCHEMA.append(log_records.TYPES)
+    for name, values in texts.items():
+        assert table[name].cast(pa.string()).to_pylist() == values * 2
+
+
+def test_binary_types_that_are_not_utf8_are_refused() -> None:
+    assert "UTF8" in refused(to_bytes(pa.table({"value": [b"{}"], "types": [b"\xff"]})))
+
+
+def test_views_that_repeat_the_same_bytes_are_refused_before_they_are_copied() -> None:
+    text, count = b"x" * (1 << 20), 100_000
+    views = struct.pack("<I4sII", len(text), text[:4], 0, 0) * count
+    buffers = [None, pa.py_buffer(views), pa.py_buffer(text)]
+    column = pa.Array.from_buffers(pa.string_view(), count, buffers)
+    assert f"expand to {count << 20} bytes" in refused(to_bytes(pa.table({"value": column})))
+
+
+@pytest.mark.parametrize(
     ("columns", "message"),
     [
         ({"key": VALUES}, "lack the column value"),
         ({"value": VALUES, "more": VALUES}, "column 'more' of type binary"),
-        ({"value": VALUES.cast(pa.large_binary())}, "column 'value' of type large_binary"),
-        ({"value": pa.array(["a"])}, "column 'value' of type string"),
+        ({"value": pa.array([1])}, "column 'value' of type int64"),
+        ({"value": VALUES, "original_size_bytes": VALUES}, "column 'original_size_bytes'"),
         ({"value": VALUES.dictionary_encode()}, "column 'value' of type dictionary"),
         ({"value": VALUES, "original_size_bytes": pa.array([1, 2, 3], pa.int32())}, "type int32"),
         ({"value": VALUES, "timestamp_us": pa.array([1, 2, 3])}, "column 'timestamp_us'"),

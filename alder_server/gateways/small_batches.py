@@ -1,7 +1,7 @@
 """Formats a few rows of common types as JSON, without DuckDB.
 
 DuckDB needs milliseconds to start a statement, and subscriptions send hundreds of tiny batches a
-second. The values must equal those from ``formats.lines``, because a row may be added in a large
+second. The values must equal those from ``row_text.lines``, because a row may be added in a large
 batch and removed in a small one.
 """
 

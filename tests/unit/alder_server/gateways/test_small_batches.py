@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from alder.conversion.json_type import JSON
-from alder_server.gateways.http import formats
-from alder_server.gateways.http.small_batches import json_rows
+from alder_server.gateways import row_text
+from alder_server.gateways.small_batches import json_rows
 
 VALUES = {
     pa.bool_(): st.booleans(),
@@ -34,7 +34,7 @@ def test_values_equal_those_from_duckdb(rows):
     columns = list(map(pa.array, zip(*rows, strict=True), VALUES))
     batch = pa.record_batch(columns, names=["same"] * len(columns))
     text = orjson.dumps(json_rows(pa.table(batch), batch.schema))
-    expected = b"[%s]" % formats.joined(formats.lines(batch, "json"), b",")
+    expected = b"[%s]" % row_text.joined(row_text.lines(batch, "json"), b",")
     assert len(text.splitlines()) == 1
     assert json.loads(text, parse_float=Decimal) == json.loads(expected, parse_float=Decimal)
 

@@ -1,0 +1,1 @@
+"""The gRPC service ``Json``: appends, queries and subscriptions for clients without Arrow."""
