@@ -10,75 +10,15 @@ from bench.peers.kinds import KINDS
 
 T = TypeVar("T")
 RESULTS: Final = Path(__file__).parent / "results"
-_CODES: Final = {
-    "b1": "load-json",
-    "b2": "freshness",
-    "b3": "aggregations-warm",
-    "b4": "aggregations-live",
-    "b5": "aggregations-cold",
-    "b6": "selective-filters",
-    "b7": "lookups",
-    "b8": "star-schema",
-    "b9": "disk-usage",
-    "b10": "ingest-slowdown",
-    "b11": "load-memory",
-    "a1": "query-overhead",
-    "a2": "many-groups",
-    "a3": "joins-sharded",
-    "a4": "dashboards",
-    "a5": "overload",
-    "a6": "postgres-protocol",
-    "a7": "authentication",
-    "t1": "load-kafka",
-    "t2": "decoding",
-    "t3": "upserts",
-    "t4": "rebuild",
-    "t5": "load-parquet",
-    "t6": "load-tables",
-    "t7": "load-varied-json",
-    "t8": "load-tenfold",
-    "t9": "load-shippers",
-    "t10": "load-access-log",
-    "l1": "live-queries",
-    "l2": "application",
-    "l3": "application",
-    "l4": "live-freshness",
-    "l5": "top-n",
-    "l6": "dashboard-memory",
-    "l9": "many-collections",
-    "l10": "startup",
-    "l11": "subscriptions",
-    "s1": "web-analytics",
-    "s2": "orders",
-    "s3": "log-search",
-    "s4": "joins",
-    "s5": "first-equalities",
-    "s6": "lists",
-    "s7": "load-lists",
-    "s8": "web-analytics-cluster",
-    "s9": "orders-cluster",
-    "s10": "rollups",
-    "s11": "explore",
-    "s12": "planning",
-}
-"""The rows, under the codes of earlier releases, which ``--only`` still accepts."""
 ROWS: Final = (
-    *dict.fromkeys(_CODES.values()),
-    "sparse-fields",
-    "many-files",
-    "rare-words",
-    "many-segments",
-    "replaced-rows",
-    "narrow-events",
-    "selective-queries",
-    "query-forms",
+    "load-json", "disk-usage", "lookups", "aggregations", "overload", "live-queries",
+    "freshness", "application", "subscriptions", "moving-dashboard", "rollups",
+    "selective-filters", "selective-queries", "query-forms", "rare-words", "postgres-protocol",
+    "web-analytics", "orders", "joins", "joins-sharded", "lists", "object-storage",
+    "load-json-kinds", "load-access-log", "load-shippers", "load-kafka", "upserts", "many-files",
     "postgres-source",
-    "object-storage",
-    "object-storage-ingest",
-    "moving-dashboard",
-    "json-kinds",
-    "load-json-kinds",
-)
+)  # fmt: skip
+"""The rows, in the order in which they run and are shown."""
 
 
 def _size(default: T, meaning: str) -> T:
@@ -89,102 +29,68 @@ def _size(default: T, meaning: str) -> T:
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The sizes and durations of a run. Each field is a flag; the defaults give a full run."""
+    """The sizes and durations of a run. Each field is a flag; the defaults give a full run.
 
-    events: int = _size(
-        1_000_000, "JSONBench events in most rows, and rows appended in `load-parquet`"
-    )
-    search_events: int = _size(10_000_000, "JSONBench events for `selective-filters` and `top-n`")
+    With the defaults, all rows together take about an hour on two cores.
+    """
+
+    events: int = _size(1_000_000, "JSONBench events in most rows; lines in `load-access-log`")
+    search_events: int = _size(3_000_000, "JSONBench events in `selective-filters`")
     kind_events: int = _size(500_000, "events of each kind in `load-json-kinds`")
-    start_events: int = _size(5_000_000, "JSONBench events for `startup`")
+    shipper_events: int = _size(200_000, "events in `load-shippers`")
     query_processes: int = _size(
         -1, "query processes of each Alder server; -1 uses the default of `alder serve`"
     )
     load_rounds: int = _size(
-        2,
-        "rounds of most load rows; in `load-json`, peers other than chdb load once",
+        1, "rounds of repeated loads; `load-access-log` and `load-shippers` add two"
     )
     peer_load_s: float = _size(
-        180.0,
+        30.0,
         "seconds after which a peer that indexes every field stops loading in `selective-filters`",
     )
-    runs: int = _size(
-        11, "runs of each query of `aggregations-warm`, `star-schema` and `joins-sharded`"
-    )
+    runs: int = _size(11, "runs of each query of `aggregations` and `joins-sharded`, and of top-N")
     cold_runs: int = _size(
-        3,
-        "restarts in `aggregations-cold` (per query), `startup`, `rollups` and `explore`",
+        2, "restarts in `aggregations` (per query), `rare-words`, `rollups` and `object-storage`"
     )
     budget_s: float = _size(
-        5.0, "seconds that a system may spend on one query before its remaining runs are skipped"
-    )
-    slot_s: float = _size(
-        10.0,
-        "seconds of each of the three ingest periods in `aggregations-live` and `ingest-slowdown`",
+        3.0, "seconds that a system may spend on one query before its remaining runs are skipped"
     )
     stream_s: float = _size(
-        60.0, "seconds of ingest into Alder at 2,000 documents/s in `freshness`"
+        20.0, "seconds of ingest into Alder at 2,000 documents/s in `freshness`"
     )
-    peer_stream_s: float = _size(10.0, "seconds of ingest into each peer in `freshness`")
-    step_s: float = _size(8.0, "seconds per step of the search for the highest rate in `freshness`")
+    peer_stream_s: float = _size(5.0, "seconds of ingest into each peer in `freshness`")
+    step_s: float = _size(3.0, "seconds per step of the search for the highest rate in `freshness`")
     searches: int = _size(40, "different filters for each number of terms in `selective-filters`")
     lookups: int = _size(1000, "single-document lookups in `lookups`")
     cluster_by: str = _size(
         "", "paths to sort the shared JSONBench collection by, such as kind,did"
     )
-    ssb_scale: float = _size(1.0, "scale factor of `star-schema`: 6 million rows at 1")
     tpch_scale: float = _size(0.1, "scale factor of `joins-sharded`: 600,000 line items at 0.1")
-    groups: int = _size(
-        1_000_000, "distinct values in `many-groups`, which has four times as many rows"
-    )
-    upsert_keys: int = _size(1_000_000, "number of keys, and of upserts, in `upserts`")
-    parquet_events: int = _size(
-        10_000_000, "JSONBench events in the Parquet file of `load-parquet`"
-    )
-    live_s: float = _size(
-        60.0,
-        "seconds per rate in `live-queries`; also sets the duration of the other live rows",
-    )
+    upsert_keys: int = _size(200_000, "number of keys, and of upserts, in `upserts`")
+    live_s: float = _size(10.0, "seconds per rate in `live-queries`")
     application_events: int = _size(500_000, "events that `application` loads first")
-    application_s: float = _size(8.0, "seconds of each phase of `application`")
-    many_files: int = _size(100_000, "files in `many-files`, which also loads a tenth")
-    collections: int = _size(1_000, "collections in `many-collections`")
+    application_s: float = _size(6.0, "seconds of each phase of `application`")
+    many_files: int = _size(20_000, "files in `many-files`, which also loads a tenth")
     subscribers: int = _size(1_000, "subscribers in `subscriptions`")
-    clients_s: float = _size(
-        60.0,
-        "seconds of queries in `dashboards`; also scales the other rows with many clients",
-    )
-    web_rows: int = _size(
-        4_000_000, "page views in `web-analytics`, `web-analytics-cluster` and `load-tables`"
-    )
-    order_events: int = _size(
-        5_000_000, "events in `orders`, `first-equalities`, `orders-cluster` and `load-tables`"
-    )
-    log_lines: int = _size(5_000_000, "log lines in `log-search`")
+    subscription_s: float = _size(12.0, "seconds of ingest for each protocol in `subscriptions`")
+    clients_s: float = _size(6.0, "seconds of each load in `overload`")
+    web_rows: int = _size(4_000_000, "page views in `web-analytics`")
+    order_events: int = _size(5_000_000, "events in `orders`")
+    log_lines: int = _size(10_000_000, "log lines in `rare-words`")
     scan_tpch_scale: float = _size(1.0, "scale factor of `joins`: 6 million line items at 1")
-    list_documents: int = _size(1_000_000, "carts, and traces, in `lists` and `load-lists`")
+    list_documents: int = _size(300_000, "carts, and traces, in `lists`")
     window_events: int = _size(10_000_000, "events in `moving-dashboard`")
-    rollup_events: int = _size(20_000_000, "events in `rollups`")
-    explore_events: int = _size(10_000_000, "log lines in `explore` and `rare-words`")
-    segments: int = _size(10_000, "the most segments in `many-segments`")
-    replaced_keys: int = _size(200_000, "keys in `replaced-rows`")
-    storage_events: int = _size(
-        14_000_000, "JSONBench events in `object-storage`: 2 GB of segments"
-    )
-    storage_disk_mb: int = _size(256, "the disk limit in the rows on object storage")
-    storage_s: float = _size(900.0, "seconds of upserts in `object-storage-ingest`")
-    storage_rate: int = _size(10_000, "upserts per second in that row")
+    rollup_events: int = _size(10_000_000, "events in `rollups`")
+    storage_events: int = _size(3_000_000, "JSONBench events in `object-storage`, 145 bytes each")
+    storage_disk_mb: int = _size(96, "the leaf's disk limit in `object-storage`")
     narrow_events: int = _size(
-        50_000_000, "events in `narrow-events`; `selective-queries` also loads a tenth"
-    )
-    sparse_events: int = _size(
-        20_000, "events in `sparse-fields`, which also loads ten times as many"
+        5_000_000, "events in `selective-queries`, which also loads ten times as many"
     )
     form_events: int = _size(500_000, "events in `query-forms`, with a tenant for each 500")
     forms: int = _size(60, "generated forms in `query-forms`")
     form_seed: int = _size(1, "seed of those forms and of their values")
     form_runs: int = _size(15, "timed runs of each form, on each protocol and size")
-    form_growth: int = _size(10, "how many times larger the second data set is; 1 leaves it out")
+    form_growth: int = _size(4, "how many times larger the second data set is; 1 leaves it out")
     form_tenants: int = _size(1_000, "the most tenants that are compared with 2; 0 leaves that out")
     single_changes: bool = _size(
         False, "in `query-forms`, run the forms that differ from the base form in one choice"
@@ -208,50 +114,41 @@ class Options:
 SHORT: Final = Options(
     events=60_000,
     search_events=120_000,
-    start_events=120_000,
     kind_events=2_000,
-    load_rounds=1,
     subscribers=100,
     peer_load_s=10.0,
     runs=3,
     cold_runs=1,
     budget_s=0.5,
-    slot_s=2.0,
     stream_s=4.0,
     peer_stream_s=2.0,
     step_s=2.0,
     searches=6,
     lookups=100,
-    ssb_scale=0.02,
     tpch_scale=0.01,
-    groups=20_000,
     upsert_keys=60_000,
-    parquet_events=60_000,
     live_s=3.0,
     application_events=10_000,
     application_s=1.0,
-    collections=40,
-    clients_s=3.0,
+    clients_s=1.0,
+    subscription_s=3.0,
+    shipper_events=10_000,
+    many_files=500,
     web_rows=20_000,
     order_events=50_000,
     log_lines=50_000,
     list_documents=10_000,
     rollup_events=200_000,
     window_events=100_000,
-    explore_events=50_000,
-    segments=200,
-    replaced_keys=2_000,
     storage_events=300_000,
     storage_disk_mb=24,
-    storage_s=10.0,
-    narrow_events=100_000,
-    sparse_events=1_000,
+    narrow_events=10_000,
     form_events=10_000,
     forms=24,
     form_runs=5,
     scan_tpch_scale=0.01,
 )
-"""Sizes for a smoke test that takes a few minutes. Its figures are meaningless."""
+"""Sizes for a smoke test. Its figures are meaningless."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,7 +169,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         prog="python -m bench.run",
         description="Benchmarks Alder against other systems (peers). Each benchmark is one row.",
         epilog="bench/results/README.md says what each row measures. The ad-hoc rows are "
-        "web-analytics, orders, log-search, joins and lists; the live rows are in bench/live.",
+        "web-analytics, orders, joins and lists.",
     )
     parser.add_argument(
         "--only",
@@ -317,7 +214,7 @@ def parse(arguments: Sequence[str] | None = None) -> Arguments:
         "--statements)",
     )
     given = parser.parse_args(arguments)
-    chosen = [_CODES.get(name, name) for name in map(str.strip, given.only.lower().split(","))]
+    chosen = [name.strip() for name in given.only.lower().split(",")]
     if unknown := sorted(set(chosen) - set(ROWS)):
         parser.error(f"unknown row {', '.join(unknown)}; choose from {', '.join(ROWS)}")
     peers = tuple(name.strip() for name in given.peers.split(","))

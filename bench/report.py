@@ -53,11 +53,7 @@ class Line:
 
 @dataclass(slots=True)
 class Row:
-    """The results of one benchmark.
-
-    The name gives the area: B for the leaf, A for the aggregator, T for the tailer, L for live
-    load and S for scans of large tables.
-    """
+    """The results of one benchmark."""
 
     name: str
     work: str
@@ -102,19 +98,28 @@ def machine() -> dict[str, object]:
             versions[name] = version(name)
         except PackageNotFoundError:
             versions[name] = "not installed"
-    described = subprocess.run(
-        ["git", "describe", "--always", "--dirty"],
-        cwd=Path(__file__).parent, capture_output=True, text=True, check=False,
-    )  # fmt: skip
     return {
         "processor": _processor(),
         "cores": os.cpu_count(),
         "memory_gib": round(psutil.virtual_memory().total / (1 << 30)),
         "system": f"{platform.system()} {platform.release()}",
         "versions": versions,
-        "alder": described.stdout.strip(),
+        "alder": commit(Path(__file__).parents[1]),
         "load_average_before": os.getloadavg(),
     }
+
+
+def commit(checkout: Path) -> str:
+    """The checkout's commit, with ``-dirty`` if it has changes other than results and prose."""
+
+    def git(*arguments: str) -> str:
+        ran = subprocess.run(["git", *arguments], cwd=checkout, capture_output=True, text=True)
+        return ran.stdout.strip()
+
+    changes = git(
+        "status", "--porcelain", "--untracked-files=no", "--", ":!bench/results", ":!*.md"
+    )
+    return git("describe", "--always") + ("-dirty" if changes else "")
 
 
 def save(folder: Path, row: Row, about: Mapping[str, object], seconds: float) -> None:

@@ -1,7 +1,7 @@
 """State that the rows of a run share: directories, data files, the Alder server and the peers.
 
 Data is loaded when a row first needs it, so running one row loads only that row's data. Every load
-is measured, and `load-json`, `disk-usage` and `load-memory` report on these loads.
+is measured, and `load-json` and `disk-usage` report on these loads.
 """
 
 import shutil
@@ -37,7 +37,7 @@ class World:
     ) -> None:
         """``files`` is the directory for generated data, and ``invited`` names the peers to run.
 
-        ``beside`` is another checkout of Alder to compare with in the live-load rows.
+        ``beside`` is another checkout of Alder to compare with in the rows that compare versions.
         """
         self.beside = None if beside is None else beside.resolve()
         self.options = options
@@ -48,8 +48,8 @@ class World:
         self.loads: list[Load] = []
         """The measurements of each load of the events file into Alder."""
         self.peer_load_s: dict[str, list[float]] = {}
-        self.log_rate: float | None = None
-        """Alder's maximum append throughput in events per second, until they are visible."""
+        self.log_rates: tuple[float, float] | None = None
+        """Alder's maximum events per second in appends, until visible, and in a rebuild."""
         self.files = files
         self._begun = time.monotonic()
         self._alder: Alder | None = None
@@ -140,10 +140,6 @@ class World:
             return work(folder)
         finally:
             self._peers[name] = KINDS[name](folder)
-
-    def more_parts(self, parts: int, events: int) -> list[Path]:
-        """Returns ``parts`` files of ``events`` events each, which continue :attr:`file`."""
-        return [self.more_events(number * events, events) for number in range(parts)]
 
     def more_events(self, skipped: int, events: int) -> Path:
         """Returns a file of events that start ``skipped`` events after the end of :attr:`file`."""

@@ -4,7 +4,6 @@ Messages are templates filled with words, numbers and identifiers, so nearly all
 Eight consecutive lines belong to one request. About one line in 200,000 reports an incident.
 """
 
-import hashlib
 from datetime import datetime
 from pathlib import Path
 from typing import Final
@@ -25,11 +24,6 @@ INCIDENTS: Final = (
     "no space left on volume",
 )
 _INCIDENT_SHARE: Final = 5e-6
-
-
-def request_id(number: int, seed: int) -> str:
-    """The identifier in the messages of a request."""
-    return hashlib.md5(f"{seed}/{number}".encode(), usedforsecurity=False).hexdigest()[:16]
 
 
 def write(folder: Path, lines: int, seed: int) -> dict[str, Path]:

@@ -5,7 +5,6 @@ from typing import Final
 
 import duckdb
 
-USERS: Final = 200_000
 TENANTS: Final = 500
 TRACE_EVENTS: Final = 8
 FIRST_MS: Final = 1_700_000_000_000
@@ -25,7 +24,7 @@ _EVENTS: Final = f"""
 """
 
 
-def write(path: Path, rows: int, users: int = USERS) -> Path:
+def write(path: Path, rows: int, users: int) -> Path:
     """Writes the events as Parquet, unless the file exists."""
     if not path.exists():
         partial = path.with_suffix(".partial")

@@ -49,15 +49,11 @@ class Alder:
         folder: Path,
         checkout: Path | None = None,
         arguments: Sequence[str] = (),
-        leaves: int = 0,
     ) -> None:
-        """Starts the server, from ``checkout`` if that is given and else from this checkout.
-
-        With ``leaves``, it starts a cluster with so many leaf processes.
-        """
+        """Starts the server, from ``checkout`` if that is given and else from this checkout."""
         self.data = folder / "alder"
         folder.mkdir(parents=True, exist_ok=True)
-        self._server = Server(self.data, arguments, checkout, leaves)
+        self._server = Server(self.data, arguments, checkout)
         self.target = self._server.target
         self.pid = self._server.start()
         self.token = self._new_token() if AUTH in arguments else ""

@@ -1,6 +1,5 @@
 """Runs a benchmark cluster as processes: a controller, leaves, a tailer and an aggregator."""
 
-import signal
 import socket
 import subprocess
 import sys
@@ -18,7 +17,6 @@ STOP_S_MAX: Final = 30
 def cluster(
     folder: Path,
     leaves: int,
-    target: str = "",
     checkout: Path | None = None,
     relay: Callable[[str, str], str] | None = None,
 ) -> Iterator[str]:
@@ -33,7 +31,7 @@ def cluster(
     if not saved.exists():
         saved.write_text(" ".join(_address() for _ in range(leaves + 2)))
     controller, tailer, *others = saved.read_text().split()
-    target = target or _address()
+    target = _address()
     roles = [("controller", controller), *(("leaf", address) for address in others)]
     roles += [("tailer", tailer), ("aggregator", target)]
     with ExitStack() as stack:
@@ -86,15 +84,3 @@ def _address() -> str:
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return f"127.0.0.1:{probe.getsockname()[1]}"
-
-
-def main(folder: str, leaves: str, target: str) -> None:
-    """Runs a cluster until SIGTERM, so that its nodes can be measured as one process tree."""
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    with cluster(Path(folder), int(leaves), target):
-        print(f"cluster ready on {target}", flush=True)
-        signal.pause()
-
-
-if __name__ == "__main__":
-    main(*sys.argv[1:])

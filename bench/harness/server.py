@@ -24,8 +24,7 @@ def free_port() -> int:
 class Server:
     """A server on the directory ``data``, which keeps its address across restarts.
 
-    ``checkout`` is another checkout to run, with its own .venv. None runs this checkout. With
-    ``leaves``, it is a cluster with so many leaf processes.
+    ``checkout`` is another checkout to run, with its own .venv. None runs this checkout.
     """
 
     def __init__(
@@ -33,7 +32,6 @@ class Server:
         data: Path,
         arguments: Sequence[str] = (),
         checkout: Path | None = None,
-        leaves: int = 0,
     ) -> None:
         self.target = f"127.0.0.1:{free_port()}"
         self._log = data.parent / "server.log"
@@ -41,9 +39,6 @@ class Server:
         python = sys.executable if checkout is None else str(checkout / ".venv/bin/python")
         self._command = [python, "-m", "alder.cli.main", "serve"]
         self._command += ["--data", str(data), "--listen", self.target, *arguments]
-        if leaves:
-            self._command = [python, "-m", "bench.harness.cluster", str(data), str(leaves)]
-            self._command.append(self.target)
         self._process: subprocess.Popen[str] | None = None
 
     def start(self) -> int:

@@ -6,6 +6,7 @@ is loaded first.
 
 import re
 import shutil
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
@@ -15,9 +16,8 @@ from typing import Final
 import duckdb
 import pyarrow.parquet as pq
 
-from alder.catalog.index_settings import IndexSetting
-from alder.catalog.model import CollectionSettings
-from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, Alder, await_rows, await_settled
+from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, Alder, await_settled
+from bench.harness.loads import Cost, load_cost
 from bench.peers.base import Rows
 from bench.peers.chdb import ChDb
 
@@ -25,7 +25,6 @@ Run = Callable[[str], Rows]
 """Runs a statement, which is written in Alder's SQL, and returns all its rows."""
 LOADED: Final = "loaded"
 """The file that marks a finished load in a system's folder."""
-_MATCH: Final = re.compile(r"match\((\w+), '(\w+)'\)")
 _CLICKHOUSE_NAMES: Final = {
     "arg_max": "argMax",
     "contains": "position",
@@ -40,43 +39,40 @@ _CLICKHOUSE_NAMES: Final = {
 class Tables:
     """Parquet files by table name, and the folder for the systems that load them.
 
-    ``indexes`` has Alder's index settings by table, and ``sort_keys`` has ClickHouse's sort keys,
-    which are the order of the files. Alder loads a table from ``json_files`` if it is there.
-    ``for_duckdb`` rewrites a statement to the form that DuckDB runs fastest. With ``leaves``, Alder
-    is a cluster with so many leaf processes.
+    ``sort_keys`` has ClickHouse's sort keys, which are the order of the files. Alder loads a table
+    from ``json_files`` if it is there. ``for_duckdb`` rewrites a statement to the form that DuckDB
+    runs fastest. Loads add their costs to the two lists, which stay empty if folders are reused.
     """
 
     folder: Path
     files: Mapping[str, Path]
-    indexes: Mapping[str, Sequence[str]]
-    sort_keys: Mapping[str, str]
+    sort_keys: Mapping[str, str] = field(default_factory=dict)
     json_files: Mapping[str, Path] = field(default_factory=dict)
     for_duckdb: Callable[[str], str] = str
-    leaves: int = 0
+    alder_loads: list[Cost] = field(default_factory=list)
+    duckdb_load_s: list[float] = field(default_factory=list)
 
 
 @contextmanager
 def alder(tables: Tables, start: Callable[[Path], Alder]) -> Iterator[Alder]:
-    """Yields a server with one shard per table and leaf, whose segments are sealed and merged."""
+    """Yields a server with one shard per table, whose segments are sealed and merged."""
 
     def load(folder: Path) -> None:
         server = start(folder)
         try:
-            for table, file in tables.files.items():
-                indexes = tuple(map(IndexSetting.parse, tables.indexes.get(table, ())))
-                server.plain.create_collection(
-                    table,
-                    shards=tables.leaves or 1,
-                    source_urls=[f"file://{tables.json_files.get(table, file)}"],
-                    settings=CollectionSettings(indexes=indexes),
-                )
-                await_rows(server.plain, table, pq.read_metadata(file).num_rows, step_s=1.0)
-            await_merged(server, list(tables.files))
+            server.await_idle()
+            counts = {name: pq.read_metadata(file).num_rows for name, file in tables.files.items()}
+            tables.alder_loads.append(
+                load_cost(server, {**tables.files, **tables.json_files}, counts)
+            )
+            # Small tables are sealed only after a pause, and are not part of the cost.
+            for table in tables.files:
+                await_settled(server.plain, table, SEAL_ROWS_MIN, 1.0)
+            server.await_idle()
         finally:
             server.stop()
 
-    name = f"alder-{tables.leaves}-leaves" if tables.leaves else "alder"
-    server = start(_loaded(tables.folder / name, load))
+    server = start(_loaded(tables.folder / "alder", load))
     try:
         yield server
     finally:
@@ -101,14 +97,16 @@ def duck(tables: Tables) -> Iterator[Run]:
 
     def load(folder: Path) -> None:
         with duckdb.connect(str(folder / "tables.duckdb")) as engine:
+            begun_s = time.perf_counter()
             for table, file in tables.files.items():
                 engine.read_parquet(str(file)).create(table)
             engine.execute("CHECKPOINT")
+            tables.duckdb_load_s.append(time.perf_counter() - begun_s)
 
     path = _loaded(tables.folder / "duckdb", load) / "tables.duckdb"
     with duckdb.connect(str(path), read_only=True) as engine:
         engine.execute("SET TimeZone = 'UTC'")
-        yield lambda sql: engine.execute(in_duckdb(sql)).fetchall()
+        yield lambda sql: engine.execute(sql).fetchall()
 
 
 @contextmanager
@@ -140,14 +138,8 @@ def clickhouse(tables: Tables) -> Iterator[Run]:
         yield lambda sql: peer.run(in_clickhouse(sql))
 
 
-def in_duckdb(sql: str) -> str:
-    """Translates a statement for DuckDB, which has no `match`."""
-    return _MATCH.sub(r"regexp_matches(\1, '(?i)(^|[^a-z0-9])\2([^a-z0-9]|$)')", sql)
-
-
 def in_clickhouse(sql: str) -> str:
     """Translates the functions that have other names in ClickHouse."""
-    sql = _MATCH.sub(r"hasTokenCaseInsensitive(\1, '\2')", sql)
     sql = re.sub(r"quantile_cont\((\w+), ([\d.]+)\)", r"quantileExactInclusive(\2)(\1)", sql)
     return re.sub(r"\w+(?=\()", lambda name: _CLICKHOUSE_NAMES.get(name[0], name[0]), sql)
 

@@ -105,7 +105,6 @@ def application(world: World) -> Row:
     """Small writes on every route, a steady producer beside dashboards, and idle memory."""
     events = world.options.application_events
     row = Row("application", f"single-event writes and reads of a user, on {events:,} events")
-    world.release_all()
     _idle_memory(world, row)
     path = activity.write(world.files / f"activity-{events}.jsonl", events)
     with ExitStack() as stack:

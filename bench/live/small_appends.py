@@ -16,7 +16,7 @@ from bench.harness.writer import Writer
 from bench.queries.aggregations import NAMES
 from bench.report import Row, Verdict, at_most
 from bench.rows import freshness
-from bench.rows.ingest import measured_log_rate
+from bench.rows.ingest import measure_log_rates
 from bench.world import COLLECTION, World
 
 RATES: Final = (500, 2_000, 10_000)
@@ -33,13 +33,14 @@ def queries_during_ingest(world: World) -> Row:
     row = Row(
         "live-queries", "query latency during ingest: five JSONBench queries, top 20, _id lookup"
     )
-    half = round(measured_log_rate(world) / 2_000) * 1_000
+    half = round(measure_log_rates(world)[0] / 2_000) * 1_000
     row.notes.append(f"{half:,} events/s is half of the maximum append throughput")
     row.notes.append("latencies are geometric means over the queries")
     with versions(world) as servers:
         for alder in servers.values():
             alder.load_file(world.file, options.events, COLLECTION)
         idle = {name: _time_idle_queries(alder, options.live_s) for name, alder in servers.items()}
+        _measure_visibility(row, servers, options.live_s)
         sent = 0
         for rate, in_order in (*((rate, True) for rate in RATES), (RATES[-1], False), (half, True)):
             events = round(rate * options.live_s)
@@ -101,29 +102,23 @@ def _compare(
     row.compare(what, "", kept, {}, [verdict] if name == OURS else [])
 
 
-def visibility_during_queries(world: World) -> Row:
-    """The time from append to visible at 2,000 documents/s, while queries run."""
-    options, rate = world.options, 2_000
-    row = Row(
-        "live-freshness",
-        f"append to visible at {rate:,} documents/s, while the queries of `live-queries` run",
-    )
+def _measure_visibility(row: Row, servers: Mapping[str, Alder], seconds: float) -> None:
+    """The time from append to visible in another collection, while the queries run."""
     bodies = rockbench.bodies(freshness.BODIES)
     found: dict[str, list[float]] = {}
-    with versions(world) as servers:
-        for name, alder in servers.items():
-            alder.load_file(world.file, options.events, COLLECTION)
-            target = freshness.target_of(alder)
-            with ThreadPoolExecutor(1) as pool:
-                streaming = pool.submit(freshness.run, target, bodies, rate, options.live_s)
-                _time_queries_until(alder, streaming.done)
-                found[name] = streaming.result()
+    for name, alder in servers.items():
+        target = freshness.target_of(alder)
+        with ThreadPoolExecutor(1) as pool:
+            streaming = pool.submit(freshness.run, target, bodies, freshness.RATE, seconds)
+            _time_queries_until(alder, streaming.done)
+            found[name] = streaming.result()
+        alder.await_idle()
     for share, limit_ms in ((0.5, 30.0), (0.99, 150.0)):
         taken = {name: figures.percentile(run, share) * 1e3 for name, run in found.items()}
         ours = taken.pop(OURS)
         verdict = Verdict(f"<= {limit_ms:g} ms", ours / limit_ms, ours <= limit_ms)
-        row.compare(f"p{share * 100:g}", "ms", ours, taken, [verdict])
-    return row
+        what = f"append to visible at {freshness.RATE:,} documents/s, p{share * 100:g}"
+        row.compare(what, "ms", ours, taken, [verdict])
 
 
 def _dashboard_queries(alder: Alder) -> dict[str, Callable[[], object]]:

@@ -118,5 +118,5 @@ def _compare(row: Row, samples: dict[str, _Samples]) -> None:
     row.compare("producer: dashboard queries beside it", "/s", *medians("queries_per_s", 1))
     row.notes.append(
         f"the producer appends {BATCH} JSONBench events at a time, beside {CLIENTS} clients with "
-        "the queries of `dashboards`; every version is called through this checkout's client"
+        "the panels of `overload`; every version is called through this checkout's client"
     )

@@ -53,12 +53,11 @@ QUERIES: Final = [
 
 def subscriptions(world: World) -> Row:
     """Measures each protocol with subscribers that read, then with ones that never do."""
-    count, seconds = world.options.subscribers, world.options.live_s
+    count, seconds = world.options.subscribers, world.options.subscription_s
     row = Row(
         "subscriptions", f"{count:,} subscribers of {len(QUERIES)} queries at {RATE:,} events/s"
     )
     queries = [QUERIES[number % len(QUERIES)] for number in range(count)]
-    world.release_all()
     for protocol in ("gRPC", "HTTP"):
         port = free_port()
         alder = world.new_alder(world.scratch / f"subscribed-{protocol}", f"--http-port={port}")

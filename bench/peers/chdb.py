@@ -76,10 +76,6 @@ class ChDb:
         )
         return [int(row[0]) for row in rows]
 
-    def insert_events(self, documents: Sequence[bytes]) -> None:
-        """Inserts more events into the JSONBench table."""
-        self._insert("bluesky", documents)
-
     def append(self, documents: Sequence[bytes]) -> None:
         """Appends the documents with one INSERT."""
         self._insert("stream", documents)

@@ -34,7 +34,11 @@ class DuckDbTyped:
 
     def run_query(self, query: str) -> Rows:
         """Runs the named JSONBench query."""
-        return aggregations.plain(self._connection.execute(self._QUERIES[query]).fetchall())
+        return aggregations.plain(self.run(self._QUERIES[query]))
+
+    def run(self, sql: str) -> Rows:
+        """Runs a statement and returns its rows."""
+        return self._connection.execute(sql).fetchall()
 
     def count(self, terms: Terms) -> int:
         """Counts the matches with a table scan."""

@@ -1,22 +1,19 @@
-"""Query overhead, many clients, overload, authentication and memory."""
+"""Many clients: dashboards at the peak throughput, and loads beyond it."""
 
 import itertools
-import shutil
-from collections.abc import Callable, Mapping
-from contextlib import ExitStack
+from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
 import psutil
 
 from bench import figures
-from bench.harness import clients, echo
-from bench.harness.alder import AUTH, MERGED_S, SEAL_ROWS, Alder, await_settled
+from bench.harness import clients
+from bench.harness.alder import MERGED_S, SEAL_ROWS, await_settled
 from bench.harness.clients import Outcome
 from bench.harness.memory import Peak, tree_rss_bytes
-from bench.harness.versions import OTHER, OURS, versions
-from bench.queries import aggregations, dashboards
-from bench.report import Row, Verdict, at_least, at_most
+from bench.queries import dashboards
+from bench.report import Row, Verdict, at_most
 from bench.world import COLLECTION, World
 
 CLIENTS: Final = 16
@@ -26,57 +23,36 @@ RESPONSE_S_MAX: Final = 1.0
 REFUSED_MS_MAX: Final = 50.0
 _PATIENT_S: Final = 60.0
 _GROUPINGS: Final = 100_000
-_CALLS: Final = 1000
-_WITHOUT: Final = "without auth"
-_TURNS: Final = 4
 
 
-def overhead(world: World) -> Row:
-    """A query with a cached plan that reads no data, compared with a gRPC echo."""
-    row = Row("query-overhead", "a query that touches no data, cached plan")
-    plain = world.alder.plain
-    with echo.echo() as call:
-        systems: dict[str, Callable[[int], object]] = {
-            "alder": lambda _: plain.execute("SELECT 1").fetchall(),
-            "with a parameter": lambda number: plain.execute("SELECT ? + 1", [number]).fetchall(),
-            "gRPC echo": lambda _: call(echo.REQUEST),
-        }
-        budget_s = world.options.budget_s
-        runs = figures.interleaved(systems, range(_CALLS), budget_s, warm_up=True)
-    p50 = {name: run.p50_ms for name, run in runs.items()}
-    p99 = {name: figures.percentile(run.samples_s, 0.99) * 1e3 for name, run in runs.items()}
-    ours = p50.pop("alder")
-    row.compare("p50", "ms", ours, p50, [at_most("<= 2 x echo", ours, p50["gRPC echo"], 2)])
-    row.compare("p99", "ms", p99.pop("alder"), p99)
-    if set(map(str, runs["alder"].results)) != {"[(1,)]"}:
-        row.differ("alder", "SELECT 1", runs["alder"].results[0], [(1,)])
-    return row
-
-
-def panels(world: World) -> Row:
-    """16 clients run 200 different statements in a closed loop."""
-    row = Row("dashboards", f"{dashboards.STATEMENTS} dashboard queries from {CLIENTS} clients")
+def _panels(world: World, row: Row) -> None:
+    """Runs the dashboard statements in a closed loop, beginning with empty caches."""
     path = _statements(world)
-    seconds = world.options.clients_s
+    seconds = 2 * world.options.clients_s
     pid = world.alder.pid
     before = tree_rss_bytes(psutil.Process(pid), proportional=False) / (1 << 30)
     with Peak(pid) as peak:
         outcome = clients.closed(world.alder.target, path, seconds, CLIENTS, seconds)
     _errors(row, outcome)
     p50, p99 = (figures.percentile(outcome.completed_ms, share) for share in (0.5, 0.99))
-    row.compare("throughput", "queries/s", outcome.rate)
-    row.compare("p50", "ms", p50)
-    row.compare("p99", "ms", p99, {"p50": p50}, [at_most("<= 5 x p50", p99, p50, 5)])
+    what = f"panels: {CLIENTS} clients"
+    row.compare(f"{what}, throughput", "queries/s", outcome.rate)
+    row.compare(f"{what}, p99", "ms", p99, {"p50": p50}, [at_most("<= 5 x p50", p99, p50, 5)])
     used = peak.rss_bytes / (1 << 30)
     verdict = Verdict(f"<= {RSS_GIB_MAX} GiB", used / RSS_GIB_MAX, used <= RSS_GIB_MAX)
-    row.compare("peak memory", "GiB", used, {"before the queries": before}, [verdict])
-    row.notes.append("memory is the RSS of all server processes; shared pages count in each one")
-    return row
+    row.compare(
+        f"{what}, peak memory (RSS)", "GiB", used, {"before the queries": before}, [verdict]
+    )
+    row.compare(f"{what}, peak memory (PSS)", "GiB", peak.pss_bytes / (1 << 30))
+    row.notes.append("RSS counts shared pages in each server process, and PSS counts them once")
 
 
 def overload(world: World) -> Row:
     """Successful queries per second when the load exceeds the server's capacity."""
-    row = Row("overload", "goodput beyond the sustainable rate, open loop")
+    row = Row(
+        "overload",
+        f"{dashboards.STATEMENTS} dashboard queries at the peak rate, and goodput beyond it",
+    )
     literals = itertools.count(0, _GROUPINGS)
 
     def new_groupings() -> Path:
@@ -84,6 +60,7 @@ def overload(world: World) -> Row:
         return clients.write(world.scratch / "groupings.jsonl", made)
 
     await_settled(world.alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
+    _panels(world, row)
     _overload(world, row, "panels", lambda: _statements(world))
     _overload(world, row, "scans", new_groupings)
     row.notes.append("the load generator shares the cores; each peak is measured before its load")
@@ -91,7 +68,7 @@ def overload(world: World) -> Row:
 
 
 def _overload(world: World, row: Row, name: str, statements: Callable[[], Path]) -> None:
-    seconds, target = world.options.clients_s / 3, world.alder.target
+    seconds, target = world.options.clients_s, world.alder.target
     # With cold caches the peak would be too low, and the shares too good.
     clients.closed(target, statements(), seconds, CLIENTS, _PATIENT_S)
     alone = clients.closed(target, statements(), seconds / 4, 1, _PATIENT_S)
@@ -126,124 +103,6 @@ def _overload(world: World, row: Row, name: str, statements: Callable[[], Path])
         }
         for what, calls in others.items():
             row.compare(f"{load}: {what}", "", len(calls))
-
-
-def shared_memory(world: World) -> Row:
-    """The server's peak memory, counting pages that its processes share only once.
-
-    With ``--beside``, it also compares the throughput of both versions on the workloads of
-    `dashboards` and `overload`.
-    """
-    events = world.options.events
-    row = Row(
-        "dashboard-memory",
-        f"peak memory: load {events:,} events, then dashboards from {CLIENTS} clients",
-    )
-    path, seconds = _statements(world), world.options.clients_s / 3
-    with versions(world) as servers:
-        memory = {}
-        for name, alder in servers.items():
-            with Peak(alder.pid) as peak:
-                alder.load_file(world.file, events, COLLECTION)
-                _errors(row, clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S))
-            memory[name] = peak.pss_bytes / 1e9
-        ours = memory.pop(OURS)
-        verdicts = [at_most("<= 1.3 x", ours, memory[OTHER], 1.3)] if memory else []
-        row.compare("all server processes (PSS)", "GB", ours, memory, verdicts)
-        if OTHER in servers:
-            _compare_throughput(row, servers, path, seconds)
-    row.notes.append(
-        "PSS counts shared pages once; `load-memory` and `dashboards` count them in each process"
-    )
-    return row
-
-
-def _compare_throughput(row: Row, servers: Mapping[str, Alder], path: Path, seconds: float) -> None:
-    rates = dict.fromkeys(servers, 0.0)
-    for name, alder in [*servers.items()] * 3:
-        outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S)
-        _errors(row, outcome)
-        rates[name] += outcome.rate / 3
-    for factor, least in ((2, 0.9), (4, 0.8)):
-        shares = {}
-        for name, alder in servers.items():
-            outcome = clients.paced(
-                alder.target, path, seconds, rates[name] * factor, RESPONSE_S_MAX
-            )
-            shares[name] = outcome.rate / rates[name]
-        ours = shares.pop(OURS)
-        verdict = Verdict(f">= {least:g}", ours, ours >= least)
-        row.compare(f"share of peak throughput at {factor} x load", "", ours, shares, [verdict])
-    ours = rates.pop(OURS)
-    verdicts = [at_least(">= 1.3 x", ours, rates[OTHER], 1.3)]
-    row.compare("throughput", "queries/s", ours, rates, verdicts)
-
-
-def authenticated(world: World) -> Row:
-    """Aggregations and dashboards, alternating between servers with and without authentication."""
-    row = Row(
-        "authentication",
-        "the workloads of `aggregations-warm` and `dashboards` with authentication",
-    )
-    world.release_all()
-    folder = world.scratch / "auth"
-    with ExitStack() as stack:
-        stack.callback(shutil.rmtree, folder)
-        servers = {}
-        for name, arguments in ((OURS, [AUTH]), (_WITHOUT, [])):
-            alder = servers[name] = world.new_alder(folder / str(len(servers)), *arguments)
-            stack.callback(alder.stop)
-            alder.load_file(world.file, world.options.events, COLLECTION)
-        # Wait, or only the server that was loaded first would have merged its segments.
-        await_settled(alder.plain, COLLECTION, SEAL_ROWS, MERGED_S)
-        measures = _interleaved_queries(world, row, servers) | _interleaved_panels(
-            world, row, servers
-        )
-    for what, found in measures.items():
-        ours = found.pop(OURS)
-        row.compare(what, "ms", ours, found, [at_most("<= 1.1 x", ours, found[_WITHOUT], 1.1)])
-    return row
-
-
-def _interleaved_queries(
-    world: World, row: Row, servers: Mapping[str, Alder]
-) -> dict[str, dict[str, float]]:
-    systems = {name: alder.run_query for name, alder in servers.items()}
-    taken_ms: dict[str, list[float]] = {name: [] for name in servers}
-    for query in aggregations.NAMES:
-        tasks = [query] * world.options.runs * _TURNS
-        runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
-        for name, run in runs.items():
-            taken_ms[name].append(run.p50_ms)
-        result, expected = runs[OURS].results[0], runs[_WITHOUT].results[0]
-        if not aggregations.same(result, expected):
-            row.differ(OURS, query, result, expected)
-    means = {name: figures.geometric_mean(found) for name, found in taken_ms.items()}
-    return {"aggregations, geometric mean": means}
-
-
-def _interleaved_panels(
-    world: World, row: Row, servers: Mapping[str, Alder]
-) -> dict[str, dict[str, float]]:
-    path, seconds = _statements(world), world.options.clients_s / _TURNS / 2
-    completed_ms: dict[str, list[float]] = {name: [] for name in servers}
-    used_ms = dict.fromkeys(servers, 0.0)
-    for turn in range(_TURNS + 1):  # The first round is a warm-up.
-        for name in sorted(servers, reverse=bool(turn % 2)):
-            alder = servers[name]
-            before_s = alder.processor_s()
-            outcome = clients.closed(alder.target, path, seconds, CLIENTS, _PATIENT_S, alder.token)
-            _errors(row, outcome)
-            if turn:
-                completed_ms[name] += outcome.completed_ms
-                used_ms[name] += (alder.processor_s() - before_s) * 1e3
-    results = completed_ms.items()
-    return {
-        "dashboards, mean": {name: sum(found) / len(found) for name, found in results},
-        "dashboards, CPU time per query": {
-            name: used_ms[name] / len(found) for name, found in results
-        },
-    }
 
 
 def _statements(world: World) -> Path:

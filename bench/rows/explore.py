@@ -8,14 +8,10 @@ from typing import Final, NamedTuple
 
 from playwright.sync_api import Page, sync_playwright
 
-from alder.catalog.index_settings import IndexSetting
-from alder.catalog.model import CollectionSettings
 from bench import figures
-from bench.generators import logs
 from bench.harness import tables
-from bench.harness.alder import MERGED_S, SEAL_ROWS, Alder, await_rows, await_settled
+from bench.harness.alder import Alder
 from bench.harness.memory import Peak
-from bench.harness.server import free_port
 from bench.report import Row, at_most
 from bench.world import World
 
@@ -86,42 +82,23 @@ _STEPS: Final = {
 }
 
 
-def explore(world: World) -> Row:
-    """Takes the same steps after each restart, with and without a text index."""
-    lines, seed = world.options.explore_events, world.options.data_seed
-    row = Row("explore", f"Explore in Chromium over {lines:,} log lines, first after a restart")
-    world.release_all()
-    folder, data = world.files / f"logs-{lines}-seed{seed}", world.scratch / "explore"
-    files, port = logs.write(folder / "parquet", lines, seed), free_port()
-    with tables.duck(tables.Tables(folder, files, {}, {})) as duck:
-        expected = {name: _in_duckdb(duck, step.condition) for name, step in _STEPS.items()}
-    for label, indexes in ("text index", (IndexSetting("message", "text"),)), ("default", ()):
-        alder = world.new_alder(data, f"--http-port={port}", *world.options.serve_arguments.split())
-        try:
-            urls, settings = [f"file://{files['logs']}"], CollectionSettings(indexes=indexes)
-            alder.plain.create_collection(
-                "logs", time_path="logged", source_urls=urls, settings=settings
-            )
-            await_rows(alder.plain, "logs", lines, step_s=1)
-            await_settled(alder.plain, "logs", SEAL_ROWS, MERGED_S)
-            runs = [_after_restart(alder, port) for _ in range(world.options.cold_runs)]
-        finally:
-            alder.stop()
-            shutil.rmtree(data)
-        for name, theirs in expected.items():
-            ours = figures.median([shown[name].taken_ms for shown, _ in runs])
-            verdict = at_most("<= 1 s", ours, _LIMIT_MS, 1)
-            row.compare(f"{label}: {name}", "ms", ours, {"duckdb": theirs.taken_ms}, [verdict])
-            for shown, _ in runs:
-                if shown[name].counts != theirs.counts:
-                    row.differ("alder", name, shown[name].counts, theirs.counts)
-        row.compare(f"{label}: peak memory", "GB", max(peak for _, peak in runs) / 1e9)
+def measure(world: World, row: Row, alder: Alder, port: int, duck: tables.Run) -> None:
+    """Takes the same steps after each restart of a server whose console is on ``port``."""
+    expected = {name: _in_duckdb(duck, step.condition) for name, step in _STEPS.items()}
+    runs = [_after_restart(alder, port) for _ in range(world.options.cold_runs)]
+    for name, theirs in expected.items():
+        ours = figures.median([shown[name].taken_ms for shown, _ in runs])
+        verdict = at_most("<= 1 s", ours, _LIMIT_MS, 1)
+        row.compare(f"Explore: {name}", "ms", ours, {"duckdb": theirs.taken_ms}, [verdict])
+        for shown, _ in runs:
+            if shown[name].counts != theirs.counts:
+                row.differ("alder", name, shown[name].counts, theirs.counts)
+    row.compare("Explore: peak memory", "GB", max(peak for _, peak in runs) / 1e9)
     row.notes.append(
-        f"a histogram, 200 events and the top values of {len(_FIELDS)} fields; the median of "
-        f"{world.options.cold_runs} restarts, with files in the page cache. The browser shares the "
+        f"Explore: a histogram, 200 events and the top values of {len(_FIELDS)} fields; the median "
+        f"of {len(runs)} restarts, with files in the page cache. The browser shares the "
         "server's cores. DuckDB runs only the five statements, once, and finds words by ILIKE"
     )
-    return row
 
 
 def _after_restart(alder: Alder, port: int) -> tuple[dict[str, _Shown], int]:
@@ -145,9 +122,7 @@ def _take(step: _Step, page: Page) -> _Shown:
 def _console(port: int) -> Iterator[Page]:
     program = shutil.which("chromium") or shutil.which("chromium-browser")
     if program is None:
-        raise RuntimeError(
-            "`explore` needs chromium; install it, or leave this row out with --only"
-        )
+        raise FileNotFoundError("chromium is not on the PATH; install it")
     with (
         sync_playwright() as playwright,
         playwright.chromium.launch(executable_path=program, args=["--disable-gpu"]) as browser,

@@ -86,7 +86,6 @@ def query_forms(world: World) -> Row:
     work = f"{len(generated)} forms of one selective query over {events:,} nested events"
     row = Row("query-forms", work)
     tenants = max(events // visits.EVENTS_PER_USER // USERS_PER_TENANT, 2)
-    world.release_all()
     with ExitStack() as stack:
         servers = [
             stack.enter_context(_loaded(world, visits.Size(events * factor, tenants), generated))

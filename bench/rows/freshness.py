@@ -37,7 +37,6 @@ def freshness(world: World) -> Row:
     """Each system's p50 and p99 at 2,000 documents/s, and then its highest rate."""
     options = world.options
     row = Row("freshness", f"append to visible, RockBench documents, at a steady {RATE:,}/s")
-    world.release_all()
     bodies = rockbench.bodies(BODIES)
     latencies: dict[str, list[float]] = {}
     rates: dict[str, float] = {}

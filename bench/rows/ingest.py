@@ -1,13 +1,15 @@
-"""The throughput, disk usage and memory usage of loading a file."""
+"""The throughput, disk usage and memory usage of loading a file, and the rate of a rebuild."""
 
+import time
+
+from alder.cli.commands.rebuild import building
 from bench import figures
 from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, await_settled
-from bench.harness.memory import Peak
 from bench.peers.kinds import KINDS
-from bench.queries.aggregations import NAMES
 from bench.report import Row, Verdict, at_least, at_most
 from bench.world import COLLECTION, World
 
+_LOGGED = "through_log"
 _SLOW = ("duckdb typed", "duckdb JSON", "sqlite", "tantivy", "postgresql", "opensearch")
 
 
@@ -22,7 +24,7 @@ def load(world: World) -> Row:
         if "chdb" not in world.missing:
             world.load_peer("chdb")
     world.peers(*_SLOW)
-    log_rate = measured_log_rate(world)
+    log_rate, rebuild_rate = measure_log_rates(world)
     ours = options.events / figures.median([load.visible_s for load in world.loads])
     peers = {
         name: options.events / figures.median(taken) for name, taken in world.peer_load_s.items()
@@ -37,21 +39,34 @@ def load(world: World) -> Row:
     sealed = options.events / figures.median([load.sealed_s for load in world.loads])
     row.compare("sealed and merged", "events/s", sealed)
     row.compare("appended to the log, visible", "events/s", log_rate)
+    verdict = at_least(">= 3 x appends", rebuild_rate, log_rate, 3)
+    row.compare("rebuilt from the log, while online", "events/s", rebuild_rate, {}, [verdict])
+    peak_gb = max(load.rss_bytes_max for load in world.loads) / 1e9
+    is_met = peak_gb <= 1.5 if options.events <= 1_000_000 else None
+    verdict = Verdict("<= 1.5 GB at 1M events", peak_gb / 1.5, is_met)
+    row.compare("peak memory of the load (RSS)", "GB", peak_gb, {}, [verdict])
     row.notes += [f"{name}: {KINDS[name].note}" for name in peers]
     order = f"ordered by {options.cluster_by}" if options.cluster_by else "in the file's order"
     row.notes.append(f"Alder: reads the file as a source, bypassing the log; segments {order}")
     return row
 
 
-def measured_log_rate(world: World) -> float:
-    """The maximum append throughput in events/s, until visible. Measured once per run."""
-    if world.log_rate is None:
-        events = world.options.events
-        taken = world.alder.load_log(world.file, events, "through_log")
-        world.alder.plain.drop_collection("through_log")
-        world.log_rate = events / taken.visible_s
-        world.say(f"alder: {world.log_rate:,.0f} events/s through the log")
-    return world.log_rate
+def measure_log_rates(world: World) -> tuple[float, float]:
+    """The events/s of appends until they are visible, and of a rebuild. Measured once per run."""
+    if world.log_rates is None:
+        events, connection = world.options.events, world.alder.plain
+        appended_s = world.alder.load_log(world.file, events, _LOGGED).visible_s
+        begun_s = time.perf_counter()
+        for _ in building(connection, _LOGGED, None):
+            pass
+        rebuilt_s = time.perf_counter() - begun_s
+        counted = connection.execute(f"SELECT count(*) FROM {_LOGGED}").fetchall()
+        connection.drop_collection(_LOGGED)
+        if counted != [(events,)]:
+            raise RuntimeError(f"{counted} of {events} events are visible after the rebuild")
+        world.log_rates = events / appended_s, events / rebuilt_s
+        world.say(f"alder: {events / appended_s:,.0f} events/s through the log")
+    return world.log_rates
 
 
 def size(world: World) -> Row:
@@ -68,28 +83,4 @@ def size(world: World) -> Row:
     ]
     row.compare("data directory, excluding the log", "", ours, peers, verdicts)
     row.notes.append(f"the file has {raw_bytes / world.options.events:.0f} bytes per event")
-    return row
-
-
-def memory(world: World) -> Row:
-    """The peak memory of all server processes during a load and during queries."""
-    row = Row(
-        "load-memory",
-        "peak memory during `load-json` and `aggregations-warm`: all processes of `alder serve`",
-    )
-    alder = world.alder
-    load_gb = max(load.rss_bytes_max for load in world.loads) / 1e9
-    with Peak(alder.pid) as peak:
-        for query in NAMES:
-            for _ in range(world.options.runs):
-                alder.run_query(query)
-                alder.run_memoised(query)
-    queries_gb = peak.rss_bytes / 1e9
-    at_1m = world.options.events <= 1_000_000
-    for what, value in (("load", load_gb), ("queries", queries_gb)):
-        target = Verdict("<= 1.5 GB at 1M events", value / 1.5, value <= 1.5 if at_1m else None)
-        row.compare(what, "GB", value, verdicts=[target])
-    row.notes.append(
-        "this is RSS, so shared pages count in each process; `dashboard-memory` counts them once"
-    )
     return row

@@ -1,6 +1,5 @@
-"""Decodes and loads ten kinds of JSON, to show that no kind is much slower than the others."""
+"""Loads ten kinds of JSON, to show that no kind is much slower than the others."""
 
-import json
 import os
 import shutil
 import subprocess
@@ -15,61 +14,24 @@ from typing import Final
 
 from bench import figures
 from bench.generators import json_kinds
-from bench.harness import decode_timer
 from bench.harness.alder import Alder, await_rows
 from bench.harness.commits import ROOT
 from bench.harness.memory import Peak
 from bench.harness.versions import OTHER, OURS, checkouts
-from bench.report import Row, at_least, at_most
+from bench.report import Row, at_least
 from bench.world import World
 
-SIZES: Final = (1, 50, 50_000)
 _REGULAR: Final = "regular"
 _ALL: Final = "geometric mean"
-_PEERS: Final = {"duckdb typed": "duckdb", "chdb": "chdb"}
+_PEERS: Final = ("duckdb typed", "chdb")
 _WAYS: Final = ("from a file", "by `alder ingest`")
 _LONG_SHARE: Final = 5
 """Events with long strings are about this many times as large, so a load has fewer of them."""
 
 
-def decode(world: World) -> Row:
-    """Measures CPU time on one core, each decoder in a process of its own."""
-    row = Row("json-kinds", "decoding only: ten kinds of JSON, in batches of three sizes")
-    sizes = [min(size, world.options.kind_events) for size in SIZES]
-    files = {kind: _file(world, kind, sizes[-1]) for kind in json_kinds.KINDS}
-    decoders = {name: ("alder", checkout or ROOT) for name, checkout in checkouts(world).items()}
-    decoders |= {own: (own, ROOT) for name, own in _PEERS.items() if name not in world.missing}
-    times_us: dict[str, dict[str, list[float]]] = defaultdict(dict)
-    for kind, file in files.items():
-        for name, (decoder, checkout) in decoders.items():
-            script = [sys.executable, "-P", decode_timer.__file__, decoder, str(world.scratch)]
-            command = [*script, ",".join(map(str, sizes)), str(file)]
-            printed = subprocess.check_output(command, env=_environment(checkout))
-            times_us[name][kind] = [one * 1e6 for one in json.loads(printed)]
-    for at, size in enumerate(sizes):
-        found = {
-            name: _with_mean({k: v[at] for k, v in own.items()}) for name, own in times_us.items()
-        }
-        for kind, ours in found.pop(OURS).items():
-            others = {name: own[kind] for name, own in found.items()}
-            has_target = size == SIZES[1] and OTHER in others and kind in (_REGULAR, _ALL)
-            verdicts = [at_most("<= 0.3 x", ours, others[OTHER], 0.3)] if has_target else []
-            row.compare(f"batch of {size:,}, {kind}", "µs", ours, others, verdicts)
-    per_byte = {
-        kind: times_us[OURS][kind][-1] / file.stat().st_size for kind, file in files.items()
-    }
-    worst = max(per_byte, key=per_byte.__getitem__)
-    verdicts = [at_most("<= 3 x", per_byte[worst], per_byte[_REGULAR], 3)]
-    regular = {_REGULAR: per_byte[_REGULAR] * 1e3}
-    row.compare(f"per byte, worst kind ({worst})", "ns", per_byte[worst] * 1e3, regular, verdicts)
-    row.notes.append("Alder knows the paths from an earlier batch. The peers read a file per batch")
-    return row
-
-
 def load(world: World) -> Row:
     """Loads each kind into a new server until it is visible, with the versions taking turns."""
     row = Row("load-json-kinds", "load ten kinds of JSON until they are visible")
-    world.release_all()
     runs: dict[tuple[str, str], dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     for kind in json_kinds.KINDS:
         events = world.options.kind_events // (_LONG_SHARE if kind == "long strings" else 1)

@@ -40,9 +40,6 @@ def stream(world: World) -> Row:
     row.compare("visible", "events/s", median["kafka"], verdicts=[verdict])
     row.compare("sealed and merged", "events/s", median["kafka, settled"])
     row.compare("from a file, with `alder serve` as in `load-json`", "events/s", median["file"])
-    row.compare(
-        "from a file, with the same cluster as for Kafka", "events/s", median["file, processes"]
-    )
     row.notes.append(
         f"one process each for controller, tailer, leaf and aggregator; {PARTITIONS} partitions, "
         "compressed with lz4; broker and client on the same cores"
@@ -67,10 +64,6 @@ def _round(world: World, folder: Path, url: str) -> dict[str, float]:
         visible_s = _visible_s(connection, "stream", url, events)
         settled_s = visible_s + await_settled(connection, "stream", SEAL_ROWS)
         rates["kafka"], rates["kafka, settled"] = events / visible_s, events / settled_s
-        connection.drop_collection("stream")
-        rates["file, processes"] = events / _visible_s(
-            connection, "file", f"file://{world.file}", events
-        )
     return rates
 
 

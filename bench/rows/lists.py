@@ -1,18 +1,10 @@
 """Documents with lists of objects. Alder loads JSON, and DuckDB has typed structs."""
 
-import shlex
-import shutil
 import statistics
-from collections.abc import Mapping
-from pathlib import Path
 from typing import Final
 
 from bench.generators import lists as data
-from bench.harness import tables
-from bench.harness.alder import Alder
-from bench.harness.memory import Peak
 from bench.harness.tables import Tables
-from bench.harness.versions import OTHER
 from bench.queries import lists as queries
 from bench.report import Row, at_most
 from bench.rows import scans
@@ -21,7 +13,6 @@ from bench.world import World
 
 LOOKUP_VALUES: Final = 9
 LOOKUP_RATIO_MAX: Final = 3.0
-LOAD_RATIOS_MAX: Final = {"carts": 1.5, "traces": 1.5, "events": 1.1}
 
 
 def statements(world: World) -> Row:
@@ -39,57 +30,11 @@ def statements(world: World) -> Row:
     return row
 
 
-def load(world: World) -> Row:
-    """Loads the tables of `lists`. With ``--beside``, both checkouts also load JSON events."""
-    options, loaded = world.options, _tables(world)
-    row = Row("load-lists", f"loading {options.list_documents:,} carts and as many traces")
-    files = {table: (file, options.list_documents) for table, file in loaded.json_files.items()}
-    arguments = shlex.split(options.serve_arguments)
-    world.release_all()
-    other = {}
-    if world.beside:
-        if options.events:
-            files["events"] = world.file, options.events
-        other = _load(Alder(world.scratch / "lists", world.beside, arguments), files)
-        shutil.rmtree(world.scratch / "lists")
-    folder = loaded.folder / "alder"
-    shutil.rmtree(folder, ignore_errors=True)
-    for key, ours in _load(world.new_alder(folder, *arguments), files).items():
-        table, what, unit = key
-        limit = LOAD_RATIOS_MAX.get(table) if other else None
-        verdicts = [at_most(f"<= {limit:g} x {OTHER}", ours, other[key], limit)] if limit else []
-        row.compare(f"{table}: {what}", unit, ours, {OTHER: other[key]} if other else {}, verdicts)
-    (folder / tables.LOADED).touch()
-    return row
-
-
 def _tables(world: World) -> Tables:
     documents, seed = world.options.list_documents, world.options.data_seed
     folder = world.files / f"lists-{documents}-seed{seed}"
     files = data.write(folder / "parquet", documents, seed)
-    return Tables(folder, files, {}, {}, data.as_json(files), queries.without_lateral_joins)
-
-
-def _load(
-    server: Alder, files: Mapping[str, tuple[Path, int]]
-) -> dict[tuple[str, str, str], float]:
-    """Loads files with these row counts, and stops the server. Keys are table, figure and unit."""
-    found = {}
-    try:
-        with Peak(server.pid) as peak:
-            begun_s = server.processor_s()
-            for table, (file, rows) in files.items():
-                before_s = server.processor_s()
-                found[table, "until sealed", "s"] = server.load_file(file, rows, table).sealed_s
-                found[table, "CPU time", "s"] = server.processor_s() - before_s
-            tables.await_merged(server, list(files))
-        for table in files:
-            found[table, "disk", "MB"] = server.leaf_bytes(table) / 1e6
-        found["server", "CPU time with all merges", "s"] = server.processor_s() - begun_s
-        found["server", "peak memory", "MB"] = peak.rss_bytes / 1e6
-    finally:
-        server.stop()
-    return found
+    return Tables(folder, files, {}, data.as_json(files), queries.without_lateral_joins)
 
 
 def _lookups(world: World, row: Row, loaded: Tables) -> None:

@@ -1,4 +1,4 @@
-"""Document lookups by ``_id``."""
+"""Document lookups by ``_id``, beside the fixed cost of any query."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final
@@ -16,6 +16,7 @@ from bench.world import COLLECTION, World
 
 BATCH: Final = 1000
 _BATCHES: Final = 20
+_CONSTANT: Final = "SELECT 1"
 
 
 def lookup(world: World) -> Row:
@@ -30,12 +31,16 @@ def lookup(world: World) -> Row:
     names = dict(zip(singles, ids(COLLECTION, alder.plain, singles), strict=True))
     sql = f"SELECT _doc FROM {COLLECTION} WHERE _id = ?"
     with echo.echo() as call:
-        one: dict[str, Callable[[int], str | bytes]] = {
+        one: dict[str, Callable[[int], object]] = {
             "alder": lambda wanted: alder.plain.execute(sql, [names[wanted]]).fetchall()[0][0],
             "gRPC echo": lambda _: call(echo.REQUEST),
+            _CONSTANT: lambda _: alder.plain.execute(_CONSTANT).fetchall()[0][0],
         }
         one |= {name: peer.one for name, peer in peers.items()}
         runs = figures.interleaved(one, singles, world.options.budget_s, warm_up=True)
+    constant = runs.pop(_CONSTANT)
+    if set(constant.results) != {1}:
+        row.differ("alder", _CONSTANT, constant.results, 1)
     _check(row, runs, [[documents[wanted]] for wanted in singles], lambda text: [text])
     p50 = {name: run.p50_ms for name, run in runs.items()}
     ours = p50.pop("alder")
@@ -43,6 +48,10 @@ def lookup(world: World) -> Row:
     row.compare("one document, p50", "ms", ours, p50, [verdict])
     p99 = {name: figures.percentile(run.samples_s, 0.99) * 1e3 for name, run in runs.items()}
     row.compare("one document, p99", "ms", p99.pop("alder"), p99)
+    verdict = at_most("<= 2 x echo", constant.p50_ms, p50["gRPC echo"], 2)
+    row.compare(
+        f"{_CONSTANT}, p50", "ms", constant.p50_ms, {"gRPC echo": p50["gRPC echo"]}, [verdict]
+    )
     _batches(world, row, documents, peers)
     return row
 

@@ -35,7 +35,6 @@ def load(world: World) -> Row:
     """Compares the cost of a load, and of later queries, by the number of files."""
     many = world.options.many_files
     row = Row("many-files", f"load {ROWS:,} rows from {many:,} Parquet files in Hive's layout")
-    world.release_all()
     servers: dict[int, Loaded] = {}
     try:
         for files in (FEW, many // 10, many):

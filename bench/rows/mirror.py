@@ -1,11 +1,8 @@
-"""Following pgbench's four tables through one replication slot, and through four."""
+"""Following pgbench's four tables through one replication slot."""
 
-import itertools
 import time
-from collections import defaultdict
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from pathlib import Path
+from contextlib import ExitStack
 from typing import Any, Final
 
 import psutil
@@ -14,13 +11,11 @@ from bench import figures
 from bench.harness.alder import Alder
 from bench.harness.server import free_port
 from bench.peers.postgres import Postgres
-from bench.report import Row, at_most
+from bench.report import Row
 from bench.world import World
 
-ONE, FOUR, OTHER = "one slot", "four slots", "other version, four slots"
 TABLES: Final = tuple(f"pgbench_{one}" for one in ("accounts", "branches", "tellers", "history"))
 RATE: Final = 500
-ROUNDS: Final = 3
 _ROWS_PER_SCALE: Final = 100_000
 _PROBES: Final = 20
 _COSTS: Final = "PostgreSQL's CPU for Alder", "Alder's CPU"
@@ -34,60 +29,28 @@ def postgres_source(world: World) -> Row:
     """The cost of following a database under pgbench, its lag, and the rate of its snapshot."""
     scale = max(world.options.events // _ROWS_PER_SCALE, 1)
     row = Row("postgres-source", f"pgbench at scale {scale} and {RATE} transactions a second")
-    found: defaultdict[str, defaultdict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
     (folder := world.scratch / "source").mkdir()
-    seconds = min(2 * scale, 15)
-    with closing(Postgres(folder, port := free_port(), wal_level="logical")) as peer:
+    with ExitStack() as stack:
+        peer = Postgres(folder, port := free_port(), wal_level="logical")
+        stack.callback(peer.close)
         (passfile := folder / "pgpass").touch(0o600)
         passfile.write_text(f"*:*:*:*:{peer.password}\n")
         url = f"postgres://bench@127.0.0.1:{port}/postgres?passfile={passfile}"
-        names = ONE, FOUR, *[OTHER] * bool(world.beside)
-        for number, name in itertools.product(range(ROUNDS if scale > 1 else 1), names):
-            peer.pgbench("-i", "-s", str(scale)).wait()
-            with (
-                peer.connect_by_tcp() as pg,
-                _server(world, folder / f"{number}{name}", name) as alder,
-            ):
-                took_s = _follow(pg, alder, url, name)
-                found[_SNAPSHOT][name].append(scale * _ROWS_PER_SCALE / took_s)
-                for what, value in _under_load(peer, pg, alder, seconds):
-                    found[what][name].append(value)
-                if (got := _fetch(pg, alder, _TOTALS)) != (
-                    wanted := pg.execute(_TOTALS).fetchall()
-                ):
-                    row.differ(name, "sums", got, wanted)
-                for table in TABLES:
-                    alder.plain.drop_collection(table)
-    for what, runs in found.items():
-        peers = {name: figures.median(values) for name, values in runs.items()}
-        ours = peers.pop(ONE)
-        unit = "% of a core" if what in _COSTS else "rows/s" if what == _SNAPSHOT else "ms"
-        verdicts = [at_most(f"<= {name}", ours, peers[name], 1) for name in peers if what in _COSTS]
-        row.compare(what, unit, ours, peers, verdicts)
-    row.notes.append("pgbench_history has REPLICA IDENTITY FULL for one slot, else changes=inserts")
-    return row
-
-
-@contextmanager
-def _server(world: World, folder: Path, name: str) -> Iterator[Alder]:
-    alder = Alder(folder, world.beside) if name == OTHER else world.new_alder(folder)
-    try:
-        yield alder
-    finally:
-        alder.stop()
-
-
-def _follow(pg: Any, alder: Alder, url: str, name: str) -> float:
-    """Returns the seconds until the snapshots can be queried."""
-    begun = time.perf_counter()
-    if name == ONE:
+        peer.pgbench("-i", "-s", str(scale)).wait()
+        pg = stack.enter_context(peer.connect_by_tcp())
         pg.execute("ALTER TABLE pgbench_history REPLICA IDENTITY FULL")
+        alder = world.new_alder(folder / "alder")
+        stack.callback(alder.stop)
+        begun_s = time.perf_counter()
         alder.plain.mirror(url, tables=TABLES)
-    for table in () if name == ONE else TABLES:
-        options = f"&table={table}" + "&changes=inserts" * (table == "pgbench_history")
-        alder.plain.create_collection(table, source_urls=[url + options])
-    _fetch(pg, alder, _TOTALS)
-    return time.perf_counter() - begun
+        _fetch(pg, alder, _TOTALS)
+        row.compare(_SNAPSHOT, "rows/s", scale * _ROWS_PER_SCALE / (time.perf_counter() - begun_s))
+        for what, value in _under_load(peer, pg, alder, min(2 * scale, 15)):
+            row.compare(what, "% of a core" if what in _COSTS else "ms", value)
+        if (got := _fetch(pg, alder, _TOTALS)) != (wanted := pg.execute(_TOTALS).fetchall()):
+            row.differ("alder", "sums", got, wanted)
+    row.notes.append("four tables through one slot; pgbench_history has REPLICA IDENTITY FULL")
+    return row
 
 
 def _under_load(peer: Postgres, pg: Any, alder: Alder, seconds: int) -> Iterator[tuple[str, float]]:

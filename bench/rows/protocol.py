@@ -29,7 +29,6 @@ def postgres(world: World) -> Row:
     import psycopg
 
     row = Row("postgres-protocol", "the PostgreSQL protocol, with psycopg")
-    world.release_all()
     folder, rows = world.scratch / "protocol", _rows()
     connect = partial(psycopg.connect, "host=127.0.0.1 user=bench dbname=postgres", autocommit=True)
     with ExitStack() as stack:

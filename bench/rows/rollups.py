@@ -43,7 +43,6 @@ def dashboard(world: World) -> Row:
     row = Row(
         "rollups", f"12 queries over {events:,} events with one rollup, first after a restart"
     )
-    world.release_all()
     folder, data = world.files / f"requests-{events}-seed{seed}", world.scratch / "rollup"
     files = write(folder / "parquet", events, seed)
     start = partial(world.new_alder, data, *options.serve_arguments.split())
@@ -57,7 +56,7 @@ def dashboard(world: World) -> Row:
             alder.stop()
         world.say(f"{'with' if accelerated else 'without'} the rollup: {loads[accelerated][-1]}")
     ours, theirs = [], []
-    raw = tables.Tables(folder, {_TABLE: folder / "parquet" / "*.parquet"}, {}, {})
+    raw = tables.Tables(folder, {_TABLE: folder / "parquet" / "*.parquet"})
     for _ in range(options.cold_runs):
         ours.append(_after_start(start()))
         with tables.duck(raw) as duck:

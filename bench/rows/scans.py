@@ -8,7 +8,7 @@ import math
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from datetime import date
 from decimal import Decimal
 from functools import partial
@@ -18,7 +18,6 @@ from typing import Final
 from rich.table import Table
 
 from bench import figures
-from bench.generators import logs as logs_data
 from bench.generators import orders as orders_data
 from bench.generators import tpch as tpch_data
 from bench.generators import web as web_data
@@ -27,7 +26,6 @@ from bench.harness.alder import Alder
 from bench.harness.memory import Peak
 from bench.harness.tables import Run, Tables
 from bench.peers.base import MissingError, Rows
-from bench.queries import logs as logs_queries
 from bench.queries import orders as orders_queries
 from bench.queries import tpch as tpch_queries
 from bench.queries import web as web_queries
@@ -38,14 +36,11 @@ SHIFT_MS: Final = 10.0
 """Added to each time before it is compared, so that the fastest statements don't dominate."""
 HOT_RUNS: Final = 2
 WORST_MAX: Final = 8.0
-RARE_MAX: Final = 0.2
 EQUALITIES: Final = 100
 EQUALITY_MS_MAX: Final = 200.0
-LOG_INDEXES: Final = ("message=ngram", "message=text")
 FIRST: Final = "first run"
 HOT: Final = "hot"
 SETTLED: Final = "after background builds"
-LEAVES: Final = 2
 
 
 @dataclass(slots=True)
@@ -70,66 +65,23 @@ class Measured:
 
 def web(world: World) -> Row:
     """One wide table of page views."""
+    rows, seed = world.options.web_rows, world.options.data_seed
+    folder = world.files / f"web-{rows}-seed{seed}"
+    loaded = Tables(folder, web_data.write(folder / "parquet", rows, seed), {"views": "seen"})
+    row = Row("web-analytics", f"web analytics, {rows:,} rows of 105 columns")
     limits = {(HOT, "duckdb"): 0.85, (HOT, "chdb"): 1.5, (FIRST, "duckdb"): 1.3}
-    return _web_row(world, "web-analytics", limits, leaves=0)
+    compare(world, row, loaded, web_queries.statements(rows, world.options.literal_seed), limits)
+    return row
 
 
 def orders(world: World) -> Row:
     """Five tables of a shop, with joins."""
-    return _orders_row(world, "orders", {(HOT, "duckdb"): 1.3, (FIRST, "duckdb"): 2.2}, leaves=0)
-
-
-def web_on_leaves(world: World) -> Row:
-    """The statements of `web-analytics` on a cluster."""
-    return _web_row(world, "web-analytics-cluster", {(HOT, "duckdb"): 1.3}, LEAVES)
-
-
-def orders_on_leaves(world: World) -> Row:
-    """The statements of `orders` on a cluster."""
-    return _orders_row(world, "orders-cluster", {(HOT, "duckdb"): 2.0}, LEAVES)
-
-
-def _web_row(world: World, name: str, limits: Mapping[tuple[str, str], float], leaves: int) -> Row:
-    rows, seed = world.options.web_rows, world.options.data_seed
-    folder = world.files / f"web-{rows}-seed{seed}"
-    files = web_data.write(folder / "parquet", rows, seed)
-    row = Row(name, f"web analytics, {rows:,} rows of 105 columns{_deployment(leaves)}")
-    statements = web_queries.statements(rows, world.options.literal_seed)
-    loaded = Tables(folder, files, {}, {"views": "seen"}, leaves=leaves)
-    compare(world, row, loaded, statements, limits, chdb=not leaves)
-    return row
-
-
-def _orders_row(
-    world: World, name: str, limits: Mapping[tuple[str, str], float], leaves: int
-) -> Row:
-    events = world.options.order_events
-    row = Row(name, f"orders, five tables, {events:,} events{_deployment(leaves)}")
+    events, loaded = world.options.order_events, _orders(world)
+    row = Row("orders", f"orders, five tables, {events:,} events")
     statements = orders_queries.statements(events, world.options.literal_seed)
-    compare(world, row, replace(_orders(world), leaves=leaves), statements, limits, chdb=not leaves)
-    return row
-
-
-def _deployment(leaves: int) -> str:
-    return f", {leaves} leaf processes" if leaves else ""
-
-
-def logs(world: World) -> Row:
-    """Searching log lines, whose messages have indexes in Alder and are scanned by peers."""
-    lines, seed = world.options.log_lines, world.options.data_seed
-    folder = world.files / f"logs-{lines}-seed{seed}"
-    files = logs_data.write(folder / "parquet", lines, seed)
-    row = Row("log-search", f"logs, {lines:,} lines")
-    statements = logs_queries.statements(lines, world.options.literal_seed, seed)
-    loaded = Tables(folder, files, {"logs": LOG_INDEXES}, {"logs": "logged"})
-    measured = compare(world, row, loaded, statements, {})
-    for name in logs_queries.RARE:
-        for phase in (FIRST, HOT):
-            peers = measured.of(phase, name)
-            if (ours := peers.pop("alder", None)) is not None:
-                verdict = at_most(f"<= {RARE_MAX:g} x chdb", ours, peers.get("chdb"), RARE_MAX)
-                row.compare(f"rare substring ({name}), {phase}", "ms", ours, peers, [verdict])
-    row.notes.append(f"Alder: --index {' --index '.join(LOG_INDEXES)}; the peers scan")
+    compare(world, row, loaded, statements, {(HOT, "duckdb"): 1.3, (FIRST, "duckdb"): 2.2})
+    if not world.options.statements:
+        _first_equalities(world, row, loaded)
     return row
 
 
@@ -138,21 +90,18 @@ def tpch(world: World) -> Row:
     scale = world.options.scan_tpch_scale
     folder = world.files / f"tpch-scale{scale:g}"
     folder.mkdir(exist_ok=True)
-    loaded = Tables(folder, tpch_data.write(folder / "parquet", scale), {}, {})
+    loaded = Tables(folder, tpch_data.write(folder / "parquet", scale))
     row = Row("joins", f"TPC-H, scale factor {scale:g}, one shard")
     compare(world, row, loaded, tpch_queries.queries(scale), {(HOT, "duckdb"): 2.0}, chdb=False)
     return row
 
 
-def equalities(world: World) -> Row:
+def _first_equalities(world: World, row: Row, loaded: Tables) -> None:
     """The first statements after a start, each of which selects the events of one order."""
     events = world.options.order_events
-    row = Row(
-        "first-equalities", f"the first {EQUALITIES} selective equalities over {events:,} events"
-    )
     measured = Measured()
     statements = orders_queries.equalities(events, world.options.literal_seed, EQUALITIES)
-    with started(world, _orders(world), measured, chdb=True) as systems:
+    with started(world, loaded, measured, chdb=True) as systems:
         for name, sql in statements.items():
             measure(row, measured, systems, name, sql, hot_runs=0)
     for what, share in (("median", 0.5), ("slowest", 1.0)):
@@ -160,9 +109,8 @@ def equalities(world: World) -> Row:
         peers = {system: figures.percentile(list(ms.values()), share) for system, ms in found}
         ours = peers.pop("alder", math.inf)
         verdict = at_most(f"<= {EQUALITY_MS_MAX:g} ms", ours, EQUALITY_MS_MAX, 1.0)
-        row.compare(what, "ms", ours, peers, [verdict] if share == 1.0 else [])
-    row.compare("server's peak memory", "MB", measured.rss_bytes_max / 1e6)
-    return row
+        label = f"the first {EQUALITIES} selective equalities: {what}"
+        row.compare(label, "ms", ours, peers, [verdict] if share == 1.0 else [])
 
 
 def measure(
@@ -252,7 +200,7 @@ def _orders(world: World) -> Tables:
         "items": "order_id",
         "events": "happened",
     }
-    return Tables(folder, orders_data.write(folder / "parquet", events, seed), {}, sort_keys)
+    return Tables(folder, orders_data.write(folder / "parquet", events, seed), sort_keys)
 
 
 def compare(
@@ -262,7 +210,7 @@ def compare(
     statements: Mapping[str, str],
     limits: Mapping[tuple[str, str], float],
     chdb: bool = True,
-) -> Measured:
+) -> None:
     """Measures the statements that the options select, and adds their summary to the row."""
     options, measured = world.options, Measured()
     wanted = options.statements.split(",") if options.statements else list(statements)
@@ -274,6 +222,7 @@ def compare(
             for name in group:
                 measure(row, measured, systems, name, statements[name], HOT_RUNS)
     summarize(row, measured, len(names), limits)
+    _compare_loads(row, loaded)
     if options.each_statement:
         world.console.print(_table(measured))
     row.notes.append(
@@ -283,7 +232,25 @@ def compare(
         "no result is reused, but decoded columns are cached; peers: in process, on their "
         "own tables"
     )
-    return measured
+
+
+def _compare_loads(row: Row, loaded: Tables) -> None:
+    if not (loaded.alder_loads and loaded.duckdb_load_s):
+        row.notes.append("the load was not measured, because --scratch had the loaded tables")
+        return
+    [cost], [duck_s] = loaded.alder_loads, loaded.duckdb_load_s
+    # DuckDB always loads Parquet, which is no yardstick for a load of JSON.
+    peers = {} if loaded.json_files else {"duckdb": duck_s}
+    for stage, taken_s, limit in (("visible", cost.visible_s, 4), ("merged", cost.merged_s, 6)):
+        verdicts = [at_most(f"<= {limit} x duckdb", taken_s, duck_s, limit)] if peers else []
+        row.compare(f"load: {stage}", "s", taken_s, peers, verdicts)
+    row.compare("load: CPU per row", "µs", cost.cpu_us_per_row)
+    row.compare("load: peak memory", "MB", cost.peak_mb)
+    row.compare("load: disk", "MB", cost.disk_mb)
+    if peers:
+        row.notes.append(
+            "load: Parquet; duckdb runs CREATE TABLE AS and CHECKPOINT, without indexes"
+        )
 
 
 @contextmanager
@@ -291,12 +258,9 @@ def started(
     world: World, loaded: Tables, measured: Measured, chdb: bool
 ) -> Iterator[dict[str, Run]]:
     """Starts the systems, DuckDB first, and records the peak memory of Alder's server."""
-    world.release_all()
     arguments = shlex.split(world.options.serve_arguments)
 
     def start(folder: Path) -> Alder:
-        if loaded.leaves:
-            return Alder(folder, leaves=loaded.leaves)
         return world.new_alder(folder, *arguments)
 
     with ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Highly selective filters of one to five ANDed terms."""
+"""Highly selective filters of one to five ANDed terms, and top-N queries over the same events."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -16,14 +16,20 @@ from bench.generators.jsonbench import FIRST_EVENT_US, INTERVAL_US
 from bench.harness import echo
 from bench.harness.alder import MERGED_S, SEAL_ROWS_MIN, Alder, await_settled
 from bench.peers.base import NO_LIMIT_S, Search, Terms, TimedSearch
+from bench.peers.duckdb import DuckDbTyped
 from bench.report import Row, Verdict, at_most
-from bench.world import World
+from bench.world import COLLECTION, World
 
 PEERS: Final = ("duckdb typed", "chdb", "tantivy", "postgresql", "opensearch")
 SELECTIVITY_MAX: Final = 1e-4
 LIMIT: Final = 100
 PATHS: Final = ("did", "commit.collection", "commit.operation", "kind", "commit.record.$type")
-_COLLECTION: Final = "search"
+_NEWEST: Final = f"ORDER BY time_us DESC LIMIT {LIMIT}"
+_TOP_N: Final = {
+    "all columns": f"SELECT * FROM {COLLECTION} {_NEWEST}",
+    "all columns, of one kind": f"SELECT * FROM {COLLECTION} WHERE kind = 'identity' {_NEWEST}",
+    "documents": f"SELECT time_us, _doc FROM {COLLECTION} {_NEWEST}",
+}
 _FREQUENT: Final = {
     "app.bsky.feed.like",
     "app.bsky.graph.follow",
@@ -45,21 +51,21 @@ def search(world: World) -> Row:
     events = world.options.search_events
     row = Row("selective-filters", f"1 to 5 ANDed terms that match <= 0.01 % of {events:,} events")
     file = world.events(events)
-    world.release_all()
     peers, loaded = _load_peers(world, row, file)
     alder = world.new_alder(world.scratch / "search-alder")
     try:
-        load = alder.load_file(file, events, _COLLECTION)
+        load = alder.load_file(file, events, COLLECTION)
         world.say(f"alder: {events / load.visible_s:,.0f} events/s")
-        await_settled(alder.plain, _COLLECTION, SEAL_ROWS_MIN, MERGED_S)
+        await_settled(alder.plain, COLLECTION, SEAL_ROWS_MIN, MERGED_S)
         raw = file.stat().st_size
-        row.compare("bytes on disk per raw byte", "", alder.leaf_bytes(_COLLECTION) / raw)
+        row.compare("bytes on disk per raw byte", "", alder.leaf_bytes(COLLECTION) / raw)
         row.compare("peak memory of the load", "GB", load.rss_bytes_max / 1e9)
         by_terms = _cases(world, file)
         _first_counts(world, row, alder, peers, by_terms[len(PATHS)])
         for terms, cases in by_terms.items():
             world.say(f"{len(cases)} filters of {terms} terms")
             _measure(world, row, alder, peers, loaded, terms, cases)
+        _measure_top_n(world, row, alder, peers.get(DuckDbTyped.name))
     finally:
         alder.stop()
         for peer in peers.values():
@@ -94,7 +100,7 @@ def _first_counts(
     world: World, row: Row, alder: Alder, peers: Mapping[str, Search], cases: Sequence[Case]
 ) -> None:
     """Times the first counts, which find no index block in the cache."""
-    counts = {"alder": partial(alder.count, _COLLECTION)}
+    counts = {"alder": partial(alder.count, COLLECTION)}
     counts |= {name: peer.count for name, peer in peers.items()}
     filters = [case.terms for case in cases]
     runs = figures.interleaved(counts, filters, 4 * world.options.budget_s, warm_up=False)
@@ -114,7 +120,7 @@ def _measure(
     budget_s = world.options.budget_s
     with echo.echo() as call:
         counts: dict[str, Callable[[Case], int | bytes]] = {
-            "alder": lambda case: alder.count(_COLLECTION, case.terms),
+            "alder": lambda case: alder.count(COLLECTION, case.terms),
             "gRPC echo": lambda _: call(echo.REQUEST),
         }
         counts |= {
@@ -127,7 +133,7 @@ def _measure(
     verdicts = [at_most("<= 2.5 x echo", ours, p50["gRPC echo"], 2.5), *_verdicts(ours, p50)]
     row.compare(f"count, {terms}-term filter, p50", "ms", ours, p50, verdicts)
     newest: dict[str, Callable[[Case], list[int]]] = {
-        "alder": lambda case: alder.newest(_COLLECTION, case.terms, LIMIT)
+        "alder": lambda case: alder.newest(COLLECTION, case.terms, LIMIT)
     }
     newest |= {
         name: lambda case, peer=peer: peer.newest(case.terms, LIMIT) for name, peer in peers.items()
@@ -138,7 +144,7 @@ def _measure(
     ours = p50.pop("alder")
     row.compare(f"newest {LIMIT}, {terms}-term filter, p50", "ms", ours, p50, _verdicts(ours, p50))
     inside: dict[str, Callable[[Case], float]] = {
-        "alder": lambda case: alder.server_ms(_COLLECTION, case.terms)
+        "alder": lambda case: alder.server_ms(COLLECTION, case.terms)
     }
     inside |= {
         name: lambda case, peer=peer: peer.server_ms(case.terms)
@@ -148,6 +154,27 @@ def _measure(
     runs = figures.interleaved(inside, cases, budget_s, warm_up=True)
     p50 = {name: figures.median(run.results) for name, run in runs.items()}
     row.compare(f"count, {terms}-term filter, time in the server", "ms", p50.pop("alder"), p50)
+
+
+def _measure_top_n(world: World, row: Row, alder: Alder, duck: Search | None) -> None:
+    """Fetches the newest events whole, beside fetching one column of them and beside DuckDB."""
+    one_column = f"SELECT time_us FROM {COLLECTION} {_NEWEST}"
+    for what, sql in _TOP_N.items():
+        systems: dict[str, Callable[[str], object]] = {
+            "alder": lambda text: alder.plain.execute(text).fetchall(),
+            "one column": lambda _: alder.plain.execute(one_column).fetchall(),
+        }
+        if isinstance(duck, DuckDbTyped) and "_doc" not in sql:
+            systems[duck.name] = duck.run
+        tasks = [sql] * world.options.runs
+        runs = figures.interleaved(systems, tasks, world.options.budget_s, warm_up=True)
+        p50 = {name: run.p50_ms for name, run in runs.items()}
+        ours = p50.pop("alder")
+        limits = {"one column": 2, DuckDbTyped.name: 1}
+        verdicts = [
+            at_most(f"<= {limits[name]} x {name}", ours, p50[name], limits[name]) for name in p50
+        ]
+        row.compare(f"newest {LIMIT} of all events, {what}, p50", "ms", ours, p50, verdicts)
 
 
 def _verdicts(ours: float, p50: Mapping[str, float]) -> list[Verdict | None]:

@@ -1,7 +1,7 @@
 """Selective queries with a new value for each run, beside PostgreSQL and at ten times the rows."""
 
 import io
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import partial
@@ -16,10 +16,11 @@ from bench import figures
 from bench.generators import narrow
 from bench.harness import tables
 from bench.harness.alder import Alder
+from bench.harness.loads import Cost
 from bench.harness.server import free_port
 from bench.harness.versions import OTHER, OURS, checkouts
 from bench.peers.postgres import Postgres
-from bench.queries.narrow import EXCLUDED, TABLE, Query, queries
+from bench.queries.narrow import COUNT, EXCLUDED, TABLE, Query, queries
 from bench.report import Row, at_most
 from bench.world import World
 
@@ -36,14 +37,12 @@ Execute = Callable[[str, list[object]], list[Any]]
 
 def selective_queries(world: World) -> Row:
     """Six queries, and a count that excludes every segment."""
-    events = world.options.narrow_events // _FACTOR
+    events = world.options.narrow_events
     row = Row("selective-queries", f"six selective queries over {events:,} narrow events")
-    world.release_all()
     sizes = dict.fromkeys(checkouts(world), events) | {LARGER: events * _FACTOR}
     with ExitStack() as stack:
-        servers = {
-            name: stack.enter_context(_alder(world, name, rows)) for name, rows in sizes.items()
-        }
+        loaded = {name: _tables(world, rows) for name, rows in sizes.items()}
+        servers = {name: stack.enter_context(_alder(world, name, loaded[name])) for name in sizes}
         systems = {name: partial(_fetch, one.plain.execute) for name, one in servers.items()}
         if Postgres.name not in world.missing:
             systems[Postgres.name] = stack.enter_context(_postgres(world, events))
@@ -55,6 +54,8 @@ def selective_queries(world: World) -> Row:
         verdict = at_most("<= 2 x", larger, ours, 2)
         row.compare(f"the same at {LARGER}", "ms", larger, {"a tenth": ours}, [verdict])
         _fixed_cost(row, {name: servers[name] for name in checkouts(world)})
+        _compare_restarts(row, servers[OURS], servers[LARGER], events)
+    _compare_loads(row, loaded[OURS].alder_loads, loaded[LARGER].alder_loads)
     row.notes.append(
         f"medians of {RUNS} runs after a start, each with a new value; PostgreSQL has a B-tree "
         "for each query, and is reached over TCP like Alder"
@@ -102,6 +103,36 @@ def _fixed_cost(row: Row, servers: Mapping[str, Alder]) -> None:
     row.compare("a count that excludes every segment", "ms", ours, peers, [verdict])
 
 
+def _compare_restarts(row: Row, usual: Alder, larger: Alder, events: int) -> None:
+    """The first equality is the count of one user, after a restart and one other query."""
+    count = queries(events, USERS)[COUNT]
+
+    def restart(server: Alder) -> tuple[float, float]:
+        ready_s = server.restart()
+        server.plain.execute(EXCLUDED, ["view"]).fetchall()
+        server.await_idle()
+        taken_s, _ = figures.timed_s(
+            partial(_fetch, server.plain.execute, count.sql, [count.value(1)])
+        )
+        return ready_s, taken_s * 1e3
+
+    measures = ("restart", "s"), ("the first equality", "ms")
+    for (what, unit), tenth, ours in zip(measures, restart(usual), restart(larger), strict=True):
+        row.compare(f"{LARGER}: {what}", unit, ours, {"a tenth": tenth})
+
+
+def _compare_loads(row: Row, usual: Sequence[Cost], larger: Sequence[Cost]) -> None:
+    """Adds nothing if ``--scratch`` already had the loaded tables."""
+    for tenth, ours in zip(usual, larger, strict=False):
+        for what, unit, own, base in (
+            ("CPU per row", "µs", ours.cpu_us_per_row, tenth.cpu_us_per_row),
+            ("peak memory", "MB", ours.peak_mb, tenth.peak_mb),
+        ):
+            verdict = at_most("<= 1.3 x", own, base, 1.3)
+            row.compare(f"{LARGER}: load, {what}", unit, own, {"a tenth": base}, [verdict])
+        row.compare(f"{LARGER}: load, visible", "s", ours.visible_s, {"a tenth": tenth.visible_s})
+
+
 def _fetch(execute: Callable[..., Any], sql: str, values: list[object]) -> list[Any]:
     return execute(sql, values).fetchall()
 
@@ -109,14 +140,11 @@ def _fetch(execute: Callable[..., Any], sql: str, values: list[object]) -> list[
 def _tables(world: World, events: int) -> tables.Tables:
     folder = world.files / f"narrow-{events}-{USERS}"
     folder.mkdir(exist_ok=True)
-    return tables.Tables(
-        folder, {TABLE: narrow.write(folder / "events.parquet", events, USERS)}, {}, {}
-    )
+    return tables.Tables(folder, {TABLE: narrow.write(folder / "events.parquet", events, USERS)})
 
 
 @contextmanager
-def _alder(world: World, name: str, events: int) -> Iterator[Alder]:
-    loaded = _tables(world, events)
+def _alder(world: World, name: str, loaded: tables.Tables) -> Iterator[Alder]:
     start: Callable[[Path], Alder] = world.new_alder
     if name == OTHER:
         loaded = replace(loaded, folder=loaded.folder / "beside")

@@ -29,6 +29,8 @@ from bench.report import Row, at_least
 from bench.world import World
 
 BATCH: Final = 5_000
+_EXTRA_ROUNDS: Final = 2
+"""These loads are short and the first one warms the server up, so one round would be noisy."""
 _CLIENTS: Final = 2
 _NAME: Final = "shipped"
 _LINES: Final = "JSON lines"
@@ -40,7 +42,7 @@ _AGENTS: Final = (
 
 def protocols(world: World) -> Row:
     """Sends prepared requests, so that the clients take little of the shared processors."""
-    events, port, folder = world.options.events, free_port(), world.scratch / "shippers"
+    events, port, folder = world.options.shipper_events, free_port(), world.scratch / "shippers"
     row = Row("load-shippers", f"{events:,} log events through _bulk and OTLP, to fully queryable")
     lines, bulks, with_ids, protobufs = zip(*map(_bodies, _batches(events)), strict=True)
     jsons = [orjson.dumps(MessageToDict(LOGS.request.FromString(one))) for one in protobufs]
@@ -62,7 +64,7 @@ def protocols(world: World) -> Row:
             "OTLP as JSON": (partial(_post, pool, "/v1/logs", "json"), jsons),
         }
         loads = {name: partial(_send, *way) for name, way in ways.items()}
-        rates = _rates(world, dict.fromkeys(loads, alder), row, loads)
+        rates = _rates(world, dict.fromkeys(loads, alder), row, loads, events)
     theirs = _opensearch_rates(world, {"_bulk": bulks, "_bulk with ids": with_ids})
     for name, rate in rates.items():
         verdicts = (
@@ -102,7 +104,7 @@ def access_log(world: World) -> Row:
             other = servers[OTHER] = Alder(folder / "beside", world.beside)
             stack.callback(other.stop)
             loads[OTHER] = partial(_ingest, other, files["access log"], world.beside)
-        ours, plain, *others = _rates(world, servers, row, loads).values()
+        ours, plain, *others = _rates(world, servers, row, loads, events).values()
     targets = [at_least(">= 0.5 x JSON", ours, plain, 0.5)]
     targets += [at_least(f">= 0.8 x {OTHER}", ours, one, 0.8) for one in others]
     row.compare("access log", "events/s", ours, {OTHER: others[0]} if others else {}, targets)
@@ -118,12 +120,15 @@ def _ingest(alder: Alder, path: Path, checkout: Path | None = None) -> None:
 
 
 def _rates(
-    world: World, servers: Mapping[str, Alder], row: Row, loads: Mapping[str, Callable[[], object]]
+    world: World,
+    servers: Mapping[str, Alder],
+    row: Row,
+    loads: Mapping[str, Callable[[], object]],
+    events: int,
 ) -> dict[str, float]:
     """Runs the loads in turns, and returns the best rate of each."""
-    events = world.options.events
     runs: dict[str, list[tuple[float, float]]] = {name: [] for name in loads}
-    for _ in range(world.options.load_rounds):
+    for _ in range(world.options.load_rounds + _EXTRA_ROUNDS):
         for name, load in loads.items():
             alder = servers[name]
             alder.await_idle()
@@ -145,7 +150,7 @@ def _opensearch_rates(world: World, loads: dict[str, Sequence[bytes]]) -> dict[s
         return {}
     rates = dict.fromkeys(loads, 0.0)
     with closing(peer), closing(_client(peer.port)) as client:
-        for name in [*loads] * world.options.load_rounds:
+        for name in [*loads] * (world.options.load_rounds + _EXTRA_ROUNDS):
             peer.create(_NAME, {})
             taken_s, _ = figures.timed_s(partial(_send, partial(_bulk, client), loads[name]))
             taken_s += figures.timed_s(partial(client.indices.refresh, index=_NAME))[0]

@@ -9,8 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-import numpy as np
-
 from alder.client import Connection
 from bench import figures
 from bench.generators import jsonbench
@@ -25,7 +23,6 @@ RUNS: Final = 60
 _FIRST_EVENTS: Final = 1_000
 _COUNTED_DELAY_S: Final = 0.25
 """Rounds are counted at a delay that is longer than it takes to send all requests of one."""
-_BATCH: Final = 5_000
 _SCATTERED: Final = 100
 _AGGREGATE: Final = (
     "SELECT commit.collection, min(time_us), max(time_us), count(*) FROM events "
@@ -53,7 +50,6 @@ def queries(world: World) -> Row:
     options = world.options
     events, limit_mb = options.storage_events, options.storage_disk_mb
     row = Row("object-storage", f"{events:,} JSONBench events on a disk of {limit_mb} MB")
-    world.release_all()
     with ExitStack() as stack:
         proxy = stack.enter_context(object_store(world.scratch / "store"))
         servers = {
@@ -73,56 +69,10 @@ def queries(world: World) -> Row:
     return row
 
 
-def keyed_ingest(world: World) -> Row:
-    """The disk during a long stream of upserts, with a checkpoint each minute."""
-    options = world.options
-    keys, seconds, limit_mb = options.upsert_keys, options.storage_s, options.storage_disk_mb
-    row = Row("object-storage-ingest", f"{seconds:.0f} s of upserts into {keys:,} keys")
-    with world.file.open("rb") as file:
-        lines = [line.strip()[1:] for line, _ in zip(file, range(20 * _BATCH), strict=False)]
-    chance, samples, sent = np.random.default_rng(1), [], 0
-    with ExitStack() as stack:
-        proxy = stack.enter_context(object_store(world.scratch / "ingest-store"))
-        alder = _tiered(world, world.scratch / "ingest", checkpoint_s=seconds / 15)
-        stack.callback(alder.stop)
-        alder.plain.create_collection("events", key_path="id", shards=1)
-        begun_s, last = time.monotonic(), np.full(keys, -1)
-        while time.monotonic() - begun_s < seconds:
-            last[ids := chance.choice(keys, _BATCH, replace=False)] = sent // _BATCH
-            texts = zip(ids.tolist(), lines[sent % len(lines) :], strict=False)
-            token = alder.plain.append(
-                "events",
-                [b'{"id":%d,"n":%d,' % (key, sent // _BATCH) + text for key, text in texts],
-            )
-            sent += _BATCH
-            samples.append([_disk_mb(alder.data / part) for part in ("leaf-0", "log")])
-            time.sleep(max(0.0, begun_s + sent / options.storage_rate - time.monotonic()))
-        sql, expected = "SELECT count(*), sum(n) FROM events", last[last >= 0]
-        got = alder.plain.execute(sql, min_positions=token).fetchall()
-        if got != [(len(expected), expected.sum())]:
-            row.differ("alder", sql, got, (len(expected), expected.sum()))
-        stored_mb = (
-            sum(one.storage.stored_bytes for one in alder.plain.status().leaves if one.storage)
-            / 1e6
-        )
-    row.compare("upserts", "documents/s", sent / seconds)
-    row.compare("segments in the store at the end", "MB", stored_mb)
-    merge_mb = max((one.size_bytes for one in _uploads(proxy)), default=0) / 1e6
-    row.compare("the largest of them, which is the output of one merge", "MB", merge_mb)
-    for name, third in zip(("first", "second", "last"), np.array_split(samples, 3), strict=True):
-        leaf_mb, log_mb = third.max(0).tolist()
-        verdict = at_most("<= the limit and one merge", leaf_mb, limit_mb + merge_mb, 1)
-        row.compare(f"the leaf's peak in the {name} third", "MB", leaf_mb, verdicts=[verdict])
-        row.compare(f"the log's peak in the {name} third", "MB", log_mb)
-    return row
-
-
-def _tiered(world: World, folder: Path, *arguments: str, checkpoint_s: float = 300.0) -> Alder:
+def _tiered(world: World, folder: Path, *arguments: str) -> Alder:
     folder.mkdir(parents=True)
     config, limit_bytes = folder / "serve.toml", world.options.storage_disk_mb * 10**6
-    config.write_text(
-        f"[leaf]\ndisk_bytes = {limit_bytes}\ncheckpoint_interval_s = {checkpoint_s}\n"
-    )
+    config.write_text(f"[leaf]\ndisk_bytes = {limit_bytes}\ncheckpoint_interval_s = 300.0\n")
     return world.new_alder(folder, f"--storage={URL}", f"--config={config}", *arguments)
 
 

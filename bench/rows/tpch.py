@@ -48,7 +48,6 @@ def tpch(world: World) -> Row:
     sql = queries(scale)
     row = Row("joins-sharded", f"TPC-H, scale factor {scale:g}, 22 queries, {SHARDS} shards, warm")
     files = generator.write(world.files / f"tpch-{scale:g}", scale)
-    world.release_all()
     with duckdb.connect() as engine:
         for table, file in files.items():
             engine.read_parquet(str(file)).create(table)

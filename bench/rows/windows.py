@@ -47,7 +47,6 @@ def dashboard(world: World) -> Row:
     row = Row(
         "moving-dashboard", f"{len(PANELS)} panels over the last 24 hours of {events:,} events"
     )
-    world.release_all()
     usual = _refreshes(world, row, events, 0, with_chdb=True)
     few, late = _refreshes(world, row, events // 10, 0), _refreshes(world, row, events, _LATE_SHARE)
     peers = [name for name in usual if name != "alder"]
@@ -133,7 +132,7 @@ def _refreshes(
 def _clickhouse(folder: Path) -> Iterator[Run]:
     """Opens chDB on tables that are sorted by time."""
     files = {name: folder / f"{name}.parquet" for name in (TABLE, "stores")}
-    with tables.clickhouse(tables.Tables(folder, files, {}, {TABLE: "ts"})) as run:
+    with tables.clickhouse(tables.Tables(folder, files, {TABLE: "ts"})) as run:
         view = SECTIONS.replace("split_part(page, '/', 2)", "splitByChar('/', page)[2]")
         run(f"CREATE VIEW sections AS {view}")
         yield lambda sql: run(

@@ -12,12 +12,12 @@ from bench import figures
 from bench.generators import jsonbench, logs, narrow, rockbench
 from bench.harness import clients
 from bench.harness.alder import Alder
+from bench.harness.loads import load_cost
 from bench.harness.memory import Peak
 from bench.peers.base import tree_bytes
 from bench.queries import aggregations, dashboards
 from bench.queries.narrow import TABLE, queries
 from bench.rows.clients import CLIENTS
-from bench.rows.loads import load_cost
 from bench.rows.selective import USERS
 from bench.world import COLLECTION
 
@@ -57,28 +57,28 @@ def _load(alder: Alder, files: Files, turn: int) -> Samples:
     yield "rare-words: load until visible, s", cost.visible_s
     yield "rare-words: load until merged, s", cost.merged_s
     yield "rare-words: CPU per line, µs", cost.cpu_us_per_row
-    yield "load-memory: peak with log lines, MB of PSS", cost.peak_pss_mb
+    yield "rare-words: peak with log lines, MB of PSS", cost.peak_pss_mb
     load = alder.load_log(files.events, EVENTS, COLLECTION)
     yield "load-json: through the log until visible, s", load.visible_s
     yield "load-json: until sealed, s", load.sealed_s
-    yield "load-memory: peak with JSON, MB of PSS", load.pss_bytes_max / 1e6
+    yield "load-json: peak with JSON, MB of PSS", load.pss_bytes_max / 1e6
     cost = load_cost(alder, {TABLE: files.narrow}, {TABLE: NARROW_EVENTS})
-    yield "narrow-events: CPU per event, µs", cost.cpu_us_per_row
+    yield "selective-queries: CPU per event, µs", cost.cpu_us_per_row
     yield "disk-usage: JSON on the leaves, MB", alder.leaf_bytes(COLLECTION) / 1e6
     yield "disk-usage: everything, with the log, MB", tree_bytes(alder.data) / 1e6
 
 
 def _first_runs(alder: Alder, files: Files, turn: int) -> Samples:
-    yield "startup: until ready, s", alder.restart()
+    yield "aggregations: startup until ready, s", alder.restart()
     alder.plain.execute("SELECT 1").fetchall()
     alder.await_idle()
-    yield "startup: first aggregations, ms", _aggregations_ms(alder)
+    yield "aggregations: first runs, ms", _aggregations_ms(alder)
     search = "SELECT count(*) FROM logs WHERE search('deadlock')"
     yield "rare-words: first search, ms", _query_ms(alder, search)
 
 
 def _queries(alder: Alder, files: Files, turn: int) -> Samples:
-    yield "aggregations-warm: ms", _aggregations_ms(alder)
+    yield "aggregations: warm, ms", _aggregations_ms(alder)
     numbers = [n * 7919 % NARROW_EVENTS for n in range(turn * _VALUES, (turn + 1) * _VALUES)]
     medians = [
         figures.median([_query_ms(alder, query.sql, query.value(number)) for number in numbers])
@@ -93,8 +93,11 @@ def _dashboards(alder: Alder, files: Files, turn: int) -> Samples:
     if outcome.failed_ms or outcome.refused_ms or outcome.dropped_ms:
         raise RuntimeError(f"dashboard queries failed: {outcome.messages[:1]}")
     if turn:  # The first turn fills the caches.
-        yield f"dashboards: {CLIENTS} clients, s per 1,000 queries", 1e3 / outcome.rate
-        yield "dashboards: peak memory, MB of PSS", peak.pss_bytes / 1e6
+        yield (
+            f"overload: dashboards from {CLIENTS} clients, s per 1,000 queries",
+            1e3 / outcome.rate,
+        )
+        yield "overload: their peak memory, MB of PSS", peak.pss_bytes / 1e6
 
 
 def _appends(alder: Alder, files: Files, turn: int) -> Samples:

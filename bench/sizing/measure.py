@@ -17,6 +17,7 @@ from bench.figures import median
 from bench.generators import jsonbench
 from bench.harness.alder import SEAL_ROWS, await_rows, await_settled
 from bench.harness.cluster import cluster
+from bench.rows.analytics import MEAN
 from bench.scaling.meter import ROLES, Meter
 from bench.sizing.formulas import Costs
 
@@ -30,7 +31,7 @@ _DOCUMENTS: Final = [{"user": n, "kind": "abc"[n % 3]} for n in range(60)]
 
 
 def measured(scratch: Path, results: Path) -> Costs:
-    """Measures a cluster in ``scratch``. `aggregations-warm` gives the cost per row."""
+    """Measures a cluster in ``scratch``. `aggregations` gives the cost per row."""
     file = jsonbench.write(scratch / "events.jsonl", EVENTS)
     with cluster(scratch, LEAVES) as target, connect(target, timeout_s=120) as connection:
         for name, shards in SHARDS.items():
@@ -48,12 +49,12 @@ def measured(scratch: Path, results: Path) -> Costs:
         both = _by_leaves(meter, lambda name: _append(connection, name))
         load = _cpu_s(meter, lambda: _load(connection, file))
         size_bytes = sum(one.disk_bytes for one in connection.status().shards("events"))
-    lines = json.loads((results / "aggregations-warm.json").read_text())["lines"]
+    lines = json.loads((results / "aggregations.json").read_text())["lines"]
     return Costs(
         query_s=query["aggregator"][0],
         aggregator_call_s=query["aggregator"][1],
         leaf_call_s=query["leaf"][1],
-        row_s=lines[-1]["ours"] / 1e3 / AGGREGATED_ROWS,
+        row_s=next(line["ours"] for line in lines if line["what"] == MEAN) / 1e3 / AGGREGATED_ROWS,
         tailer_event_s=load["tailer"] / EVENTS,
         leaf_event_s=load["leaf"] / EVENTS,
         tailer_push_s=both["tailer"][1],

@@ -1,5 +1,7 @@
 """The benchmark code: generators keep the published shapes, and statistics count every sample."""
 
+import os
+import subprocess
 from collections import Counter
 from functools import partial
 from pathlib import Path
@@ -7,12 +9,11 @@ from pathlib import Path
 import duckdb
 import numpy as np
 import orjson
-import pyarrow.parquet as pq
 import pytest
 
 import alder
 from bench import figures, options, page, report, run
-from bench.generators import evolving, files, jsonbench, rockbench, ssb, strings, typed
+from bench.generators import files, jsonbench, rockbench, strings
 from bench.harness import callers, clients, pace
 from bench.harness.server import server
 from bench.queries import aggregations, dashboards
@@ -160,8 +161,8 @@ def test_results_compare_as_sets_of_plain_rows() -> None:
 
 
 def test_flags_override_the_short_run() -> None:
-    given = options.parse(["--short", "--only", "B3,load-json", "--events", "7"])
-    assert given.rows == ("load-json", "aggregations-warm")
+    given = options.parse(["--short", "--only", "Aggregations, load-json", "--events", "7"])
+    assert given.rows == ("load-json", "aggregations")
     assert given.options.events == 7
     assert given.options.runs == options.SHORT.runs
 
@@ -174,8 +175,44 @@ def test_only_a_full_run_of_this_checkout_saves_results_by_default() -> None:
 
 
 def test_every_row_has_a_function_and_one_result_file() -> None:
-    assert sorted(run.ORDER) == sorted(options.ROWS)
-    assert sorted(path.stem for path in options.RESULTS.glob("*.json")) == sorted(run.ORDER)
+    assert tuple(run.FUNCTIONS) == options.ROWS
+    assert sorted(path.stem for path in options.RESULTS.glob("*.json")) == sorted(options.ROWS)
+
+
+def test_there_are_few_enough_rows_to_measure_them_all_on_one_commit() -> None:
+    assert len(options.ROWS) <= 30, "merge the new measurement into a row, or delete a row"
+
+
+def test_a_failed_row_is_recorded_and_the_next_one_runs(tmp_path: Path, monkeypatch) -> None:
+    def fail(world: object) -> report.Row:
+        raise OSError("no space")
+
+    monkeypatch.setitem(run.FUNCTIONS, "lookups", fail)
+    monkeypatch.setitem(run.FUNCTIONS, "orders", lambda world: report.Row("orders", "work"))
+    monkeypatch.setattr(run.commits, "precompile", lambda checkout: None)
+    monkeypatch.setattr(os, "sync", lambda: None)
+    monkeypatch.setattr("sys.argv", ["run", "--only=lookups,orders", f"--results={tmp_path}"])
+    with pytest.raises(SystemExit, match=r"--only lookups$"):
+        run.main()
+    assert [one.row.errors for one in page.saved(tmp_path)] == [["OSError: no space"], []]
+    assert "## orders: work" in (tmp_path / page.NAME).read_text()
+
+
+@pytest.mark.slow
+def test_earlier_results_do_not_make_the_commit_dirty(tmp_path: Path) -> None:
+    (tmp_path / "bench/results").mkdir(parents=True)
+    result, prose, code = (tmp_path / one for one in ("bench/results/a.json", "a.md", "bench/a.py"))
+    for path in result, prose, code:
+        path.write_text("1")
+    for command in "init", "add .", "-c user.name=test -c user.email=test commit -m all":
+        subprocess.run(["git", *command.split()], cwd=tmp_path, check=True, capture_output=True)
+    clean = report.commit(tmp_path)
+    assert int(clean, 16)
+    result.write_text("2")
+    prose.write_text("2")
+    assert report.commit(tmp_path) == clean
+    code.write_text("2")
+    assert report.commit(tmp_path) == f"{clean}-dirty"
 
 
 def test_events_continue_where_the_file_ends(tmp_path: Path) -> None:
@@ -183,34 +220,6 @@ def test_events_continue_where_the_file_ends(tmp_path: Path) -> None:
     assert more == jsonbench.chunk(500, 1, 600, 50)
     last = orjson.loads(jsonbench.chunk(500, 1, 499, 1))
     assert orjson.loads(more.splitlines()[0])["time_us"] > last["time_us"]
-
-
-def test_evolved_events_only_gain_fields_and_types() -> None:
-    lines = jsonbench.chunk(EVENTS, 1, 0, 12_000).splitlines()
-    assert evolving.evolved(lines[:11_000]) + evolving.evolved(lines[11_000:], 11_000) == (
-        evolving.evolved(lines)
-    )
-    kinds: dict[str, set[type]] = {}
-    for line, text in zip(lines, evolving.evolved(lines), strict=True):
-        before, event = orjson.loads(line), orjson.loads(text)
-        for name in event.keys() - before.keys():
-            kinds.setdefault(name, set()).add(type(event.pop(name)))
-        assert int(event.pop("time_us")) == before.pop("time_us")
-        assert event == before
-    assert set(kinds) == {"feature_0", "feature_1"}
-    assert all(found == {int, float, str, bool, list, dict} for found in kinds.values())
-    assert [b'"time_us":"' in text for text in evolving.evolved(lines)].count(True) == 12
-
-
-def test_typed_rows_and_their_lines_are_the_events(tmp_path: Path) -> None:
-    events = jsonbench.write(tmp_path / "events.jsonl", 500)
-    rows = typed.write(events, tmp_path / "events.parquet")
-    assert pq.read_metadata(rows).num_rows == 500
-    lines = typed.write_lines(rows, tmp_path / "lines.jsonl", 300).read_bytes().splitlines()
-    originals = events.read_bytes().splitlines()[:300]
-    for line, original in zip(map(orjson.loads, lines), map(orjson.loads, originals), strict=True):
-        assert (line["did"], line["time_us"]) == (original["did"], original["time_us"])
-        assert (line["commit"] or {}).get("rkey") == original.get("commit", {}).get("rkey")
 
 
 def test_rockbench_documents_have_the_published_shape() -> None:
@@ -229,24 +238,6 @@ def _values(value: object) -> list[object]:
         inner = value.values() if isinstance(value, dict) else value
         return [leaf for part in inner for leaf in _values(part)]
     return [value]
-
-
-def test_ssb_lines_join_their_dimensions(tmp_path: Path) -> None:
-    path = ssb.write(tmp_path / "lines.parquet", 0.002)
-    table = pq.read_table(path)
-    assert table.equals(pq.read_table(ssb.write(tmp_path / "again.parquet", 0.002)))
-    assert table.num_rows == ssb.lines(0.002) == 12_000
-    checks = duckdb.sql("""
-        SELECT count(DISTINCT lo_orderkey) = 3000, bool_and(p_brand LIKE p_category || '%'),
-            bool_and(p_category LIKE p_mfgr || '%'),
-            bool_and(c_city LIKE rpad(c_nation[:9], 9, ' ') || '_'),
-            bool_and(lo_revenue = lo_extendedprice * (100 - lo_discount) // 100),
-            min(lo_orderdate) >= DATE '1992-01-01', max(lo_orderdate) <= DATE '1998-08-02',
-            count(DISTINCT c_region) = 5, count(DISTINCT s_region) = 5,
-            (SELECT max(n) FROM (SELECT count(DISTINCT (c_city, lo_orderdate)) AS n FROM "table"
-                GROUP BY lo_orderkey)) = 1
-        FROM "table" """).fetchall()
-    assert all(checks[0]), checks
 
 
 def test_a_late_batch_counts_from_when_it_was_due() -> None:
@@ -273,7 +264,7 @@ def test_an_error_of_a_send_ends_the_paced_run() -> None:
 
 def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
     row = report.Row(
-        "aggregations-warm", "five aggregations", notes=["hot"], errors=["a peer | was late"]
+        "aggregations", "five aggregations", notes=["hot"], errors=["a peer | was late"]
     )
     verdicts = [report.at_most("<= 0.5 x chdb", 20.0, 50.0, 0.5)]
     row.compare("mean", "ms", 20.0, {"chdb": 50.0, "duckdb": 1234.5}, verdicts)
@@ -284,8 +275,8 @@ def test_a_saved_row_is_loaded_and_rendered_as_a_table(tmp_path: Path) -> None:
     (found,) = page.saved(tmp_path)
     assert (found.row, found.seconds, found.machine) == (row, 12, about)
     text = (tmp_path / page.NAME).read_text()
-    assert text.index("| aggregations-warm | five aggregations | 1 of 1 |") < text.index(
-        "## aggregations-warm: five aggregations"
+    assert text.index("| aggregations | five aggregations | 1 of 1 |") < text.index(
+        "## aggregations: five aggregations"
     )
     assert "| mean | 20 ms | chdb 50<br>duckdb 1,234 | <= 0.5 x chdb | 0.4 | met |" in text
     assert "- Error: a peer | was late" in text

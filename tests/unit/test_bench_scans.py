@@ -1,4 +1,4 @@
-"""The S rows: their tables have the stated shape, and their statements are checked and compared."""
+"""The ad-hoc rows: tables have the stated shape, and statements are checked and compared."""
 
 from datetime import datetime
 from decimal import Decimal
@@ -11,7 +11,6 @@ from bench import options
 from bench.generators import lists, logs, orders, web
 from bench.harness import tables
 from bench.queries import lists as list_queries
-from bench.queries import logs as log_queries
 from bench.queries import orders as order_queries
 from bench.queries import web as web_queries
 from bench.report import Row
@@ -20,7 +19,7 @@ from bench.rows.scans import FIRST, HOT, Measured
 
 
 def results(folder, files, statements):
-    with tables.duck(tables.Tables(folder, files, {}, {})) as run:
+    with tables.duck(tables.Tables(folder, files)) as run:
         return {name: run(sql) for name, sql in statements.items()}
 
 
@@ -47,13 +46,14 @@ def test_orders_have_their_events_and_items_and_answer_the_statements(tmp_path):
     assert sum(count for *_, count in found["events_by_channel"]) == 3_400
 
 
-def test_logs_follow_their_seed_and_have_the_searched_request(tmp_path):
+def test_logs_follow_their_seed_and_each_request_has_its_lines(tmp_path):
     made = [logs.write(tmp_path / name, 800, int(name[0])) for name in ("2", "2 again", "3")]
     first, again, other = (pq.read_table(files["logs"]) for files in made)
     assert first.equals(again)
     assert not first.equals(other)
-    found = results(tmp_path, made[0], log_queries.statements(800, 1, 2))
-    assert len(found["one_request"]) == logs.LINES_PER_REQUEST
+    sql = """SELECT DISTINCT count(*) FROM logs
+        GROUP BY regexp_extract(message, 'request_id=.*')"""
+    assert results(tmp_path, made[0], {"": sql})[""] == [(logs.LINES_PER_REQUEST,)]
 
 
 @pytest.mark.slow
