@@ -27,6 +27,7 @@ from alder_common.sql.transformation import Transformation
 from alder_common.sql.transformation_engine import COLUMNS
 from alder_log import LogSettings
 from alder_server.nodes.budget import MemoryBudget, aggregator_defaults, leaf_defaults
+from alder_server.serve.standalone import StandaloneSettings
 from controller.settings import ControllerSettings
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
@@ -106,6 +107,13 @@ def test_every_setting_is_documented_with_its_default(tier: str) -> None:
     assert documented == defaults(SETTINGS[tier]) | dict.fromkeys(derived, "from budget")
 
 
+def test_the_settings_that_are_shown_first_exist() -> None:
+    section = text_of("docs/reference/settings.md").split("\n## ")[1]
+    rows = re.findall(r"^\| (`.+?`) \|", section, re.MULTILINE)
+    assert len(rows) == 12
+    assert set(_INLINE_CODE.findall(" ".join(rows))) <= set(defaults(StandaloneSettings))
+
+
 # Names and links
 
 
@@ -152,6 +160,17 @@ def test_the_guides_stay_short() -> None:
     others = ("docs/internals/", "docs/reference/", "CHANGELOG.md", "CONTRIBUTING.md")
     guides = [one for one in PAGES if not one.startswith(others)]
     assert sum(len(text_of(one).split()) for one in guides) <= 50_000
+
+
+def test_the_whole_manual_stays_short() -> None:
+    assert sum(len(text_of(one).split()) for one in PAGES if one.startswith("docs/")) <= 90_000
+
+
+@pytest.mark.parametrize("folder", ["start", "load", "query", "connect", "operate"])
+def test_no_guide_refers_to_the_internals(folder: str) -> None:
+    guides = [one for one in PAGES if one.startswith(f"docs/{folder}/")]
+    assert guides
+    assert [one for one in guides if "internals/" in text_of(one)] == []
 
 
 # Command lines
