@@ -58,7 +58,7 @@ EXCEPTIONS = {
     r".*_.*": r"equi_width_bins",
     r".*_object": r"(list|array)_extract",
 }
-"""By field, the expressions that docs/query/values.md and docs/internals/sql.md exempt."""
+"""By field, the expressions that docs/query/values.md and docs/reference/coercion.md exempt."""
 
 
 def sent(document):
