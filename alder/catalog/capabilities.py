@@ -8,6 +8,7 @@ with, and a released version never changes.
 from functools import cache
 from typing import Final
 
+FILE_RULES_NEWEST: Final = 6
 USUAL_TIMES_RULES: Final = 7
 
 
@@ -88,6 +89,9 @@ class FileCapabilities:
         self.lake_files: Final = rules >= 6
         """Hadoop's compressions, the legacy calendar of Spark and Hive, and MongoDB's Extended
         JSON are read."""
+        self.two_stage_logs: Final = rules >= 6
+        """The streams inside container logs are parsed like plain files. More formats of lines and
+        times are known, and a stack trace is one row even without a line of the log before it."""
 
 
 @cache

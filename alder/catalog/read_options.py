@@ -13,7 +13,10 @@ from alder.catalog.date_formats import date_pattern
 from alder.catalog.line_pattern import line_pattern
 from alder.common_errors import invalid
 
-LOG_FORMATS: Final = ("access", "cri", "docker", "application", "syslog", "logfmt", "zeek", "text")
+LOG_FORMATS: Final = (
+    "access", "cri", "docker", "application", "syslog", "logfmt", "zeek", "text",
+    "compose", "kubectl", "timestamped", "w3c", "slowlog",
+)  # fmt: skip
 FORMATS: Final = (
     "csv", "json", "jsonl", "xlsx", "parquet", "arrow", "orc", "avro", *LOG_FORMATS,
 )  # fmt: skip

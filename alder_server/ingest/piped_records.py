@@ -20,6 +20,7 @@ from alder_server.ingest.pipe import Pipe
 from tailer.sources.files.formats import FileFormat, choose_format, json_reader, streamed_format
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.reader import LogText
+from tailer.sources.files.logs.streams import PAUSE_S
 from tailer.sources.files.text.csv_parts import CsvParts
 from tailer.sources.files.text.table_layout import HEAD_BYTES
 from tailer.sources.model import RawBatch, ReadLimits, empty_batch
@@ -85,7 +86,7 @@ class PipedRecords:
         pipe = self._pipe
         text = self._reader = LogText(pipe.name, log, self._limits, _now_us)
         decoder = codecs.getincrementaldecoder(self._options.encoding or "utf-8")("surrogateescape")
-        block, ends_line = pipe.head, False
+        block, ends_line, settled_s = pipe.head, False, time.monotonic()
         while True:
             if block or pipe.has_ended:
                 decoded = decoder.decode(block, pipe.has_ended)
@@ -95,6 +96,9 @@ class PipedRecords:
                 yield from text.flush()
             if pipe.has_ended:
                 break
+            if time.monotonic() - settled_s >= PAUSE_S:
+                yield from text.settle()
+                settled_s = time.monotonic()
             block = pipe.gather(_BATCH_S)
         yield from text.finish()
 

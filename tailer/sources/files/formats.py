@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Final, Protocol
 
-from alder.catalog.capabilities import FileCapabilities
+from alder.catalog.capabilities import FILE_RULES_NEWEST, FileCapabilities
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.compressions import CompressedFile, compressed_file, may_be_compressed
@@ -39,7 +39,7 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = 6
+RULES: Final = FILE_RULES_NEWEST
 """The version of the reading rules for newly registered files; see :class:`FileCapabilities`."""
 _HEAD_BYTES: Final = 1 << 16
 _SUFFIXES: Final = {
@@ -223,8 +223,7 @@ def _found_log(
     found = _found_format(head)
     if not (found in _LINE_FORMATS or options.format or options.pattern):
         return None
-    has_one_format = not FileCapabilities(rules).mixed_logs
-    return detect(head, options, written_us, name, found == "csv", has_one_format)
+    return detect(head, options, written_us, name, found == "csv", rules)
 
 
 def _ends_lines_with_cr(head: bytes) -> bool:

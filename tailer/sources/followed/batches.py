@@ -14,10 +14,9 @@ from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from alder.common_errors import unsupported
 from alder.conversion.log_records import ORIGINAL_SIZE_BYTES, VALUE
 from tailer.sources.connector import BATCH_BYTES
-from tailer.sources.files.logs.detection import HEAD_BYTES, detect, with_date_order
-from tailer.sources.files.logs.documents import documents
+from tailer.sources.files.logs.detection import HEAD_BYTES, detect
 from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.records import group
+from tailer.sources.files.logs.streams import group
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.streams import is_compressed
 from tailer.sources.followed.positions import Position, Text, tail_at
@@ -49,10 +48,16 @@ class Batches:
     limits: ReadLimits
 
     def after(
-        self, position: Position, text: Text, writer: Writer, written_us: int
+        self,
+        position: Position,
+        text: Text,
+        writer: Writer,
+        written_us: int,
+        settled_bytes: int = 0,
     ) -> tuple[pa.Table, Position] | None:
         """The next records and the position behind them; None if none is complete.
 
+        The text had ``settled_bytes`` a pause ago, so a stream without a later line has paused.
         Raises AlderError(UNSUPPORTED) if the text is no log.
         """
         offset, head = position.offset, text.read(0, HEAD_BYTES)
@@ -77,28 +82,37 @@ class Batches:
                 return table, position.at(end, head, tail_at(text, end))
             data, ends = text.read(offset, end - offset), np.array([end - offset])
         lines = pc.split_pattern(pa.array([data[: ends[-1]]]), "\n").flatten()[: len(ends)]
-        records = group(log, lines, is_final=writer >= Writer.PAUSED and not is_full)
-        if is_full and not records.consumed:
-            records = group(log, lines, is_final=True)
-        if not records.consumed:
+        settled = int(np.searchsorted(ends, settled_bytes - offset, "right"))
+        grouped = group(log, lines, written_us, writer >= Writer.PAUSED and not is_full, settled)
+        if is_full and not grouped.consumed:  # A quiet stream may hold back the others.
+            grouped = group(log, lines, written_us, False, max(settled, len(lines) // 2))
+        if is_full and not grouped.consumed:
+            grouped = group(log, lines, written_us, True)
+        if not grouped.consumed:
             return None
-        if log.name in {"application", "pattern"}:  # Later dates may settle what was a guess.
-            records = replace(records, log=with_date_order(log, records.heads, written_us))
+        grouped = grouped.with_date_orders()
         is_json = self.options.format not in {None, *LOG_FORMATS}
-        values = records.heads if is_json else documents(records, written_us)[0]
+        values = grouped.plain.heads if is_json else grouped.documents()[1]
         if self.options.origin is not False:
             values = with_origin(values, origin_of(text.last_path, socket.gethostname()))
-        size = int(ends[records.consumed - 1])
+        size = int(ends[grouped.consumed - 1])
         table = self._table(values.cast(pa.binary()), pc.binary_length(values))
-        position = replace(position, format=records.log.state)
+        position = replace(position, format=grouped.log.state)
         return table, position.at(offset + size, head, before + data[:size])
 
     def _format(self, position: Position, head: bytes, name: str, written_us: int) -> LogFormat:
         """A log may begin with a banner, so plain text is examined again while it is short."""
         known = LogFormat.restored(position.format, self.options)
-        if known.name and (known.name != "text" or position.offset >= HEAD_BYTES):
+        if known.name and position.offset >= HEAD_BYTES:
             return known
         whole = head[: head.rfind(b"\n") + 1] or head
+        if unknown := {name for name, state in known.streams.items() if state == "text"}:
+            lines = pa.array(whole.split(b"\n"))
+            found = group(replace(known, streams={}), lines, written_us, True).log.streams
+            changed = {name: state for name, state in found.items() if name in unknown}
+            return replace(known, streams={**known.streams, **changed})
+        if known.name not in {"", "text"}:
+            return known
         log = detect(whole, self.options, written_us, name)
         is_chosen = self.options.format or self.options.pattern or position.format
         is_log = (log or _JSON_LINE.search(head) or whole.isspace()) and not _TABLE_NAME.search(

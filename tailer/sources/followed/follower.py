@@ -14,6 +14,7 @@ from alder.errors import AlderError
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.logs.model import GUESS, LogFormat
+from tailer.sources.files.logs.streams import PAUSE_S
 from tailer.sources.followed import positions
 from tailer.sources.followed.batches import Batches, Writer
 from tailer.sources.followed.open_file import OpenFile
@@ -21,8 +22,6 @@ from tailer.sources.followed.positions import Position
 
 FILES_MAX: Final = 1_000
 """Each file is kept open, and each append stores the positions of all."""
-PAUSE_S: Final = 1.0
-"""The lines of one record, such as a stack trace, are written within this time of each other."""
 REOPEN_S: Final = 30.0
 """A writer has switched to the new file if the rotated one has not changed for this long."""
 FORGET_S: Final = 3_600.0
@@ -91,7 +90,7 @@ class Follower:
         warnings = (
             (one.name, LogFormat.restored(one.format, options).warning)
             for one in self._known.values()
-            if one.format.endswith(GUESS)
+            if GUESS in one.format
         )
         return next((f"in {name!r}, {warning}" for name, warning in warnings if warning), "")
 
@@ -170,7 +169,8 @@ class Follower:
         while position.offset < size:
             # The file may have grown while others were read.
             writer = Writer.ACTIVE if file.has_grown() else writer
-            found = self._batches.after(position, file, writer, file.status.st_mtime_ns // 1_000)
+            written_us = file.status.st_mtime_ns // 1_000
+            found = self._batches.after(position, file, writer, written_us, file.settled_bytes)
             if found is None or not found[1].is_in(file):
                 break
             records, position = found

@@ -12,6 +12,7 @@ import pyarrow as pa
 
 from tailer.sources.files.links import Links
 from tailer.sources.files.logs.detection import HEAD_BYTES
+from tailer.sources.files.logs.streams import PAUSE_S
 from tailer.sources.followed.positions import TAIL_BYTES
 
 _BLOCK_BYTES: Final = 1 << 16
@@ -22,6 +23,7 @@ class OpenFile:
     """Implements ``positions.Text``. Methods raise OSError.
 
     ``stamp`` has the size and modification time, and ``changed_s`` is when it or the path changed.
+    ``settled_bytes`` is a size that the text had at least a pause ago.
     """
 
     def __init__(self, path: str, links: Links) -> None:
@@ -31,6 +33,8 @@ class OpenFile:
         self.path = self.name = self.stamp = ""
         self.last_path = path
         self.changed_s = 0.0
+        self.settled_bytes = 0
+        self._sample = 0.0, 0
         self._zeros = 0
         self._unpacked: _Unpacked | None = None
 
@@ -46,6 +50,11 @@ class OpenFile:
             self.path, self.stamp, self.changed_s = path, stamp, now_s
             self.last_path = path or self.last_path
             self.name = os.fsencode(os.path.basename(path)).decode(errors="replace") or self.name
+        size, (sampled_s, sampled) = self.status.st_size - self._zeros, self._sample
+        if size < sampled:
+            self.settled_bytes, self._sample = 0, (now_s, size)
+        elif now_s - sampled_s >= PAUSE_S:
+            self.settled_bytes, self._sample = sampled, (now_s, size)
 
     @property
     def is_compressed(self) -> bool:

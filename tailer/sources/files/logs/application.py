@@ -1,7 +1,7 @@
 """Reads the lines of any application: a time near the start, then a level, then the message.
 
 The time is found first, and replaced by a line feed, which no line contains. The layouts then
-describe only the rest of the header, so that each layout works with each spelling of a time.
+describe only the rest of the header, so that each layout works with each format of a time.
 """
 
 from collections.abc import Iterator
@@ -13,6 +13,7 @@ import pyarrow.compute as pc
 
 from tailer.decode.model import Mask, RowIndices
 from tailer.sources.files.logs.lines import matches, split_header
+from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.patterns import (
     CLOCK,
     DOTTED_LOGGER,
@@ -20,13 +21,7 @@ from tailer.sources.files.logs.patterns import (
     MONTH,
     library_layouts,
 )
-from tailer.sources.files.logs.timestamps import (
-    DATED_TIME,
-    KLOG_TIME,
-    OTHER_TIME,
-    Calendar,
-    iso_times,
-)
+from tailer.sources.files.logs.timestamps import KLOG_TIME, Calendar, iso_times
 
 _COMMON: Final = f"{LEVEL_NAMES}|VERBOSE|CRIT|ERR|PANIC|DPANIC|EMERG|TRC|DBG|INF|WRN|FTL"
 _POSTGRES: Final = "LOG|DETAIL|HINT|STATEMENT|CONTEXT|QUERY|LOCATION|DEBUG[1-5]"
@@ -51,16 +46,19 @@ _LOOSE_LEAD: Final = r"[^\s{]*[^\s:,{]\s+\[?|[^\s{]\S*(?: \S+){1,3}? \["
 _END: Final = r"(?P<end>[\s\[\])>|;]|[:,](?:\D|$)|:\d+\.\d+\.|$)"
 
 
-def _timed(dated_lead: str) -> str:
+def _timed(log: LogFormat, dated_lead: str) -> str:
     return (
-        rf"^(?:(?P<lead>[IWEF])(?P<time>{KLOG_TIME})|(?P<lead>\[?)(?P<time>{OTHER_TIME})"
-        rf"|(?P<lead>{dated_lead})(?P<time>{DATED_TIME})|(?P<lead>{_LEAD})(?P<time>{CLOCK})){_END}"
+        rf"^(?:(?P<lead>[IWEF])(?P<time>{KLOG_TIME})|(?P<lead>\[?)(?P<time>{log.times.undated})"
+        rf"|(?P<lead>{dated_lead})(?P<time>{log.times.dated})|(?P<lead>{_LEAD})(?P<time>{CLOCK}))"
+        f"{_END}"
     )
 
 
-TIMED_LINE: Final = _timed(f"{_LEAD}|{_LOOSE_LEAD}")
-"""Also matches the lines of access logs and syslog, and the rows of some tables."""
-_TIME: Final = _timed(rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?")
+def timed_line(log: LogFormat) -> str:
+    """The pattern of a line with a time, which access logs, syslog and some tables match too."""
+    return _timed(log, f"{_LEAD}|{_LOOSE_LEAD}")
+
+
 LEVELED_LINE: Final = (
     rf"^\s*\[?(?:\d{{4}}-\d\d-\d\d[T ]|{MONTH} +\d\d? ){CLOCK}(?:Z|[+-]\d\d:?\d\d)?\]?"
     rf"{_SEPARATOR}{_LEVEL}"
@@ -93,8 +91,8 @@ _LEVELED: Final = (
     rf"^\n:(?P<context>\S*):\[(?P<pid>\d+)\]:(?P<level>{_COMMON}|{_POSTGRES}):\s*",
     UNTIMED_LINE,
 )
-_LAYOUTS: Final = (
-    *_LEVELED,
+_SERILOG: Final = rf"^\[\n +(?P<level>{_COMMON}|VRB)(?: +(?P<context>[^\]\n]*?))? *\]:?\s*"
+_WITHOUT_LEVEL: Final = (
     # These may also be the first words of a sentence, so the message keeps them.
     rf"{_BEFORE}{_SEPARATOR}(?P<words>(?P<level>(?i:debug|info|warn|warning|error|fatal))[ /]"
     rf"|[\w.-]+ +(?P<level>{LEVEL_NAMES}) )",
@@ -110,14 +108,14 @@ _FIELDS: Final = ("timestamp", "level", "pid", "app", "thread", "logger", "conte
 
 
 def application_fields(
-    lines: pa.Array, calendar: Calendar
+    log: LogFormat, lines: pa.Array, calendar: Calendar
 ) -> Iterator[tuple[RowIndices, dict[str, pa.Array]]]:
     """Yields the lines of each layout: their indices, and their fields as strings."""
-    lines, is_timed, parts = _without_times(lines)
+    lines, is_timed, parts = _without_times(log, lines)
     times = pc.coalesce(iso_times(parts, calendar), parts["time"])
     times = pc.replace_with_mask(pa.nulls(len(lines), pa.string()), is_timed, times)
     left = np.arange(len(lines))
-    for layout in _LAYOUTS:
+    for layout in (*_leveled(log), *_WITHOUT_LEVEL):
         if not (is_found := matches(lines, layout)).any():
             continue
         _, fields, message = split_header(lines.filter(is_found), layout)
@@ -133,22 +131,26 @@ def application_fields(
             return
 
 
-def leveled_lines(lines: pa.Array) -> Mask:
+def leveled_lines(log: LogFormat, lines: pa.Array) -> Mask:
     """Which lines have a level."""
-    return matches(_without_times(lines)[0], *_LEVELED)
+    return matches(_without_times(log, lines)[0], *_leveled(log))
 
 
-def written_dates(lines: pa.Array) -> list[str]:
+def written_dates(log: LogFormat, lines: pa.Array) -> list[str]:
     """The distinct dates of the lines, as they are written."""
-    dates: list[str] = _without_times(lines)[2]["date"].unique().to_pylist()
+    dates: list[str] = _without_times(log, lines)[2]["date"].unique().to_pylist()
     return dates
 
 
-def _without_times(lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]]:
+def _leveled(log: LogFormat) -> tuple[str, ...]:
+    return (_SERILOG, *_LEVELED) if log.has_two_stages else _LEVELED
+
+
+def _without_times(log: LogFormat, lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]]:
     """The lines with a line feed for the time, which of them have one, and the times' parts."""
     is_basic = matches(lines, rf"^(?:{LEVEL_NAMES}):[\w.$-]+:")  # Python's default has no time.
     searched = pc.if_else(is_basic, "", lines) if is_basic.any() else lines
-    is_timed, parts, rest = split_header(searched, _TIME)
+    is_timed, parts, rest = split_header(searched, _timed(log, rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?"))
     rest = pc.binary_join_element_wise(parts["end"], rest, "")
     if (is_word := matches(parts["zone"], _WORDLIKE_ZONE)).any():
         is_word &= matches(rest, "^ [a-z]")

@@ -1,6 +1,7 @@
 """The logs of container runtimes, which wrap each line of a program and split the long ones."""
 
 import threading
+from collections.abc import Callable
 from typing import Final
 
 import numpy as np
@@ -11,10 +12,20 @@ from alder_common.arrays.json_tokens import escaped
 from tailer.decode.engine import Engine
 from tailer.decode.model import Mask, RowIndices
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import as_text, joined, matches, sizes_of, split_header
+from tailer.sources.files.logs.lines import (
+    as_text,
+    joined,
+    matches,
+    sizes_of,
+    split_columns,
+    split_header,
+)
 from tailer.sources.files.logs.patterns import CRI_PREFIX, QUOTED
 from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
+Fields = dict[str, pa.Array]
+"""Columns of escaped strings, or of JSON values for ``attrs`` and ``partial``."""
+OBJECT: Final = r'^\s*\{\s*".*\}\s*$'
 DOCKER_PART_BYTES: Final = 16_384
 _DOCKER_START: Final = '{"log":"'
 _DOCKER_END: Final = (
@@ -58,40 +69,55 @@ def whole_cri_lines(heads: pa.Array, parts: pa.Array, counts: RowIndices) -> pa.
     return pc.binary_join_element_wise(starts, pc.if_else(is_cut, "P", "F"), whole, " ")
 
 
-def cri_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
-    """Converts the lines that Kubernetes writes. One whose end has not come is ``partial``."""
+def cri_fields(lines: pa.Array, calendar: Calendar) -> tuple[Fields, pa.Array]:
+    """The fields and texts of the lines of Kubernetes. An unfinished one is ``partial``."""
     _, prefix, text = split_header(lines, f"{CRI_PREFIX} ?")
-    fields = {
-        "timestamp": iso_timestamps(prefix["timestamp"], FIXED_TIME, calendar),
+    times = prefix["timestamp"]
+    is_iso = matches(times, "^[^,]*Z$").all()
+    return {
+        "timestamp": times if is_iso else iso_timestamps(times, FIXED_TIME, calendar),
         "stream": prefix["stream"],
-        "message": escaped(text),
         "partial": pc.if_else(matches(lines, "^[^ ]+ [^ ]+ P"), "true", None),
-    }
-    is_object = matches(text, r'^\s*\{\s*".*\}\s*$')
-    return _with_inner_fields(fields, is_object, text.filter(is_object))
+    }, text
+
+
+def docker_fields(heads: pa.Array, tails: pa.Array) -> tuple[Fields, pa.Array]:
+    """The fields and the escaped texts of the records of Docker's logging driver json-file."""
+    text, end = split_columns(heads, _AFTER_TEXT, 2)
+    fields = split_header(end, f"^{_DOCKER_END}")[1]
+    fields["attrs"] = json_values.present(fields["attrs"])
+    text = pc.binary_replace_slice(text, 0, len(_DOCKER_START), "")
+    return fields, pc.binary_join_element_wise(text, tails, "")
+
+
+def unescaped(texts: pa.Array) -> pa.Array:
+    """Decodes the content of JSON strings. An invalid one becomes null."""
+    if texts.null_count == len(texts):
+        return texts
+    quoted = pc.binary_join_element_wise('"', texts, '"', "")
+    return _engine().map("try(v ->> '$')", quoted).cast(pa.string())
+
+
+def cri_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
+    """Converts lines under version 5 of the rules, which parses only the JSON inside."""
+    fields, text = cri_fields(lines, calendar)
+    fields |= {"message": escaped(text), "partial": fields.pop("partial")}
+    return with_inner_fields(fields, pc.if_else(matches(text, OBJECT), text, None))
 
 
 def docker_documents(heads: pa.Array, tails: pa.Array) -> pa.Array:
-    """Converts the records of Docker's logging driver json-file."""
-    halves = pc.split_pattern(heads, _AFTER_TEXT, max_splits=1).flatten()
-    text, end = (halves.take(np.arange(first, len(halves), 2)) for first in (0, 1))
-    text = pc.binary_replace_slice(text, 0, len(_DOCKER_START), "")
-    fields = {"log": pc.binary_join_element_wise(text, tails, "")}
-    fields |= split_header(end, f"^{_DOCKER_END}")[1]
-    fields["attrs"] = json_values.present(fields["attrs"])
-    is_object = matches(fields["log"], r'^ *\{ *\\".*\}(?: |\\[rn])*$')
-    inner = pc.binary_join_element_wise('"', fields["log"].filter(is_object), '"', "")
-    if len(inner):
-        inner = _engine().map("try(v ->> '$')", inner).cast(pa.string()).fill_null("")
-    return _with_inner_fields(fields, is_object, inner)
+    """Converts records under version 5 of the rules, which parses only the JSON inside."""
+    fields, text = docker_fields(heads, tails)
+    is_object = matches(text, r'^ *\{ *\\".*\}(?: |\\[rn])*$')
+    return with_inner_fields({"log": text} | fields, unescaped(pc.if_else(is_object, text, None)))
 
 
-def _with_inner_fields(fields: dict[str, pa.Array], is_object: Mask, inner: pa.Array) -> pa.Array:
-    """Adds the fields of the lines that are JSON objects, which are given as ``inner``.
+def with_inner_fields(fields: Fields, texts: pa.Array, keeps_text: bool = True) -> pa.Array:
+    """Adds the fields of those ``texts`` that are valid JSON objects. Other rows may be null.
 
-    The program's fields keep their names. If the runtime has a field of the same name, that gets a
-    prefix, except for the line's text, which is left out.
+    Without ``keeps_text``, only the other rows have the runtime's ``message``.
     """
+    is_object, inner = np.array(texts.is_valid()), texts.drop_null()
     if not len(inner):
         return json_values.objects(fields, _TYPED)
     keys = _engine().map("try(json_keys(v))", inner)
@@ -99,17 +125,33 @@ def _with_inner_fields(fields: dict[str, pa.Array], is_object: Mask, inner: pa.A
     is_object[is_object] = is_valid
     inner, keys = pc.ascii_trim_whitespace(inner.filter(is_valid)), keys.filter(is_valid)
     owners = np.flatnonzero(is_object)[np.asarray(pc.list_parent_indices(keys))]
+
+    def has_key(name: str) -> Mask:
+        found = np.zeros(len(is_object), np.bool_)
+        found[owners[np.asarray(pc.equal(keys.flatten(), name))]] = True
+        return found
+
+    if not keeps_text:
+        fields = fields | {"message": pc.if_else(is_object, None, fields["message"])}
+    outer = outer_objects(fields, has_key)
+    return pc.replace_with_mask(
+        outer, is_object, json_values.merged(outer.filter(is_object), inner)
+    )
+
+
+def outer_objects(fields: Fields, has_key: Callable[[str], Mask]) -> pa.Array:
+    """The runtime's fields as objects. ``has_key`` says in which rows the program uses a name.
+
+    The program's fields keep their names. If the runtime has a field of the same name, that gets a
+    prefix, except for the line's text, which is left out.
+    """
+    fields = dict(fields)
     for name, values in list(fields.items()):
-        is_taken = np.zeros(len(values), np.bool_)
-        is_taken[owners[np.asarray(pc.equal(keys.flatten(), name))]] = True
-        if is_taken.any():
+        if (is_taken := has_key(name)).any():
             fields[name] = pc.if_else(is_taken, None, values)
             if name not in {"message", "log"}:
                 fields[f"container_{name}"] = pc.if_else(is_taken, values, None)
-    outer = json_values.objects(fields, _TYPED)
-    opened = pc.utf8_slice_codeunits(outer.filter(is_object), 0, -1)
-    merged = pc.binary_join_element_wise(opened, pc.binary_replace_slice(inner, 0, 1, ""), ",")
-    return pc.replace_with_mask(outer, is_object, merged)
+    return json_values.objects(fields, _TYPED)
 
 
 def _engine() -> Engine:

@@ -3,20 +3,29 @@
 import re
 from collections import Counter
 from dataclasses import replace
+from itertools import accumulate
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.capabilities import FILE_RULES_NEWEST
 from alder.catalog.read_options import DAY_FIRST, LOG_FORMATS, MONTH_FIRST, ReadOptions
-from tailer.sources.files.logs import zeek
-from tailer.sources.files.logs.application import TIMED_LINE, leveled_lines, written_dates
+from tailer.decode.model import Mask
+from tailer.sources.files.logs import envelopes, tables
+from tailer.sources.files.logs.application import (
+    UNTIMED_LINE,
+    leveled_lines,
+    timed_line,
+    written_dates,
+)
 from tailer.sources.files.logs.first_rules import LOG_NAME, first_log_name
-from tailer.sources.files.logs.kinds import classify
-from tailer.sources.files.logs.lines import as_text, matches
+from tailer.sources.files.logs.kinds import Kinds, classify
+from tailer.sources.files.logs.lines import as_text, matches, split_header
 from tailer.sources.files.logs.model import GUESS, Kind, LogFormat
-from tailer.sources.files.logs.patterns import LOGFMT_PAIR, SYSLOG
-from tailer.sources.files.logs.timestamps import DATED_TIME, OTHER_TIME, YEAR_FIRST, date_order
+from tailer.sources.files.logs.patterns import CRI, LEVEL_NAMES, SYSLOG
+from tailer.sources.files.logs.timestamps import YEAR_FIRST, date_order
 
 HEAD_BYTES: Final = 1 << 16
 _CONTROL: Final = re.compile(rb"[\x00-\x06\x0e-\x19\x1c-\x1f]")
@@ -28,9 +37,9 @@ _JSON_NAME: Final = re.compile(r"\.(?:nd|geo)?jsonl?(?:\.gz|\.zst)?$", re.IGNORE
 _QUOTED: Final = re.compile(rb'"[^"]*"')
 _MILLISECONDS: Final = re.compile(rb"(?<=\d\d:\d\d:\d\d),(?=\d{3}[ \]:])")
 _EVEN_ROWS_MIN: Final = 0.8
-_TIME_CELL: Final = (
-    rf'(?:^|[,;\t|]) *"?(?:{DATED_TIME}|{OTHER_TIME})"? *(?:[;\t|]|,\S|, [^a-zA-Z]|$)'
-)
+_NUMERIC_DATE: Final = r"(?:^|[^\d.-])\d\d?[-/.]\d\d?[-/.]\d{2,4}\D"
+_LINES_PER_RECORD: Final = {"application": 19, "slowlog": 1_000}
+"""How many unindented lines without a format a log may have for each line of its main format."""
 _VALUE_CELL: Final = re.compile(rb"(?:^|[,;|]) *[-+\d][\d.:/TZ +-]*(?:[,;|]|$)")
 _HEADER_WORDS_MAX: Final = 3
 _ORDERS: Final = {"y": YEAR_FIRST, "Y": YEAR_FIRST, "m": MONTH_FIRST, "d": DAY_FIRST}
@@ -42,7 +51,7 @@ def detect(
     written_us: int,
     name: str = "",
     is_table: bool = False,
-    has_first_rules: bool = False,
+    rules: int = FILE_RULES_NEWEST,
 ) -> LogFormat | None:
     """Returns the format of a log or of plain text, and None for JSON, tables and binary data.
 
@@ -50,57 +59,121 @@ def detect(
     file's modification time, and ``name`` its name. ``is_table`` says that the first two lines have
     the same number of a delimiter.
     """
-    head = head[:HEAD_BYTES].lstrip(b"\0")
+    head, plain = head[:HEAD_BYTES].lstrip(b"\0"), LogFormat("text", ReadOptions(), rules=rules)
     filled = [line for line in head.splitlines() if line.strip()]
-    lines = pc.ascii_rtrim_whitespace(as_text(pa.array(filled, pa.binary())))
+    lines = pc.ascii_rtrim_whitespace(as_text(pa.array(filled, pa.binary()), plain.terminal_code))
     found = "pattern" if options.pattern else options.format
     if not found and filled:
-        found = _format_name(head, lines, name, is_table, has_first_rules)
+        found = _format_name(plain, head, lines, name, is_table)
     if found is None or found not in {"pattern", *LOG_FORMATS}:
         return None
-    log = LogFormat(found, options, has_first_rules=has_first_rules)
-    if found == "zeek" and filled:  # A followed file may be recognised only after its first lines.
-        return replace(log, detail=zeek.headers_of("", lines)[-1].as_py())
-    if has_first_rules or (options.format == "text" and not options.pattern):
+    log = LogFormat(found, options, rules=rules)
+    if log.is_table and filled:  # A followed file may be recognised only after its first lines.
+        return replace(log, detail=tables.headers_of(log, lines)[-1].as_py())
+    if log.has_first_rules or (options.format == "text" and not options.pattern):
         return log
     return with_date_order(log, lines, written_us)
 
 
+def detect_streams(log: LogFormat, lines: pa.Array, sizes: list[int], written_us: int) -> list[str]:
+    """The states of the formats of streams. ``lines`` has the first ``sizes`` lines of each."""
+    plain = replace(log.of_stream("text"), options=ReadOptions())
+    lines = pc.ascii_rtrim_whitespace(lines)
+    kinds, is_unknown = _evidence(plain, lines)
+    is_header, has_date = matches(lines, "^#"), matches(lines, _NUMERIC_DATE)
+    states = []
+    for end, size in zip(accumulate(sizes), sizes, strict=True):
+        own = slice(end - size, end)
+        name = tables.table_name(lines[own]) if is_header[own].any() else None
+        stream = log.of_stream(name or _main_format(kinds[own], is_unknown[own]) or "text")
+        if not stream.is_table and (log.options.dates or has_date[own].any()):
+            stream = with_date_order(stream, lines[own], written_us)
+        states.append(stream.state)
+    return states
+
+
 def _format_name(
-    head: bytes, lines: pa.Array, name: str, is_table: bool, has_first_rules: bool
+    plain: LogFormat, head: bytes, lines: pa.Array, name: str, is_table: bool
 ) -> str | None:
     json_lines = int(matches(lines, _JSON_START).sum())
     rows = list(filter(None, _MILLISECONDS.sub(b".", _QUOTED.sub(b"", head)).splitlines()))
     is_even = is_table and _are_even(rows)
-    if has_first_rules:
+    if plain.has_first_rules:
         found = first_log_name(lines, json_lines, is_even)
         is_table = is_even or (is_table and not LOG_NAME.search(name))
-    else:
-        is_table = is_even and _is_table(lines, rows, name)
-        found = None if is_table else _log_name(lines, json_lines, name)
+    elif not (found := _envelope_name(plain, lines)):
+        is_table = is_even and _is_table(plain, lines, rows, name)
+        found = None if is_table else _log_name(plain, lines, json_lines, name)
     if found or is_table:
         return found
     is_binary = len(_CONTROL.findall(head)) > _CONTROL_SHARE_MAX * len(head)
     return None if is_binary or _is_json(lines, json_lines, name) else "text"
 
 
-def _log_name(lines: pa.Array, json_lines: int, name: str) -> str | None:
-    """The format of most lines, leaving out JSON. None if too few lines have one."""
-    if all(pc.starts_with(lines, start).true_count for start in (zeek.FIELDS, zeek.TYPES)):
-        return "zeek"
-    kinds = classify(LogFormat("text", ReadOptions()), lines)
-    kinds[(kinds == Kind.OTHER) & matches(lines, f"^(?:{LOGFMT_PAIR}){{2,}}$")] = Kind.LOGFMT
+def _envelope_name(plain: LogFormat, lines: pa.Array) -> str | None:
+    """Recognises the prefixes that tables and the lines of programs may resemble."""
+    if not plain.has_two_stages:
+        return None
+    inner = replace(plain, is_stream=True)
+    if _is_compose(inner, lines):
+        return "compose"
+    return "timestamped" if _is_timestamped(inner, lines) else None
+
+
+def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
+    is_named, prefixes, texts = split_header(lines, envelopes.COMPOSE_LINE)
+    if 2 * len(texts) <= len(lines):
+        return False
+    if 2 * matches(lines, envelopes.REPLICA_LINE).sum() > len(texts):
+        return True
+    names = prefixes["container"]
+    # The name of a container repeats, unlike the header of a table.
+    has_header = is_named[0] and len(names) > 1 and pc.equal(names, names[0]).true_count == 1
+    has_cells = matches(texts, r"\|").all() and not leveled_lines(inner, texts).any()
+    if has_header or has_cells or matches(names, f"^(?i:{LEVEL_NAMES})$").any():
+        return False
+    kinds, is_unknown = _evidence(inner, texts)
+    return bool(_main_format(kinds, is_unknown) or (kinds == Kind.JSON).any())
+
+
+def _is_timestamped(inner: LogFormat, lines: pa.Array) -> bool:
+    is_timed, _, texts = split_header(lines, envelopes.TIMESTAMPED_LINE)
+    # The head may end in the middle of a line.
+    if not (len(texts) and is_timed[:-1].all()) or matches(lines, CRI).any():
+        return False
+    # A program that writes this time itself continues with its level or its message.
+    is_whole = (classify(inner, texts) != Kind.OTHER) & ~matches(texts, UNTIMED_LINE)
+    return bool(2 * is_whole.sum() >= matches(texts, r"^\S").sum())
+
+
+def _log_name(plain: LogFormat, lines: pa.Array, json_lines: int, name: str) -> str | None:
+    table = tables.table_name(lines)
+    if table == "zeek" or (table and plain.has_two_stages):
+        return table
+    best = _main_format(*_evidence(plain, lines))
+    return None if best != "docker" and json_lines and _JSON_NAME.search(name) else best
+
+
+def _evidence(plain: LogFormat, lines: pa.Array) -> tuple[Kinds, Mask]:
+    """The most likely format of each line, and which lines speak against any format."""
+    kinds = classify(plain, lines)
+    kinds[(kinds == Kind.OTHER) & matches(lines, f"^(?:{plain.pair}){{2,}}$")] = Kind.LOGFMT
     if (is_doubtful := kinds == Kind.APPLICATION).any():
-        is_doubtful &= ~leveled_lines(lines)
+        is_doubtful &= ~leveled_lines(plain, lines)
         kinds[is_doubtful & matches(lines, *SYSLOG)] = Kind.SYSLOG
         kinds[is_doubtful & matches(lines, _JSON_START)] = Kind.JSON
-    counts = Counter(Kind(kind).format for kind in kinds.tolist())
-    best = max(LOG_FORMATS, key=counts.__getitem__)
-    if not counts[best] or (best != "docker" and json_lines and _JSON_NAME.search(name)):
-        return None
     # Stack traces can outnumber the records by far, but most of their lines are indented.
-    unknown = int(((kinds == Kind.OTHER) & matches(lines, r"^\S")).sum())
-    return best if counts[best] * (19 if best == "application" else 1) >= unknown else None
+    return kinds, (kinds == Kind.OTHER) & matches(lines, r"^\S")
+
+
+def _main_format(kinds: Kinds, is_unknown: Mask) -> str | None:
+    """The format of most lines, leaving out JSON. None if too few lines have one."""
+    counts = Counter[str]()
+    for kind, count in enumerate(np.bincount(kinds).tolist()):
+        counts[Kind(kind).format] += count
+    best = max(LOG_FORMATS, key=counts.__getitem__)
+    lines_per_record = _LINES_PER_RECORD.get(best, 1)
+    return best if counts[best] and counts[best] * lines_per_record >= is_unknown.sum() else None
 
 
 def _is_json(lines: pa.Array, json_lines: int, name: str) -> bool:
@@ -115,18 +188,22 @@ def _are_even(rows: list[bytes]) -> bool:
     return max(widths.values(), default=0) >= _EVEN_ROWS_MIN * len(rows)
 
 
-def _is_table(lines: pa.Array, rows: list[bytes], name: str) -> bool:
+def _is_table(plain: LogFormat, lines: pa.Array, rows: list[bytes], name: str) -> bool:
     """Whether even rows are a table, and not the lines of a log that happen to look alike."""
-    kind = classify(LogFormat("logfmt", ReadOptions()), lines[:1])[0]
+    kind = classify(replace(plain, name="logfmt"), lines[:1])[0]
     is_bare = re.search(rb"[,;]\S", rows[0])
-    if kind == Kind.APPLICATION and not matches(lines[:1], TIMED_LINE)[0]:
-        return bool(2 * leveled_lines(lines).sum() <= len(lines))  # A header may begin with ERROR.
+    if kind == Kind.APPLICATION and not matches(lines[:1], timed_line(plain))[0]:
+        return bool(2 * leveled_lines(plain, lines).sum() <= len(lines))  # As in ERROR CODE,HOST
     if kind == Kind.APPLICATION:
-        has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), _TIME_CELL)[0]
+        time = f"{plain.times.dated}|{plain.times.undated}"
+        cell = rf'(?:^|[,;\t|]) *"?(?:{time})"? *(?:[;\t|]|,\S|, [^a-zA-Z]|$)'
+        has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), cell)[0]
         if is_bare:
             return has_cell and all(is_bare[0][0] in row for row in rows)
         return (
-            has_cell and not LOG_NAME.search(name) and 2 * leveled_lines(lines).sum() < len(lines)
+            has_cell
+            and not LOG_NAME.search(name)
+            and 2 * leveled_lines(plain, lines).sum() < len(lines)
         )
     if kind != Kind.OTHER:
         return False
@@ -142,8 +219,8 @@ def with_date_order(log: LogFormat, lines: pa.Array, written_us: int) -> LogForm
     """Learns the order of a date's parts from lines. A guess replaces no earlier result."""
     if given := log.options.dates:
         return replace(log, detail=_ORDERS.get(given.partition("%")[2][:1], given))
-    lines = lines.filter(matches(lines, r"(?:^|[^\d.-])\d\d?[-/.]\d\d?[-/.]\d{2,4}\D"))
-    order, is_guess = date_order(written_dates(lines) if len(lines) else [], written_us)
+    lines = lines.filter(matches(lines, _NUMERIC_DATE))
+    order, is_guess = date_order(written_dates(log, lines) if len(lines) else [], written_us)
     if not order or (is_guess and log.detail):
         return log
     return replace(log, detail=order + GUESS * is_guess)

@@ -19,21 +19,15 @@ from tailer.sources.files.logs.model import Kind, LogFormat
 from tailer.sources.files.logs.patterns import NUMBERS
 from tailer.sources.files.logs.plain_access import plain_access_documents
 from tailer.sources.files.logs.records import Records
-from tailer.sources.files.logs.timestamps import (
-    DATED_TIME,
-    FIXED_TIME,
-    SYSLOG_TIME,
-    Calendar,
-    iso_timestamps,
-)
-from tailer.sources.files.logs.zeek import zeek_documents
+from tailer.sources.files.logs.slow_queries import slow_query_documents
+from tailer.sources.files.logs.tables import table_documents
+from tailer.sources.files.logs.timestamps import FIXED_TIME, SYSLOG_TIME, Calendar, iso_timestamps
 
 _LEVELS: Final = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _FACILITIES: Final = (
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
     "ftp", "ntp", "audit", "alert", "clock", *(f"local{number}" for number in range(8)),
 )  # fmt: skip
-_SPELLINGS: Final = {Kind.PATTERN: DATED_TIME, Kind.SYSLOG: SYSLOG_TIME}
 _Converted = Iterator[tuple[RowIndices, pa.Array]]
 
 
@@ -73,25 +67,28 @@ def _convert(records: Records, kind: Kind, own: RowIndices, calendar: Calendar) 
     elif kind is Kind.PLAIN_ACCESS:
         yield left, plain_access_documents(heads, calendar)
     elif kind is Kind.LOGFMT:
-        yield left, logfmt_documents(heads, log.text_fields, not log.has_first_rules)
+        yield left, logfmt_documents(log, heads)
     elif kind is Kind.DOCKER:
         yield left, docker_documents(heads, tails)
-    elif kind is Kind.ZEEK and records.headers is not None:
-        yield from zeek_documents(heads, records.headers.take(own))
+    elif kind in {Kind.ZEEK, Kind.W3C} and records.headers is not None:
+        yield from table_documents(log, heads, records.headers.take(own))
+    elif kind is Kind.SLOWLOG:
+        yield slow_query_documents(log, pc.binary_join_element_wise(heads, tails, ""), calendar)
     elif kind is Kind.CRI and not log.has_first_rules:
         yield left, cri_documents(heads, calendar)
     elif kind is Kind.APPLICATION and not log.has_first_rules:
-        for found, fields in application_fields(heads, calendar):
+        for found, fields in application_fields(log, heads, calendar):
             yield found, _objects(log, fields, tails.take(found))
     elif kind not in {Kind.OTHER, Kind.FOREIGN}:
-        spelling = FIXED_TIME if log.has_first_rules else _SPELLINGS.get(kind, FIXED_TIME)
+        times = {Kind.PATTERN: log.times.dated, Kind.SYSLOG: SYSLOG_TIME}
+        time = FIXED_TIME if log.has_first_rules else times.get(kind, FIXED_TIME)
         for pattern in patterns(log, kind):
             if (groups := pc.extract_regex(heads, pattern)).null_count == len(groups):
                 continue
             is_found = np.asarray(groups.is_valid())
             fields = dict(zip(groups.type.names, groups.drop_null().flatten(), strict=True))
             if "timestamp" in fields and "timestamp" not in log.text_fields:
-                fields["timestamp"] = iso_timestamps(fields["timestamp"], spelling, calendar)
+                fields["timestamp"] = iso_timestamps(fields["timestamp"], time, calendar)
             yield left[is_found], _objects(log, fields, tails.take(left[is_found]))
             heads, left = heads.filter(~is_found), left[~is_found]
 

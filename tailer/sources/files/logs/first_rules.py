@@ -14,18 +14,17 @@ from tailer.sources.files.logs.patterns import (
     ACCESS,
     CLOCK,
     CRI,
-    KEY_START,
-    LOGFMT_PAIR,
     MONTH,
     SYSLOG,
     library_layouts,
+    logfmt_pair,
 )
 
 _DATE: Final = rf"(?:\d{{4}}[-/]\d\d[-/]\d\d[T ]|\d\d[-/]{MONTH}[-/]\d{{4}} )"
 _TIME: Final = rf"\[?(?P<timestamp>{_DATE}?{CLOCK}(?:Z| UTC| ?[+-]\d\d:?\d\d)?)\]?"
 _LEVELED: Final = library_layouts(_TIME, "(?P<message>.*)$")
 _TIMED: Final = f"^{_TIME}(?: +[-|] +|:? +)(?P<message>.*)$"
-_PAIR: Final = LOGFMT_PAIR.replace(KEY_START, r"[\pL_@]")
+_PAIR: Final = logfmt_pair(r"[\pL_@]")
 PATTERNS: Final = {
     Kind.ACCESS: ACCESS,
     Kind.CRI: (CRI,),

@@ -49,5 +49,14 @@ def objects(values: Mapping[str, pa.Array], typed: Container[str] = ()) -> pa.Ar
     return _concatenated("{", pc.ascii_ltrim(_concatenated(*pieces), ","))
 
 
+def merged(first: pa.Array, second: pa.Array) -> pa.Array:
+    """Objects with the members of two objects. Those of ``second`` must have at least one."""
+    opened, members = (
+        pc.binary_replace_slice(first, -1, 2**31, ""),
+        pc.binary_replace_slice(second, 0, 1, ""),
+    )
+    return _concatenated(opened, pc.if_else(pc.equal(first, "{}"), "", ","), members)
+
+
 def _concatenated(*pieces: pa.Array | str) -> pa.Array:
     return pc.binary_join_element_wise(*pieces, "", null_handling="replace")

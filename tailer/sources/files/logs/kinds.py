@@ -8,8 +8,8 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.line_pattern import line_pattern
-from tailer.sources.files.logs import first_rules
-from tailer.sources.files.logs.application import LEVELED_LINE, TIMED_LINE, UNTIMED_LINE
+from tailer.sources.files.logs import envelopes, first_rules, slow_queries
+from tailer.sources.files.logs.application import LEVELED_LINE, UNTIMED_LINE, timed_line
 from tailer.sources.files.logs.containers import DOCKER_LINE
 from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.model import Kind, LogFormat
@@ -19,7 +19,6 @@ from tailer.sources.files.logs.patterns import (
     CRI,
     JSON_LINE,
     LOGFMT_FLAG,
-    LOGFMT_PAIR,
     SYSLOG,
     SYSLOG_WITH_YEAR,
     UNTAGGED_SYSLOG,
@@ -31,36 +30,15 @@ _Test = tuple[Kind, tuple[str, ...]]
 Kinds = NDArray[np.int8]
 """The :class:`Kind` of each line."""
 
-_PAIRS: Final = f"(?:{LOGFMT_PAIR}(?:{LOGFMT_FLAG}){{0,2}})"
-"""More keys without a value in a row are more likely the words of a sentence."""
 _EVENT_KEY: Final = "(?:time|timestamp|ts|t|date|level|lvl|msg)="
-_LOGFMT_EVENT: Final = (
-    f'^(?:{_PAIRS}*{_EVENT_KEY}(?:"(?:[^"\\\\]|\\\\.)*"|[^\\s"]\\S*)[ \\t]+'
-    f"(?:{LOGFMT_FLAG}){{0,2}}{_PAIRS}+|{_PAIRS}+{_EVENT_KEY}\\S+)$"
-)
-_CANDIDATE: Final = r"\d[:.]\d|\d{6}|=|^(?:[{\[<(]|[A-Z]{3})"
+_CANDIDATE: Final = r"\d[:.]\d|\d{6}|=| \||^(?:[{\[<(#]|[A-Z]{3})"
 """Any line with a format has this. For a few lines, compiling the other patterns is most work."""
+_TABLE_KINDS: Final = {"zeek": (Kind.ZEEK_HEADER, Kind.ZEEK), "w3c": (Kind.W3C_HEADER, Kind.W3C)}
 _PATTERNS: Final = {
     Kind.ACCESS: (ACCESS[0], UNUSUAL_ACCESS, ACCESS[1]),
     Kind.CRI: (CRI,),
     Kind.SYSLOG: (SYSLOG_WITH_YEAR, *SYSLOG, UNTAGGED_SYSLOG),
 }
-_CERTAIN: Final[tuple[_Test, ...]] = (
-    (Kind.DOCKER, (DOCKER_LINE,)),
-    (Kind.JSON, (JSON_LINE,)),
-    (Kind.CRI, (CRI,)),
-    (Kind.APPLICATION, (LEVELED_LINE,)),
-    (Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)),
-    (Kind.ACCESS, _PATTERNS[Kind.ACCESS]),
-    (Kind.SYSLOG, (CERTAIN_SYSLOG,)),
-    (Kind.LOGFMT, (_LOGFMT_EVENT,)),
-)
-"""The tests for the lines that have the same format in any log, in order."""
-_DOUBTFUL: Final = {
-    "syslog": (Kind.SYSLOG, _PATTERNS[Kind.SYSLOG]),
-    "logfmt": (Kind.LOGFMT, (f"^{_PAIRS}+$",)),
-}
-"""The tests that apply only in a log of the same format."""
 
 
 def classify(log: LogFormat, lines: pa.Array) -> Kinds:
@@ -95,16 +73,47 @@ def _tests(log: LogFormat) -> Iterator[_Test]:
     if log.has_first_rules:
         yield from (one for one in first_rules.PATTERNS.items() if one[0].format == log.name)
         yield Kind.JSON, (JSON_LINE,)
-    elif log.name == "zeek":
-        yield from ((Kind.ZEEK_HEADER, ("^#",)), (Kind.JSON, (JSON_LINE,)), (Kind.ZEEK, (".",)))
+    elif log.is_table:
+        header, row = _TABLE_KINDS[log.name]
+        yield from ((header, ("^#",)), (Kind.JSON, (JSON_LINE,)), (row, (".",)))
+    elif log.name == "slowlog":  # A statement may have any lines.
+        yield Kind.SLOWLOG, (slow_queries.FIRST_LINE,)
+        yield from ((Kind.FOREIGN, (slow_queries.BANNER,)), (Kind.APPLICATION, (LEVELED_LINE,)))
+    elif log.options.format:
+        tests = list(_general_tests(log))
+        yield from (one for one in tests if one[0].format == log.name)
+        for kind, test in tests:
+            if kind is not Kind.DOCKER:  # Its lines are JSON.
+                yield kind if kind is Kind.JSON else Kind.FOREIGN, test
     else:
-        tests = [
-            one for one in _CERTAIN if one[0] is not Kind.PLAIN_ACCESS or not log.options.types
-        ]
-        tests += [_DOUBTFUL[log.name]] if log.name in _DOUBTFUL else []
-        tests += [(Kind.APPLICATION, (TIMED_LINE, UNTIMED_LINE))]
-        if log.options.format:
-            yield from (one for one in tests if one[0].format == log.name)
-            tests = [(kind if kind is Kind.JSON else Kind.FOREIGN, test) for kind, test in tests]
-            tests = tests[1:]  # Docker's lines are JSON.
-        yield from tests
+        yield from _general_tests(log)
+
+
+def _general_tests(log: LogFormat) -> Iterator[_Test]:
+    """Most tests apply in any log, but those that may be mistaken only in a log of their format."""
+    if not log.is_stream:
+        yield from ((Kind.DOCKER, (DOCKER_LINE,)), (Kind.CRI, (CRI,)))
+    yield Kind.JSON, (JSON_LINE,)
+    if log.has_two_stages and not log.is_stream:
+        yield Kind.KUBECTL, (envelopes.KUBECTL_LINE,)
+        is_compose = log.name == "compose"
+        yield Kind.COMPOSE, (envelopes.COMPOSE_LINE if is_compose else envelopes.REPLICA_LINE,)
+        if log.name == "timestamped":
+            yield Kind.TIMESTAMPED, (envelopes.TIMESTAMPED_LINE,)
+    yield Kind.APPLICATION, (LEVELED_LINE,)
+    if not log.options.types:
+        yield Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)
+    yield Kind.ACCESS, _PATTERNS[Kind.ACCESS]
+    yield Kind.SYSLOG, (CERTAIN_SYSLOG,)
+    # More keys without a value in a row are more likely the words of a sentence.
+    pairs = f"(?:{log.pair}(?:{LOGFMT_FLAG}){{0,2}})"
+    event = (
+        f'^(?:{pairs}*{_EVENT_KEY}(?:"(?:[^"\\\\]|\\\\.)*"|[^\\s"]\\S*)[ \\t]+'
+        f"(?:{LOGFMT_FLAG}){{0,2}}{pairs}+|{pairs}+{_EVENT_KEY}\\S+)$"
+    )
+    yield Kind.LOGFMT, (f"^{pairs}+$", event) if log.name == "logfmt" else (event,)
+    if log.name == "syslog":
+        yield Kind.SYSLOG, _PATTERNS[Kind.SYSLOG]
+    if log.has_two_stages:
+        yield Kind.SLOWLOG, (slow_queries.FIRST_LINE,)
+    yield Kind.APPLICATION, (timed_line(log), UNTIMED_LINE)

@@ -12,6 +12,9 @@ from tailer.decode.model import Mask, RowIndices
 _AS_WINDOWS: Final = {
     0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)
 }
+COLOUR_CODE: Final = r"\x1b\[[\d;]*m"
+TERMINAL_CODE: Final = r"\x1b(?:\[[0-?]*[@-~]|\(B|\]8;[^\x07\x1b]*(?:\x07|\x1b\\))"
+"""Also the codes that erase a line, move the cursor, reset the character set or mark a link."""
 _SHAPE: Final = bytes.maketrans(b"0123456789", b"1" * 10)
 
 
@@ -25,11 +28,11 @@ def valid_utf8(text: bytes) -> bytes:
     return text
 
 
-def as_text(lines: pa.Array) -> pa.Array:
+def as_text(lines: pa.Array, codes: str = COLOUR_CODE) -> pa.Array:
     """Decodes binary lines as UTF-8, and any bytes that are invalid in it as Windows-1252.
 
     Several programs may write to one log, so no encoding is assumed for the whole file. A
-    terminal's colour codes are removed, since they would hide the start of a record.
+    terminal's ``codes`` are removed, since they would hide the start of a record.
     """
     try:
         texts = lines.cast(pa.string())
@@ -38,7 +41,7 @@ def as_text(lines: pa.Array) -> pa.Array:
         repaired = list(map(valid_utf8, lines.filter(is_wide).to_pylist()))
         texts = pc.replace_with_mask(lines, is_wide, pa.array(repaired)).cast(pa.string())
     if b"\x1b" in bytes(texts.buffers()[2] or b""):
-        texts = pc.replace_substring_regex(texts, r"\x1b\[[\d;]*m", "")
+        texts = pc.replace_substring_regex(texts, codes, "")
     # Concatenated files have byte-order marks inside, and truncation under a writer leaves zeros.
     return pc.utf8_ltrim(texts, "\ufeff\0")
 
@@ -80,6 +83,19 @@ def split_header(texts: pa.Array, pattern: str) -> tuple[Mask, dict[str, pa.Arra
 def sizes_of(texts: pa.Array) -> RowIndices:
     """The size of each string in bytes."""
     return np.asarray(pc.binary_length(texts))
+
+
+def split_columns(texts: pa.Array, separator: str, count: int) -> list[pa.Array]:
+    """Splits strings into ``count`` columns, which are null where a string has too few parts."""
+    parts = pc.split_pattern(texts, separator, max_splits=count - 1)
+    offsets = np.asarray(parts.offsets)
+    firsts, sizes = offsets[:-1], np.diff(offsets)
+    return [parts.values.take(pa.array(firsts + at, mask=sizes <= at)) for at in range(count)]
+
+
+def first_lines(continues: Mask) -> RowIndices:
+    """For each line, the index of the last line up to it that is no continuation, or else 0."""
+    return np.maximum.accumulate(np.where(continues, 0, np.arange(len(continues))))
 
 
 def _substrings(texts: pa.Array, begins: RowIndices, sizes: RowIndices) -> pa.Array:

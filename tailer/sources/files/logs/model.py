@@ -1,10 +1,17 @@
 """The description of how one log is read."""
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import Final
 
-from alder.catalog.read_options import ReadOptions
+import orjson
+
+from alder.catalog.capabilities import FILE_RULES_NEWEST, FileCapabilities
+from alder.catalog.read_options import LOG_FORMATS, ReadOptions
+from tailer.sources.files.logs.lines import COLOUR_CODE, TERMINAL_CODE
+from tailer.sources.files.logs.patterns import LETTER_PAIR, LOGFMT_PAIR
+from tailer.sources.files.logs.timestamps import PADDED_TIMES, TIMES, TimePatterns
 
 
 class Kind(IntEnum):
@@ -25,6 +32,12 @@ class Kind(IntEnum):
     ZEEK = 10
     ZEEK_HEADER = 11
     PATTERN = 12
+    COMPOSE = 13
+    KUBECTL = 14
+    TIMESTAMPED = 15
+    W3C = 16
+    W3C_HEADER = 17
+    SLOWLOG = 18
 
     @property
     def format(self) -> str:
@@ -32,15 +45,24 @@ class Kind(IntEnum):
         return self.name.lower().removeprefix("plain_").removesuffix("_header")
 
 
+ENVELOPES: Final = (Kind.CRI, Kind.DOCKER, Kind.COMPOSE, Kind.KUBECTL, Kind.TIMESTAMPED)
+"""The formats that wrap the lines of a program, which have a format of their own."""
 GUESS: Final = "?"
+_STREAMS: Final = "\0"
+"""Precedes the formats of the streams in a stored state."""
 _TITLES: Final = {
     "access": "a web server's access log",
     "application": "an application log",
+    "compose": "the output of Docker Compose",
     "cri": "a container log",
     "docker": "Docker's log of a container",
+    "kubectl": "the output of kubectl logs",
     "logfmt": "key=value pairs",
+    "slowlog": "MySQL's log of slow queries",
     "syslog": "syslog",
     "text": "plain text, with each line in the field message",
+    "timestamped": "a container's output, with a time before each line",
+    "w3c": "a W3C extended log",
     "zeek": "a table of Zeek",
 }
 
@@ -49,36 +71,89 @@ _TITLES: Final = {
 class LogFormat:
     """The format of most lines of a log: one of ``LOG_FORMATS``, or ``pattern``.
 
-    ``detail`` is what earlier lines have shown about later ones: the header of a Zeek table, or
-    else the order of the parts of a date, followed by :data:`GUESS` if another order is possible.
-    ``has_first_rules`` is true for a file that was registered under version 4 of the reading rules.
+    ``detail`` is what earlier lines have shown about later ones: the header of a table, or else
+    the order of the parts of a date, followed by :data:`GUESS` if another order is possible.
+    ``rules`` is the version of the reading rules under which the file was registered.
+
+    A container log has *streams*, such as stderr or one service of Compose. ``streams`` has the
+    :attr:`state` of each stream's own format, for which ``is_stream`` is true.
     """
 
     name: str
     options: ReadOptions
     detail: str = ""
-    has_first_rules: bool = False
+    rules: int = FILE_RULES_NEWEST
+    streams: Mapping[str, str] = field(default_factory=dict)
+    is_stream: bool = False
 
     @classmethod
     def restored(cls, state: str, options: ReadOptions) -> "LogFormat":
         """The inverse of :attr:`state`."""
         name, _, detail = state.partition(":")
-        return cls(name, options, detail)
+        log = cls(name, options, detail)
+        if log.is_table or _STREAMS not in detail:
+            return log
+        detail, _, streams = detail.partition(_STREAMS)
+        return cls(name, options, detail, streams=orjson.loads(streams))
 
     @property
     def state(self) -> str:
         """What must be stored to continue reading the log later."""
-        return f"{self.name}:{self.detail}" if self.detail else self.name
+        detail = self.detail
+        if self.streams:
+            detail += _STREAMS + orjson.dumps(self.streams).decode()
+        return f"{self.name}:{detail}" if detail else self.name
+
+    def of_stream(self, state: str) -> "LogFormat":
+        """The format of a stream of this log. The option ``format`` only names the envelope."""
+        name, _, detail = state.partition(":")
+        return LogFormat(name, replace(self.options, format=None), detail, self.rules, {}, True)
+
+    @property
+    def has_first_rules(self) -> bool:
+        """Whether all lines have one format, as under version 4 of the rules."""
+        return not FileCapabilities(self.rules).mixed_logs
+
+    @property
+    def has_two_stages(self) -> bool:
+        """Whether envelopes are unwrapped first, and the formats of version 6 are known."""
+        return FileCapabilities(self.rules).two_stage_logs
+
+    @property
+    def times(self) -> TimePatterns:
+        """The patterns of the times in the lines."""
+        return TIMES if self.has_two_stages else PADDED_TIMES
+
+    @property
+    def pair(self) -> str:
+        """The pattern of a key and its value in logfmt."""
+        return LOGFMT_PAIR if self.has_two_stages else LETTER_PAIR
+
+    @property
+    def terminal_code(self) -> str:
+        """The pattern of the escape sequences that are removed."""
+        return TERMINAL_CODE if self.has_two_stages else COLOUR_CODE
+
+    @property
+    def is_table(self) -> bool:
+        """Whether a header names the fields of the lines."""
+        return self.name in {"zeek", "w3c"}
 
     @property
     def date_order(self) -> str:
         """The order of the parts of a date, if it is known."""
-        return "" if self.name == "zeek" else self.detail.removesuffix(GUESS)
+        return "" if self.is_table else self.detail.removesuffix(GUESS)
 
     @property
     def keeps_json(self) -> bool:
         """Whether a line that is a JSON object is a document of its own, as in JSON Lines."""
         return self.options.format != "text" and not self.options.pattern
+
+    @property
+    def finds_traces(self) -> bool:
+        """Whether a stack trace is one record even if it follows no line of the log's format."""
+        is_log = self.options.format in {None, *LOG_FORMATS}
+        return self.has_two_stages and self.keeps_json and is_log
 
     @property
     def text_fields(self) -> list[str]:
@@ -88,8 +163,9 @@ class LogFormat:
     @property
     def warning(self) -> str:
         """Says what detection had to guess; empty if nothing."""
-        if self.name == "zeek" or not self.detail.endswith(GUESS):
-            return ""
+        if self.is_table or not self.detail.endswith(GUESS):
+            guessed = (state for state in self.streams.values() if state.endswith(GUESS))
+            return next((self.of_stream(state).warning for state in guessed), "")
         return (
             f"dates like 01/02/03 are read {self.date_order.replace('-', ' ')}; if that is wrong, "
             "set the option dates to day-first, month-first or %y/%m/%d"

@@ -84,9 +84,16 @@ def library_layouts(time: str, message: str) -> tuple[str, ...]:
     )
 
 
-KEY_START: Final = r"[^\x00-\x3f\x5b-\x5e\x60\x7b-\x7f]"
+def logfmt_pair(key_start: str) -> str:
+    """The pattern of a key and its value, given that of the key's first character."""
+    return rf'({key_start}[^\s="]*)=("{QUOTED}"|[^\s"]\S*|)(?:[ \t]+|$)'
+
+
+_LETTER: Final = r"[^\x00-\x3f\x5b-\x5e\x60\x7b-\x7f]"
 """A letter, _, @ or any other than an ASCII character. RE2 is slow to compile Unicode's letters."""
-LOGFMT_PAIR: Final = rf'({KEY_START}[^\s="]*)=("{QUOTED}"|[^\s"]\S*|)(?:[ \t]+|$)'
+LOGFMT_PAIR: Final = logfmt_pair(rf"(?:{_LETTER}|\d)")
+LETTER_PAIR: Final = logfmt_pair(_LETTER)
+"""Before version 6 of the rules, no key began with a digit."""
 LOGFMT_FLAG: Final = r"([A-Za-z_][\w.-]*)(?:[ \t]+|$)"
 JSON_LINE: Final = r'^\{\s*".*\}$'
 NUMBERS: Final = frozenset({"status", "bytes", "pid"})

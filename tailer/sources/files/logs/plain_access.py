@@ -6,12 +6,12 @@ times as fast as it extracts groups, and lines that pass this test need no escap
 
 from typing import Final
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
 from tailer.sources.files.logs import json_values
+from tailer.sources.files.logs.lines import split_columns
 from tailer.sources.files.logs.patterns import MONTH
 from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
@@ -26,10 +26,10 @@ PLAIN_ACCESS_LINE: Final = (
 
 def plain_access_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
     """Converts lines that match :data:`PLAIN_ACCESS_LINE`."""
-    words = _split(lines, " ", 12)
+    words = split_columns(lines, " ", 12)
     client, _, user, time, zone, method, target, protocol, status, size, referer, rest = words
-    path, query = _split(target, "?", 2)
-    _, agent, extra = _split(rest, '"', 3)
+    path, query = split_columns(target, "?", 2)
+    _, agent, extra = split_columns(rest, '"', 3)
     times = pc.ascii_trim(pc.binary_join_element_wise(time, zone, " "), "[]")
     present = json_values.present
     return json_values.objects(
@@ -49,11 +49,3 @@ def plain_access_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
         },
         typed={"status", "bytes"},
     )
-
-
-def _split(texts: pa.Array, separator: str, count: int) -> list[pa.Array]:
-    """Splits strings into ``count`` columns, which are null where a string has too few parts."""
-    parts = pc.split_pattern(texts, separator, max_splits=count - 1)
-    offsets = np.asarray(parts.offsets)
-    firsts, sizes = offsets[:-1], np.diff(offsets)
-    return [parts.values.take(pa.array(firsts + at, mask=sizes <= at)) for at in range(count)]

@@ -10,9 +10,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tailer.sources.files.json.json_lines import LineSplitter
-from tailer.sources.files.logs.documents import documents
 from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.records import group
+from tailer.sources.files.logs.streams import group
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
 from tailer.sources.files.utf8 import utf8_blocks
@@ -71,7 +70,7 @@ class LogText:
         self._splitter = LineSplitter(name, limits)
         self._held = _NO_LINES
         self._return = b""
-        self._begin = 0
+        self._begin = self._settled = 0
         self._counts: Counter[str] = Counter()
         self._continued = 0
 
@@ -102,6 +101,12 @@ class LogText:
         if len(self._held):
             yield from self._parse(_NO_LINES, is_final=True)
 
+    def settle(self) -> Iterator[RawBatch]:
+        """Ends the records of streams that have had no line since the last call."""
+        settled, self._settled = self._settled - self._begin, self._begin + len(self._held)
+        if settled > 0:
+            yield from self._parse(_NO_LINES, settled=settled)
+
     def finish(self, broken: str = "") -> Iterator[RawBatch]:
         """Yields the last records. ``broken`` says why the text ended early, if it did."""
         yield from self._take(*self._splitter.finish(broken))
@@ -115,7 +120,7 @@ class LogText:
         first = 0
         for end in [*np.flatnonzero(np.asarray(pc.binary_length(lines)) > limit), len(lines)]:
             for begin in range(first, end, _LINES_MAX):
-                yield from self._parse(lines[begin : min(begin + _LINES_MAX, end)], is_final=False)
+                yield from self._parse(lines[begin : min(begin + _LINES_MAX, end)])
             if end < len(lines):
                 line, offset = lines[end].as_py(), self._begin + len(self._held)
                 reason = oversize_reason(len(line), limit)
@@ -129,15 +134,15 @@ class LogText:
         if self._begin > self._offset:
             yield replace(empty_batch(entry.offset), end=self._begin, quarantined=(entry,))
 
-    def _parse(self, new: pa.Array, is_final: bool) -> Iterator[RawBatch]:
-        lines = pa.concat_arrays([self._held, new])
-        records = group(self._log, lines, is_final)
-        begin, end = self._begin, self._begin + records.consumed
-        self._held, self._begin, self._log = lines[records.consumed :], end, records.log
+    def _parse(self, new: pa.Array, is_final: bool = False, settled: int = 0) -> Iterator[RawBatch]:
+        lines, time_us = pa.concat_arrays([self._held, new]), self._clock()
+        grouped = group(self._log, lines, time_us, is_final, settled)
+        begin, end = self._begin, self._begin + grouped.consumed
+        self._held, self._begin, self._log = lines[grouped.consumed :], end, grouped.log
         if end > max(begin, self._offset):
-            time_us = self._clock()
-            texts, counts = documents(records, time_us)
+            starts, texts, counts = grouped.documents()
             self._counts += counts
-            self._continued += pc.not_equal(records.tails, "").true_count
-            times = np.full(len(texts), time_us, np.int64)
-            yield RawBatch(begin, end, texts, begin + records.starts, times)
+            self._continued += grouped.continued
+            yield RawBatch(
+                begin, end, texts, begin + starts, np.full(len(texts), time_us, np.int64)
+            )

@@ -29,7 +29,6 @@ _SPELLED_DATE: Final = (
     rf"|{_YEAR} {_NAME} +\d\d?"
 )
 _COMPACT_DATE: Final = rf"(?:[12]\d)?\d\d{_MONTH_DAY}"
-_HOURS: Final = r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?"
 _NAMES: Final = "|".join([*ZONE_OFFSETS, *AMBIGUOUS_ZONES])
 _REGION: Final = (
     r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)/[A-Z][A-Za-z_/-]+"
@@ -39,23 +38,44 @@ _ZONE: Final = (
     rf"| ?[+-](?:\d\d:?\d\d|0\d|1[0-4]))(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES})| {_REGION})?"
     rf"(?:\[{_REGION}\])?)"
 )
-DATED_TIME: Final = (
-    # As C's asctime writes it, with the year at the end.
-    rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{_HOURS}){_ZONE} (?P<date>{_YEAR})"
-    rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SPELLED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
-    rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{_HOURS}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
-    rf"|(?P<date>{_SPELLED_DATE})[T ](?P<clock>\d\d?:\d\d)"
-    rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
+
+
+def _dated_time(hours: str) -> str:
+    return (
+        # As C's asctime writes it, with the year at the end.
+        rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{hours}){_ZONE} (?P<date>{_YEAR})"
+        rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SPELLED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
+        rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{hours}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
+        rf"|(?P<date>{_SPELLED_DATE})[T ](?P<clock>\d\d?:\d\d)"
+        rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
+    )
+
+
+def _other_time(clock: str) -> str:
+    return rf"(?:(?P<clock>{clock}){_ZONE}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
+
+
+@dataclass(frozen=True, slots=True)
+class TimePatterns:
+    """The times that one version of the rules finds."""
+
+    dated: str
+    """A date and a time of day in any common format."""
+    undated: str
+    """A time of day alone, or Unix time with a fraction. Both count only at the start of a line."""
+
+
+TIMES: Final = TimePatterns(
+    _dated_time(r"\d\d?:\d\d?:\d\d?(?:[.,:]\d+)?"), _other_time(r"\d\d?:\d\d:\d\d(?:[.,]\d+)?")
 )
-"""A date and a time of day in any common spelling."""
-OTHER_TIME: Final = rf"(?:(?P<clock>{CLOCK}){_ZONE}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
-"""A time of day alone, or Unix time with a fraction. Both count only at the start of a line."""
+PADDED_TIMES: Final = TimePatterns(_dated_time(r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?"), _other_time(CLOCK))
+"""Version 5 of the files' rules requires leading zeros."""
 KLOG_TIME: Final = rf"(?P<date>{_MONTH_DAY}) (?P<clock>{CLOCK})"
 FIXED_TIME: Final = (
     rf"(?P<date>\d{{4}}[-/]\d\d[-/]\d\d|\d\d[-/]{MONTH}[-/]\d{{4}}|{MONTH} +\d\d?)[T :]"
     rf"(?P<clock>{CLOCK}) ?(?P<zone>Z|UTC|[+-]\d\d:?\d\d|)"
 )
-"""The spellings of access logs, syslog and container logs."""
+"""The times of access logs, syslog and container logs."""
 SYSLOG_TIME: Final = rf"(?:{FIXED_TIME}|(?P<date>{MONTH} +\d\d?) (?P<clock>{CLOCK}) (?P<date>\d+))"
 _NUMERIC_DATE: Final = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)")
 _OFFSET: Final = re.compile(r"([+-])(\d\d??):?(\d\d)?(?!\d)")
@@ -105,10 +125,10 @@ def date_order(texts: Iterable[str], written_us: int) -> tuple[str, bool]:
     return next(iter(recent or past), ""), len(orders) > 1
 
 
-def iso_timestamps(texts: pa.Array, spelling: str, calendar: Calendar) -> pa.Array:
-    """Rewrites the times that match the pattern ``spelling``, and leaves the others as they are."""
+def iso_timestamps(texts: pa.Array, pattern: str, calendar: Calendar) -> pa.Array:
+    """Rewrites the times that match the pattern, and leaves the others as they are."""
     distinct = texts.dictionary_encode()
-    is_time, parts, _ = split_header(distinct.dictionary, f"^{spelling}$")
+    is_time, parts, _ = split_header(distinct.dictionary, f"^{pattern}$")
     iso = pc.coalesce(iso_times(parts, calendar), distinct.dictionary.filter(is_time))
     return take_rows(pc.replace_with_mask(distinct.dictionary, is_time, iso), distinct.indices)
 
@@ -144,6 +164,8 @@ def _iso_clocks(clocks: pa.Array) -> pa.Array:
     odd = clocks.filter(is_odd)
     for old, new in (
         (r"^\d:", r"0\0"),
+        (r"^(\d\d:)(\d:)", r"\10\2"),
+        (r"^(\d\d:\d\d:)(\d(?:\D|$))", r"\10\2"),
         (r"^\d\d:\d\d$", r"\0:00"),
         (r"^(\d\d)\.?(\d\d)\.?(\d\d)", r"\1:\2:\3"),
         # After a colon, milliseconds are a number of their own, which may lack its leading zeros.

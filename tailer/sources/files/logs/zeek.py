@@ -1,56 +1,30 @@
 """Converts the tab-separated tables of Zeek, whose header declares the columns and their types."""
 
-from collections.abc import Iterator
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tailer.decode.model import RowIndices
+from tailer.decode.model import Mask
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import joined, matches
+from tailer.sources.files.logs.lines import joined, matches, split_columns
 from tailer.sources.files.logs.timestamps import iso_epochs
 
-FIELDS: Final = "#fields\t"
-TYPES: Final = "#types\t"
+HEADER: Final = ("#fields\t", "#types\t")
 _NUMBERS: Final = frozenset({"count", "int", "port", "double", "interval"})
 _EMPTY: Final = "(empty)"
 
 
-def headers_of(header: str, lines: pa.Array) -> pa.Array:
-    """For each line, the names and types that apply, starting with those in ``header``.
-
-    Concatenated tables may have different columns.
-    """
-    parts = []
-    for start, first in zip((FIELDS, TYPES), header.partition("\n")[::2], strict=True):
-        is_new = pc.starts_with(lines, start)
-        found = pa.concat_arrays([pa.array([first]), lines.filter(is_new)])
-        parts.append((found.to_pylist(), np.cumsum(np.asarray(is_new))))
-    (names, name_at), (types, type_at) = parts
-    _, firsts, indices = np.unique(name_at + type_at, return_index=True, return_inverse=True)
-    headers = [f"{names[name_at[at]]}\n{types[type_at[at]]}" for at in firsts]
-    return pa.DictionaryArray.from_arrays(indices, pa.array(headers, pa.string()))
-
-
-def zeek_documents(lines: pa.Array, headers: pa.Array) -> Iterator[tuple[RowIndices, pa.Array]]:
-    """Yields the indices and the documents of the lines that have as many cells as their header."""
-    distinct = headers.dictionary.dictionary_encode()
-    codes = np.asarray(distinct.indices.take(headers.indices))
-    widths = np.asarray(pc.count_substring(lines, "\t")) + 1
-    for code in np.unique(codes):
-        names, types = (
-            one.split("\t")[1:] for one in distinct.dictionary[code].as_py().split("\n")
-        )
-        rows = np.flatnonzero((codes == code) & (widths == len(names)))
-        if len(rows) and len(set(names)) == len(names) == len(types):
-            cells = pc.split_pattern(lines.take(rows), "\t")
-            columns = {
-                name: _values(pc.list_element(cells, at), kind)
-                for at, (name, kind) in enumerate(zip(names, types, strict=True))
-            }
-            yield rows, json_values.objects(columns, columns)
+def zeek_documents(lines: pa.Array, header: str) -> tuple[Mask, pa.Array]:
+    """Which lines have as many cells as the header, and their documents."""
+    names, types = (one.split("\t")[1:] for one in header.split("\n"))
+    fits = np.asarray(pc.count_substring(lines, "\t")) + 1 == len(names)
+    if not (fits.any() and len(set(names)) == len(names) == len(types)):
+        return np.zeros_like(fits), lines[:0]
+    cells = split_columns(lines.filter(fits), "\t", len(names))
+    columns = dict(zip(names, map(_values, cells, types), strict=True))
+    return fits, json_values.objects(columns, columns)
 
 
 def _values(texts: pa.Array, kind: str) -> pa.Array:

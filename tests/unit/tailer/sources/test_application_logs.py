@@ -7,68 +7,11 @@ from dataclasses import replace
 
 import pytest
 import volume
+from log_samples import AT, SAMPLES, TRACES, line
 from text_files import LIMITS, by_offset, reader, rows
 
+from tailer.sources.files.formats import RULES
 from tailer.sources.files.logs import containers, records
-
-DAY, AT = "2026-03-01", "2026-03-01T08:00:00"
-SAMPLES = {
-    "Apache 2.2": ("[Sun Mar 01 08:00:00 2026] [notice] @", AT, "notice"),
-    "Apache 2.4": ("[Sun Mar 01 08:00:00.25 2026] [ssl:warn] [pid 7:tid 9] @", f"{AT}.25", "warn"),
-    "Spark": ("26/03/01 08:00:00 INFO storage.BlockManager: @", AT, "INFO"),
-    "HDFS": ("260301 080000 35 WARN dfs.DataNode$Receiver: @", AT, "WARN"),
-    "Android": ("03-01 08:00:00.250  170  239 W Power: @", f"{AT}.250", "WARNING"),
-    "Android, short": ("03-01 08:00:00.250 E/Power( 170): @", f"{AT}.250", "ERROR"),
-    "CBS": (f"{DAY} 08:00:00, Info                  CBS    @", AT, "Info"),
-    "PostgreSQL": (f"{DAY} 08:00:00.250 CET [40] LOG:  @", f"{AT}.250+01:00", "LOG"),
-    "PostgreSQL, user": (f"{DAY} 08:00:00 +03 [40] ann@shop ERROR:  @", f"{AT}+03:00", "ERROR"),
-    "PostgreSQL, China": (f"{DAY} 08:00:00 CST [40]: [3-1] HINT:  @", f"{AT} CST", "HINT"),
-    "MySQL 8": (f"{AT}.25Z 0 [Warning] [MY-010068] [Server] @", f"{AT}.25Z", "Warning"),
-    "MySQL 5.5": ("260301  8:00:00 [Note] @", AT, "Note"),
-    "Redis": ("1:M 01 Mar 2026 08:00:00.250 # @", f"{AT}.250", "warning"),
-    "klog": ("E0301 08:00:00.250000       1 sync.go:12] @", f"{AT}.250000", "ERROR"),
-    "zap": (f"{AT}.250+0100\tINFO\tshop/cart.go:12\t@", f"{AT}.250+01:00", "INFO"),
-    "zap, Unix time": ("1.77235200025e+09\tinfo\t@", f"{AT}.250000Z", "info"),
-    "Ruby": (f"W, [{AT}.250000 #77]  WARN -- : @", f"{AT}.250000", "WARN"),
-    "uvicorn": ('INFO:     192.0.2.1:50 - "GET /@ HTTP/1.1" 200 OK', None, "INFO"),
-    "Python": (f"ERROR:root:@ {DAY} 08:00:00", None, "ERROR"),
-    "Laravel": (f"[{DAY} 08:00:00] production.ERROR: @", AT, "ERROR"),
-    "Elasticsearch": (f"[{AT},250][WARN ][o.e.Node] @", f"{AT}.250", "WARN"),
-    "Compose": (f"web-1  | {DAY} 08:00:00 INFO @", AT, "INFO"),
-    "level first": (f"[DEBUG] {DAY} 08:00:00 @", AT, "DEBUG"),
-    "evening": (f"{DAY} 08:00:00 PM INFO @", f"{DAY}T20:00:00", "INFO"),
-    "midnight": ("Mar 1, 2026 12:00:00 AM [info] @", f"{DAY}T00:00:00", "info"),
-    "milliseconds": ("20260301-08:00:00:25 @", f"{AT}.025", None),
-    "Lambda": (f"{AT}Z\t79b4f56e-95b1\tERROR\t@", f"{AT}Z", "ERROR"),
-    "RDS": (f"{DAY} 08:00:00 JST:10.0.0.1(12):ann@shop:[7]:LOG:  @", f"{AT}+09:00", "LOG"),
-    "WebLogic": ("<Mar 1, 2026 8:00:00 AM UTC> <Error> <Server> @", f"{AT}Z", "Error"),
-    "PHP": ("[01-Mar-2026 08:00:00 America/New_York] PHP @", f"{AT} America/New_York", None),
-    "Java": (f"{AT}+01:00[Europe/Berlin] INFO @", f"{AT}+01:00", "INFO"),
-    "short offset": (f"{DAY} 8:00:00 a.m. UTC+8 INFO @", f"{AT}+08:00", "INFO"),
-    "no zone": (f"{DAY} 08:00:00 -10 degrees @", AT, None),
-    "no space": (f"{DAY} 08:00:00[ERROR] @", AT, "ERROR"),
-    "year first": ("2025 Mar  1 08:00:00 nexus @", "2025-03-01T08:00:00", None),
-    "year last": ("<134>Mar  1 08:00:00 2025 sw1 @", "2025-03-01T08:00:00", "info"),
-    "date": ("Sat Mar  1 08:00:00 ICT 2025 @", "2025-03-01T08:00:00+07:00", None),
-    "Go": ("2026/03/01 08:00:00 we saw ERROR in @", AT, None),
-    "Go, error": ("2026/03/01 08:00:00 error reading @", AT, "error"),
-    "proxy": ('192.0.2.1 [01/Mar/2026:08:00:00 +0000] "GET /@"', f"{AT}+00:00", None),
-    "access": ('::1 - - [01/Mar/2026:08:00:00 +0000] "GET /@ HTTP/1.1" 200 5', f"{AT}+00:00", None),
-    "syslog": ("Mar  1 08:00:00 web1 sshd[8]: @", AT, None),
-    "logfmt": (f"timestamp={AT} level=info msg=@ again", AT, "info"),
-    "CRI": (f"{AT}Z stdout F @", f"{AT}Z", None),
-    "JSON": (f'{{"timestamp": "{AT}", "message": "@"}}', AT, None),
-}
-TRACES = [
-    ["java.io.IOException: @", "\tat a.B.c(B.java:1) @", "Caused by: x at 08:00:00 @", "\t... @"],
-    ["Traceback (most recent call last): @", '  File "a.py", line 1 @', "", "KeyError: '@'"],
-    ["goroutine 1 [running]: @", "main.main() @", "\t/src/main.go:5 +0x1d @"],
-]
-
-
-def line(name, text):
-    """The last @ of a sample stands for its text."""
-    return text.join(SAMPLES[name][0].rsplit("@", 1))
 
 
 @pytest.mark.parametrize("name", SAMPLES)
@@ -117,7 +60,7 @@ def test_every_line_of_a_mixed_log_is_in_exactly_one_row(seed):
 def test_no_word_of_a_damaged_header_is_lost(seed):
     rng = random.Random(seed)
     lines = []
-    for name in rng.choices(sorted(SAMPLES.keys() - {"JSON", "logfmt"}), k=2_000):
+    for name in rng.choices(sorted(SAMPLES.keys() - {"JSON", "logfmt", "logfmt, digit"}), k=2_000):
         words = line(name, "end").split(" ")
         for _ in range(rng.randrange(3)):
             word = rng.choice(
@@ -180,7 +123,8 @@ def docker(stream, text, is_last):
 
 @pytest.mark.parametrize(("write", "field"), [(cri, "message"), (docker, "log")])
 @pytest.mark.parametrize("seed", range(volume.cases(4)))
-def test_split_lines_are_joined_within_their_stream(write, field, seed, monkeypatch):
+@pytest.mark.parametrize("rules", [5, RULES])
+def test_split_lines_are_joined_within_their_stream(write, field, seed, rules, monkeypatch):
     monkeypatch.setattr(containers, "DOCKER_PART_BYTES", 1)
     rng = random.Random(seed)
     parts = [(rng.choice(["stdout", "stderr"]), f'"{n}\\ ', rng.random() < 0.5) for n in range(60)]
@@ -190,12 +134,14 @@ def test_split_lines_are_joined_within_their_stream(write, field, seed, monkeypa
         expected[first] = expected.get(first, "") + part
         unfinished |= {} if is_last else {stream: first}
     small = replace(LIMITS, size_bytes_max=rng.randrange(100, 400))
-    found = by_offset(reader(text, limits=small))
+    found = by_offset(reader(text, limits=small, rules=rules))
+    if rules > 5 and field == "message":  # As in a plain file, the last space is left out.
+        expected = {number: whole.rstrip() for number, whole in expected.items()}
     assert {number: row[field].rstrip("\n") for number, row in found.items()} == expected
     monkeypatch.setattr(records, "RECORD_BYTES_MAX", 200)
-    cut = by_offset(reader(text))
+    cut = by_offset(reader(text, rules=rules))
     assert len(cut) > len(found)
-    assert by_offset(reader(text, limits=small)) == cut
+    assert by_offset(reader(text, limits=small, rules=rules)) == cut
 
 
 def test_a_split_may_fall_inside_a_character_and_a_missing_end_is_marked():
@@ -257,4 +203,43 @@ def test_zeeks_tables_have_the_columns_and_types_of_their_headers(size):
         {"ok": False, "tags": [], "uid": ""},
         {"message": "cut\toff"},
         {"name": "12"},
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize("size", [30, 1_000])
+def test_w3c_logs_have_the_columns_of_their_headers(size):
+    text = (
+        "#Software: a server\r\n#Fields: date time cs-uri-query cs(Referer) sc-status\r\n"
+        '2026-03-01 08:00:00 7 - 200\r\n2026-03-01 08:00:00 a\'b "c ""d"" e" -\r\ncut off\r\n'
+        "#Fields: time-taken x-edge\r\n0.25\ta b\r\n"
+    )
+    time = {"timestamp": f"{AT}Z", "date": "2026-03-01", "time": "08:00:00"}
+    assert rows(text, limits=replace(LIMITS, size_bytes_max=size)) == [
+        time | {"cs-uri-query": "7", "sc-status": 200},
+        time | {"cs-uri-query": "a'b", "cs(Referer)": 'c "d" e'},
+        {"message": "cut off"},
+        {"time-taken": 0.25, "x-edge": "a b"},
+    ]
+
+
+@pytest.mark.parametrize("size", [30, 1_000])
+def test_a_slow_query_is_one_row_with_its_measures(size):
+    banner = ["/usr/sbin/mysqld, Version: 8.4.0 (GPL). started with:", "Tcp port: 3306  Unix s"]
+    statement = f"SELECT 1,\n\n'{AT} x',\n# why\nlevel=2 a=1;"
+    lines = [
+        f"# Time: {AT}.25Z", "# User@Host: app[app] @  [10.0.0.7]  Id:     9",
+        "# Query_time: 2.500000  Lock_time: 0.000100 Rows_sent: 1", "use shop;",
+        "SET timestamp=1772351997;", statement, *banner,
+        "# Time: 260301  9:00:00", "# User@Host: [root] @ localhost []",
+        "# Thread_id: 8  Schema:   QC_hit: No  Last:", "SET timestamp=1772352000;", "DO 1;",
+        "# User@Host: a[a] @ h []", "# administrator command: Quit;", "# Time: 260301  9:00:01",
+    ]  # fmt: skip
+    assert rows("\n".join(lines), limits=replace(LIMITS, size_bytes_max=size)) == [
+        {"timestamp": f"{AT}.25Z", "user": "app", "ip": "10.0.0.7", "database": "shop", "id": 9,
+         "message": statement, "query_time": 2.5, "lock_time": 0.0001, "rows_sent": 1},
+        *({"message": text} for text in banner),
+        {"timestamp": f"{AT}.000000Z", "user": "root", "host": "localhost", "message": "DO 1;",
+         "thread_id": 8, "qc_hit": "No"},
+        {"user": "a", "host": "h", "message": "# administrator command: Quit;"},
+        {"message": lines[-1]},
     ]  # fmt: skip

@@ -272,3 +272,28 @@ def test_what_the_start_of_a_file_has_shown_is_kept_across_a_restart(tmp_path: P
         found = {(row := json.loads(one["value"])).pop("message"): row for one in log.records}
     assert found["c"] == {"n": 1}
     assert found["d"] == {"timestamp": "2025-03-01T08:00:00", "level": "INFO"}
+
+
+def test_a_busy_stream_does_not_wait_long_for_the_record_of_a_quiet_one(log):
+    log.write(b"db-1  | ERROR: down\ndb-1  |   because\n")
+    for number in range(12):
+        log.write(f"web-1  | line {number}\n".encode())
+        found = log.poll()
+    assert found == ["down\n  because", *(f"line {number}" for number in range(12))]
+
+
+def test_streams_keep_their_formats_and_their_records_through_restarts(log):
+    log.write(b"a-1  | starting\nb-1  | #Fields: n message\nb-1  | 1 first\n")
+    assert log.settled() == ["starting", "first"]
+    for text in ("a-1  | INFO: up", "b-1  | 2 second", "a-1  | and running", "a-1  | INFO: done"):
+        log.restart()
+        log.write(f"{text}\n".encode())
+        log.poll()
+    assert log.settled()[2:] == ["up\nand running", "second", "done"]
+
+
+def test_a_quiet_stream_cuts_no_record_of_a_long_backlog(log, monkeypatch):
+    monkeypatch.setattr(batches, "BATCH_BYTES", 2_000)
+    record = b"web-1  | ERROR: no\n" + b"web-1  |   at a.B\n" * 6
+    log.write((b"db-1  | INFO: up\n" + record * 40) * 3)
+    assert log.settled() == ["up", *["no" + "\n  at a.B" * 6] * 40] * 3

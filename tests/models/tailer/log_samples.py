@@ -1,0 +1,65 @@
+"""Lines of many loggers, each with the time and the level that it must get."""
+
+DAY, AT = "2026-03-01", "2026-03-01T08:00:00"
+SAMPLES = {
+    "Apache 2.2": ("[Sun Mar 01 08:00:00 2026] [notice] @", AT, "notice"),
+    "Apache 2.4": ("[Sun Mar 01 08:00:00.25 2026] [ssl:warn] [pid 7:tid 9] @", f"{AT}.25", "warn"),
+    "Spark": ("26/03/01 08:00:00 INFO storage.BlockManager: @", AT, "INFO"),
+    "HDFS": ("260301 080000 35 WARN dfs.DataNode$Receiver: @", AT, "WARN"),
+    "Android": ("03-01 08:00:00.250  170  239 W Power: @", f"{AT}.250", "WARNING"),
+    "Android, short": ("03-01 08:00:00.250 E/Power( 170): @", f"{AT}.250", "ERROR"),
+    "CBS": (f"{DAY} 08:00:00, Info                  CBS    @", AT, "Info"),
+    "PostgreSQL": (f"{DAY} 08:00:00.250 CET [40] LOG:  @", f"{AT}.250+01:00", "LOG"),
+    "PostgreSQL, user": (f"{DAY} 08:00:00 +03 [40] ann@shop ERROR:  @", f"{AT}+03:00", "ERROR"),
+    "PostgreSQL, China": (f"{DAY} 08:00:00 CST [40]: [3-1] HINT:  @", f"{AT} CST", "HINT"),
+    "MySQL 8": (f"{AT}.25Z 0 [Warning] [MY-010068] [Server] @", f"{AT}.25Z", "Warning"),
+    "MySQL 5.5": ("260301  8:00:00 [Note] @", AT, "Note"),
+    "Redis": ("1:M 01 Mar 2026 08:00:00.250 # @", f"{AT}.250", "warning"),
+    "klog": ("E0301 08:00:00.250000       1 sync.go:12] @", f"{AT}.250000", "ERROR"),
+    "zap": (f"{AT}.250+0100\tINFO\tshop/cart.go:12\t@", f"{AT}.250+01:00", "INFO"),
+    "zap, Unix time": ("1.77235200025e+09\tinfo\t@", f"{AT}.250000Z", "info"),
+    "Ruby": (f"W, [{AT}.250000 #77]  WARN -- : @", f"{AT}.250000", "WARN"),
+    "uvicorn": ('INFO:     192.0.2.1:50 - "GET /@ HTTP/1.1" 200 OK', None, "INFO"),
+    "Python": (f"ERROR:root:@ {DAY} 08:00:00", None, "ERROR"),
+    "Laravel": (f"[{DAY} 08:00:00] production.ERROR: @", AT, "ERROR"),
+    "Elasticsearch": (f"[{AT},250][WARN ][o.e.Node] @", f"{AT}.250", "WARN"),
+    "Compose": (f"web-1  | {DAY} 08:00:00 INFO @", AT, "INFO"),
+    "level first": (f"[DEBUG] {DAY} 08:00:00 @", AT, "DEBUG"),
+    "evening": (f"{DAY} 08:00:00 PM INFO @", f"{DAY}T20:00:00", "INFO"),
+    "midnight": ("Mar 1, 2026 12:00:00 AM [info] @", f"{DAY}T00:00:00", "info"),
+    "milliseconds": ("20260301-08:00:00:25 @", f"{AT}.025", None),
+    "Lambda": (f"{AT}Z\t79b4f56e-95b1\tERROR\t@", f"{AT}Z", "ERROR"),
+    "RDS": (f"{DAY} 08:00:00 JST:10.0.0.1(12):ann@shop:[7]:LOG:  @", f"{AT}+09:00", "LOG"),
+    "WebLogic": ("<Mar 1, 2026 8:00:00 AM UTC> <Error> <Server> @", f"{AT}Z", "Error"),
+    "PHP": ("[01-Mar-2026 08:00:00 America/New_York] PHP @", f"{AT} America/New_York", None),
+    "Java": (f"{AT}+01:00[Europe/Berlin] INFO @", f"{AT}+01:00", "INFO"),
+    "short offset": (f"{DAY} 8:00:00 a.m. UTC+8 INFO @", f"{AT}+08:00", "INFO"),
+    "no zone": (f"{DAY} 08:00:00 -10 degrees @", AT, None),
+    "no space": (f"{DAY} 08:00:00[ERROR] @", AT, "ERROR"),
+    "year first": ("2025 Mar  1 08:00:00 nexus @", "2025-03-01T08:00:00", None),
+    "year last": ("<134>Mar  1 08:00:00 2025 sw1 @", "2025-03-01T08:00:00", "info"),
+    "date": ("Sat Mar  1 08:00:00 ICT 2025 @", "2025-03-01T08:00:00+07:00", None),
+    "Go": ("2026/03/01 08:00:00 we saw ERROR in @", AT, None),
+    "Go, error": ("2026/03/01 08:00:00 error reading @", AT, "error"),
+    "proxy": ('192.0.2.1 [01/Mar/2026:08:00:00 +0000] "GET /@"', f"{AT}+00:00", None),
+    "access": ('::1 - - [01/Mar/2026:08:00:00 +0000] "GET /@ HTTP/1.1" 200 5', f"{AT}+00:00", None),
+    "syslog": ("Mar  1 08:00:00 web1 sshd[8]: @", AT, None),
+    "logfmt": (f"timestamp={AT} level=info msg=@ again", AT, "info"),
+    "CRI": (f"{AT}Z stdout F @", f"{AT}Z", None),
+    "unpadded": ("20260301-8:0:0:5 @", f"{AT}.005", None),
+    "Serilog": ("[08:00:00 ERR] @", "08:00:00", "ERR"),
+    "Serilog, date": (f"[{DAY} 08:00:00.250 +01:00 VRB] @", f"{AT}.250+01:00", "VRB"),
+    "Serilog, source": ("[8:00:00 WRN Shop.Cart] @", "8:00:00", "WRN"),
+    "logfmt, digit": (f"timestamp={AT} level=info 2xx=5 msg=@", AT, "info"),
+    "JSON": (f'{{"timestamp": "{AT}", "message": "@"}}', AT, None),
+}
+TRACES = [
+    ["java.io.IOException: @", "\tat a.B.c(B.java:1) @", "Caused by: x at 08:00:00 @", "\t... @"],
+    ["Traceback (most recent call last): @", '  File "a.py", line 1 @', "", "KeyError: '@'"],
+    ["goroutine 1 [running]: @", "main.main() @", "\t/src/main.go:5 +0x1d @"],
+]
+
+
+def line(name, text):
+    """The last @ of a sample stands for its text."""
+    return text.join(SAMPLES[name][0].rsplit("@", 1))

@@ -1,0 +1,252 @@
+"""Container logs: a stream gives the rows of a plain file, whatever is around its lines."""
+
+import json
+import random
+from dataclasses import replace
+from datetime import datetime, timedelta
+
+import pytest
+import volume
+from log_samples import AT, SAMPLES, TRACES, line
+from text_files import LIMITS, by_offset, reader, rows
+
+from tailer.sources.files.logs import containers, records, streams
+
+STAMP = f"{AT}.000000000Z"
+UNCAUGHT = [
+    ["Traceback (most recent call last):", '  File "@.py", line 1', "    f()", "shop.Empty: no"],
+    ['Exception in thread "@" java.lang.Error', "\tat a.B.c(B.java:1)", "Caused by: x", "\t... 2"],
+    [
+        "panic: @",
+        "",
+        "goroutine 1 [running]:",
+        "main.(*A).b(0x1)",
+        "\t/a.go:5",
+        "created by main.c",
+    ],
+    ["TypeError [E_X]: @", "    at f (a.js:1:2) {", "  code: 5", "}", "", "Node.js v20.1.0"],
+]
+FILES = {
+    "zeek": ["#fields\tn\tuid", "#types\tcount\tstring", "5\t@", "6\t@", "#close"],
+    "w3c": ["#Version: 1.0", "#Fields: date time sc-status uri", "2026-03-01 08:00:00 200 /@"],
+    "slowlog": [
+        f"# Time: {AT}.5Z", "# User@Host: a[a] @ h []  Id: 9", "# Query_time: 2.5  Rows_sent: 1",
+        "SET timestamp=1772352000;", "SELECT '@',", "2026-03-01 08:00:00 x", "a=1 level=2;",
+    ],
+    "pairs": ["a=1 b=@", "c=2 message=@"],
+    "untagged syslog": ["Mar  1 08:00:00 web1 -- @ --", "  more"],
+    "day first": ["01/02/2025 08:00:00 INFO @", "13/02/2025 08:00:00 INFO @"],
+    "colours": [f"\x1b[2K{AT} \x1b[38:5:1mERROR\x1b(B\x1b[m @ \x1b[01;31m\x1b[Kred\x1b[m\x1b[K"],
+    "plain": ["just @", "  and so on", "", 'a "quote" \\ é'],
+    "uncaught": [text for trace in UNCAUGHT for text in ["plain", *trace]],
+}  # fmt: skip
+NAMES = sorted(SAMPLES.keys() - {"CRI", "Compose"})
+
+
+def program(name, rng):
+    """The lines that a program writes in one format."""
+    if name in FILES:
+        return [
+            text.replace("@", f"id{n}", "Host" not in text)
+            for n in range(3)
+            for text in FILES[name]
+        ]
+    lines = []
+    for number in range(rng.randrange(3, 7)):
+        lines.append(line(name, f"id{number}"))
+        lines += rng.choice([[], [], rng.choice(TRACES)]) if number else []
+    return lines
+
+
+def split(text, rng):
+    at = rng.randrange(len(text) + 1)
+    return rng.choice([[text], [text], [text[:at], text[at:]]])
+
+
+def cri(stream, text, rng, time=STAMP):
+    *firsts, last = split(text, rng) if rng else [text]
+    name = ["stdout", "stderr"][stream]
+    return [*(f"{time} {name} P {part}" for part in firsts), f"{time} {name} F {last}"]
+
+
+def docker(stream, text, rng, time=STAMP):
+    *firsts, last = split(text, rng) if rng else [text]
+    fields = {"stream": ["stdout", "stderr"][stream], "time": time}
+    parts = [*firsts, f"{last}\n"]
+    return [json.dumps({"log": part} | fields, separators=(",", ":")) for part in parts]
+
+
+def prefixed(prefix):
+    return lambda stream, text, rng: [prefix.replace("#", str(stream)) + text]
+
+
+# How a line is wrapped, the most streams, the field that names one, and all that the envelope adds.
+TIMES = {"timestamp", "container_timestamp", "@timestamp"}
+ENVELOPES = {
+    "cri": (cri, 2, "stream", {"message", *TIMES}),
+    "docker": (docker, 2, "stream", {"log", "time", "container_time", "@timestamp"}),
+    "compose": (prefixed("web-#  | "), 4, "container", set()),
+    "compose in colour": (prefixed("\x1b[3#mweb_#    |\x1b[0m "), 4, "container", set()),
+    "compose with times": (prefixed(f"shop-web-#  | {STAMP} "), 4, "container", TIMES),
+    "kubectl": (prefixed("[pod/web-#/app] "), 4, "pod", {"container"}),
+    "kubectl with times": (prefixed(f"[pod/web/c#] {STAMP} "), 4, "container", {"pod", *TIMES}),
+}
+
+
+def interleaved(wrap, programs, rng):
+    """The lines of the log, and the stream and the program's line that begins in each."""
+    queues = [
+        [(part, None if at else (stream, number)) for number, text in enumerate(lines)
+         for at, part in enumerate(wrap(stream, text, rng))]
+        for stream, lines in enumerate(programs)
+    ]  # fmt: skip
+    turns = [queue for queue in queues for _ in queue]
+    rng.shuffle(turns)
+    return zip(*(queue.pop(0) for queue in turns), strict=True)
+
+
+def check_streams(envelope, names, rng):
+    wrap, _, label, added = ENVELOPES[envelope]
+    programs = [program(name, rng) for name in names]
+    lines, sources = interleaved(wrap, programs, rng)
+    found = by_offset(reader("\n".join(lines), "a.log"))
+    expected = {}
+    for stream, texts in enumerate(programs):
+        # In a file of JSON, other lines would go to quarantine.
+        options = {"format": "access"} if names[stream] == "JSON" else {}
+        plain = by_offset(reader("\n".join(texts), "a.log", **options))
+        expected |= {(stream, number): row for number, row in plain.items()}
+    assert {sources[at] for at in found} == expected.keys(), names
+    for at, row in found.items():
+        own = expected[sources[at]]
+        assert {name: row.get(name) for name in own} == own
+        assert row.keys() - own.keys() - added == {label}
+    labels = {(sources[at][0], row[label]) for at, row in found.items()}
+    assert len(labels) == len({name for _, name in labels}) == len(names)
+    small = replace(LIMITS, size_bytes_max=rng.randrange(300, 1_500))
+    assert by_offset(reader("\n".join(lines), "a.log", small)) == found
+
+
+@pytest.fixture(autouse=True)
+def short_parts(monkeypatch):
+    monkeypatch.setattr(containers, "DOCKER_PART_BYTES", 1)
+
+
+@pytest.mark.parametrize("envelope", ENVELOPES)
+@pytest.mark.parametrize("seed", range(volume.cases(2)))
+def test_interleaved_streams_give_the_fields_of_plain_files(envelope, seed):
+    rng = random.Random(f"{envelope} {seed}")
+    check_streams(envelope, rng.choices([*NAMES, *FILES], k=ENVELOPES[envelope][1]), rng)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("envelope", ENVELOPES)
+def test_every_format_gives_the_same_fields_in_every_envelope(envelope):
+    rng, count = random.Random(envelope), ENVELOPES[envelope][1]
+    names = rng.sample([*NAMES, *FILES], len(NAMES) + len(FILES))
+    for at in range(0, len(names), count):
+        check_streams(envelope, names[at : at + count], rng)
+
+
+@pytest.mark.parametrize("seed", range(volume.cases(6)))
+def test_records_at_their_limits_do_not_depend_on_the_batches(seed, monkeypatch):
+    rng = random.Random(seed)
+    monkeypatch.setattr(records, "RECORD_BYTES_MAX", rng.choice([600, 2_000]))
+    monkeypatch.setattr(streams, "HEAD_BYTES", rng.choice([100, 1_000]))
+    monkeypatch.setattr(streams, "STREAMS_MAX", 3)
+    wrap, count, _, _ = ENVELOPES[rng.choice(["cri", "docker", "compose"])]
+    names = rng.choices(["Ruby", "slowlog", "uncaught", "syslog", "w3c"], k=count)
+    programs = [program(name, rng) + ["\tat a.B.c"] * rng.choice([0, 30]) for name in names]
+    lines = list(next(interleaved(wrap, programs, rng)))
+    for _ in range(rng.randrange(4)):
+        lines.insert(rng.randrange(len(lines)), rng.choice([f"{AT} INFO own", "", " x", "exited"]))
+    whole = by_offset(reader("\n".join(lines), "a.log"))
+    small = replace(LIMITS, size_bytes_max=rng.randrange(100, 700))
+    assert by_offset(reader("\n".join(lines), "a.log", small)) == whole
+
+
+def test_overlapping_records_hold_back_a_bounded_number_of_lines(monkeypatch):
+    monkeypatch.setattr(records, "RECORD_BYTES_MAX", 2_000)
+    monkeypatch.setattr(streams, "HEAD_BYTES", 100)
+    turn = ["a-1  | INFO: a", "b-1  |  b", "b-1  | INFO: b", "a-1  |  a"]
+    text = "\n".join(["quiet-1  | INFO: once", *turn * 200])
+    batches = list(reader(text, limits=replace(LIMITS, size_bytes_max=1_000)).batches(0))
+    assert max(batch.end - batch.begin for batch in batches) < 250
+    assert "".join(row["message"] for row in rows(text)).count("a") == 400
+
+
+def test_a_line_long_after_a_message_is_not_part_of_it():
+    start = datetime.fromisoformat(AT)
+    texts = {
+        0: "INFO: up",
+        0.9: "  more",
+        1.8: "and more",
+        3: "later",
+        60: "Error: x",
+        60.1: " at f",
+    }
+    for wrap in (cri, docker):
+        times = (f"{start + timedelta(seconds=at):%Y-%m-%dT%H:%M:%S.%fZ}" for at in texts)
+        lines = [
+            wrap(0, text, None, time)[0] for text, time in zip(texts.values(), times, strict=True)
+        ]
+        found = [row["message"] for row in rows("\n".join(lines))]
+        assert found == ["up\n  more\nand more", "later", "Error: x\n at f"]
+
+
+def test_the_runtime_keeps_its_text_and_its_time():
+    texts = ["2026-03-01 09:00:00 \x1b[31mERROR\x1b[0m no", "\tat a.B", "level=info stream=7"]
+    own = {"timestamp": "2026-03-01T09:00:00", "level": "ERROR", "message": "no\n\tat a.B"}
+    pairs = {"level": "info", "stream": 7, "container_stream": "stdout"}
+    assert rows("\n".join(cri(0, text, None)[0] for text in texts)) == [
+        own | {"stream": "stdout", "container_timestamp": STAMP, "@timestamp": STAMP},
+        pairs | {"timestamp": STAMP, "message": texts[2]},
+    ]
+    whole = "2026-03-01 09:00:00 ERROR no\n\tat a.B\n"
+    assert rows("\n".join(docker(0, text, None)[0] for text in texts)) == [
+        own | {"stream": "stdout", "time": STAMP, "@timestamp": STAMP, "log": whole},
+        pairs | {"time": STAMP, "log": f"{texts[2]}\n"},
+    ]
+    [row] = rows(docker(0, "\n".join(texts[:2]), None)[0])
+    assert (row["message"], row["log"]) == (own["message"], whole)
+
+
+def test_files_of_the_earlier_rules_keep_a_row_for_each_line():
+    texts = [f"{AT} ERROR no", "\tat a.B"]
+    assert rows("\n".join(cri(0, text, None)[0] for text in texts), rules=5) == [
+        {"timestamp": STAMP, "stream": "stdout", "message": text} for text in texts
+    ]
+    assert rows(f"web-1  | {AT} INFO up\n", rules=5)[0]["context"] == "web-1  |"
+    assert len(rows("Error: x\n at f\n", rules=5)) == 2
+    assert len(rows(f"{AT} up\n2026-03-01 8:0:0 later\n", rules=5)) == 1
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ('gate-1  | {"a": 1, "b": 2}\ngate-1  | {"a": 1, "b": 2}\n', "compose"),
+        (f"db   | {AT} INFO a\nweb  | b\ndb   | {AT} INFO c\n", "compose"),
+        ("Attaching to a-1, b-1\na-1  | x\nb-1  | y\n", "compose"),
+        ('[pod/a/b] {"a": 1}\n[pod/a/b] {"a": 2}\n', "kubectl"),
+        (f'{STAMP} {{"a": 1, "b": 2}}\n{STAMP} {{"a": 1, "b": 2}}\n', "timestamped"),
+        (f"{STAMP} {AT} INFO a\n{STAMP} \tat a.B\n", "timestamped"),
+        (f"{STAMP} INFO a\n{STAMP} [main] WARN b\n", "application"),
+        (f"info  | {AT} a\nerror | {AT} b\ninfo  | {AT} c\n", "application"),
+        (f"name  | time\nann   | {AT}\nann   | {AT}\n", None),
+        ("order-1 | 5 | tea\norder-2 | 6 | milk\n", None),
+        (f"ann  | {AT} | 5\nann  | {AT} | 6\n", None),
+    ],
+)
+def test_prefixes_are_told_from_tables_and_from_the_headers_of_programs(text, name):
+    opened = reader(text)
+    assert (opened.log.name if hasattr(opened, "log") else None) == name
+
+
+@pytest.mark.parametrize("trace", UNCAUGHT, ids=["Python", "Java", "Go", "Node.js"])
+def test_an_uncaught_exception_is_one_row(trace):
+    text = "\n".join(trace)
+    found = rows(f'{{"a": 1}}\nplain\n{text}\n{text}\nError: a\nError: b\nplain', format="logfmt")
+    assert [row["message"] for row in found[1:]] == [
+        "plain", text, text, "Error: a", "Error: b", "plain",
+    ]  # fmt: skip
+    assert len(rows(text, format="text")) == len(list(filter(None, trace)))
