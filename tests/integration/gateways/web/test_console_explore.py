@@ -150,9 +150,188 @@ def test_the_histogram_is_split_by_level(page) -> None:
     parts = "all => all.reduce((sum, one) => sum + Number(one.style.flexGrow), 0)"
     for tone, events in ("bad", 54), ("other", 486):
         assert page.locator(f"#bars [data-tone={tone}]").evaluate_all(parts) == events
-    expect(page.locator("#legend")).to_have_text("errorother")
+    expect(page.locator("#legend")).to_have_text("error54other486")
     page.locator("#bars > span").first.hover(force=True)
     expect(page.locator("#readout")).to_contain_text("00:05:00, 1 error")
+
+
+def has_legend(page, counts: dict) -> None:
+    """Also compares the bars, whose parts are found by the colours of the legend."""
+    expect(page.locator("#legend li")).to_have_text([f"{name}{n:,}" for name, n in counts.items()])
+    events_by_colour = """(swatches) => swatches.map((swatch) => {
+        const colourOf = (one) => getComputedStyle(one).backgroundColor;
+        const all = [...document.querySelectorAll("#bars em")];
+        const same = all.filter((one) => colourOf(one) === colourOf(swatch));
+        return same.reduce((sum, one) => sum + Number(one.style.flexGrow), 0);
+    })"""
+    assert page.locator("#legend em").evaluate_all(events_by_colour) == [*counts.values()]
+
+
+def split_by(page, field: str) -> None:
+    named(page, "combobox", "Split the histogram").select_option(label=f"Split by {field}")
+
+
+def has_percentiles(page, field: str, texts: list[str]) -> None:
+    expect(named(page, "group", field).locator(".percentiles dd")).to_have_text(texts)
+
+
+def test_oldest_first_with_paging_links_and_surroundings(page, browser, server) -> None:
+    def lists(page, events: list) -> None:
+        messages = [one["message"] for one in events]
+        expect(page.locator("#events .event td:last-child")).to_have_text(messages)
+
+    named(page, "combobox", "Order of events").select_option("Oldest first")
+    lists(page, LOGS[:200])
+    named(page, "button", "message").click()
+    expect(named(page, "group", "message")).to_contain_text("of the oldest 200")
+    named(page, "button", "Show newer events").click()
+    lists(page, LOGS[:400])
+    named(page, "button", "Share").focus()
+    with opened(browser, server.http_port, shared_link(page), server.token) as other:
+        lists(other, LOGS[:400])
+    search(page, "timeout")
+    lists(page, [one for one in LOGS if "timeout" in one["message"]])
+    page.locator(".event button").nth(1).click()
+    named(page, "button", "Show surrounding events").click()
+    around = [one["message"] for one in LOGS[:15]]
+    expect(page.locator("dialog .event td:last-child")).to_have_text(around)
+
+
+def test_oldest_first_reverses_ties_and_excludes_a_live_tail(page, server) -> None:
+    messages = [f"m{n}" for n in range(30)]
+    same_time = [{"at": "2026-03-01T08:00:00Z", "message": one} for one in messages]
+    load(server, "ordered", same_time, time_path="at")
+    listed, live = page.locator(".event td:last-child"), named(page, "button", "Live")
+    order = named(page, "combobox", "Order of events")
+    visit(page, "explore", table="ordered", column="message", order="oldest")
+    expect(listed).to_have_text(messages)
+    live.click()
+    append(server, "ordered", [{"at": "2026-03-01T09:00:00Z", "message": "new"}])
+    expect(listed).to_have_text(["new", *messages[::-1]])
+    expect(order).to_have_value("")
+    order.select_option("Oldest first")
+    expect(listed).to_have_text([*messages, "new"])
+    expect(live).to_have_attribute("aria-pressed", "false")
+    visit(page, "explore", table="ordered", column="message", order="oldest", live="1")
+    expect(listed).to_have_text(["new", *messages[::-1]])
+
+
+def test_the_histogram_is_split_by_any_field(page, browser, server) -> None:
+    split_by(page, "service")
+    has_legend(page, {"cart": 360, "pay": 180})
+    named(page, "slider", "Histogram").focus()
+    press(page, "Home")
+    expect(page.locator("#legend li")).to_have_text(["cart3", "pay2"])
+    expect(page.locator("#bars")).to_have_attribute("aria-valuetext", re.compile("cart: 3, pay: 2"))
+    press(page, "Escape")
+    split_by(page, "user.country")
+    has_legend(page, {"de": 72, "fr": 36, "no value": 432})
+    search(page, "service:=cart")
+    has_legend(page, {"de": 72, "no value": 288})
+    with opened(browser, server.http_port, shared_link(page), server.token) as other:
+        has_legend(other, {"de": 72, "no value": 288})
+    search(page, "")
+    split_by(page, "tags")
+    has_legend(page, {"[]": 135, "[a, b, a]": 135, "[a, b]": 135, "[a]": 135})
+    split_by(page, "level")
+    has_legend(page, {"info": 486, "error": 54})
+    expect(page.locator("#legend [data-tone=bad] + span")).to_have_text("error")
+    split_by(page, "message")
+    has_legend(page, dict.fromkeys(sorted(one["message"] for one in LOGS)[:7], 1) | {"other": 533})
+    finds(page, 540)
+    named(page, "button", "Open as SQL").click()
+    expect(page.locator("#summary")).to_contain_text("200 rows")
+
+
+def test_a_split_by_mixed_long_or_missing_values(page, server) -> None:
+    values = [*[404] * 5, *["other"] * 4, *["x" * 2_000] * 3, *[True] * 2, None]
+    load(server, "codes", [{"code": one, "user": {"name": "ann"}} for one in values])
+    visit(page, "explore", table="codes", split="code")
+    expect(page.locator("#legend li")).to_have_text(
+        ["4045", "other4", "true2", "other3", "no value1"]
+    )
+    search(page, "-code:*")
+    has_legend(page, {"no value": 1})
+    with server.connect() as admin:
+        admin.execute("CREATE VIEW nested AS SELECT _time, user FROM codes")
+    visit(page, "explore", table="nested", split="user.name")
+    has_legend(page, {"ann": 15})
+    for field in "items.sku", MARKUP:
+        visit(page, "explore", table="logs", split=field)
+        expect(page.get_by_role("alert")).to_contain_text(f"can't be split by {field}")
+        has_legend(page, {"error": 54, "other": 486})
+
+
+def test_a_failed_split_leaves_the_search_usable(page) -> None:
+    def refuse(route) -> None:
+        is_split = "LIMIT 8" in route.request.post_data
+        route.continue_(post_data={"sql": "FROM missing"} if is_split else None)
+
+    page.route("**/v1/query", refuse)
+    split_by(page, "service")
+    expect(page.get_by_role("alert")).to_contain_text("can't be split by service")
+    search(page, "timeout")
+    shows(page, [one for one in LOGS if "timeout" in one["message"]])
+
+
+def test_more_top_values(page, server) -> None:
+    counts = {f"h{n}": 120 - n for n in range(120)}
+    load(
+        server, "fleet", [{"host": host} for host, events in counts.items() for _ in range(events)]
+    )
+    visit(page, "explore", table="fleet", open="host", count="host")
+    has_values(page, "host", dict([*counts.items()][:5]))
+    tab_to(page, "button", "Show more values", "Enter")
+    has_values(page, "host", dict([*counts.items()][:25]))
+    press(page, "Enter")
+    has_values(page, "host", dict([*counts.items()][:100]))
+    page.reload()
+    has_values(page, "host", dict([*counts.items()][:100]))
+    expect(named(page, "group", "host")).to_contain_text("Only the top 100")
+    named(page, "button", "Show fewer values").click()
+    has_values(page, "host", dict([*counts.items()][:5]))
+    search(page, "host:(h1 OR h2)")
+    has_values(page, "host", {"h1": 119, "h2": 118})
+    expect(page.get_by_role("button", name="values")).to_have_count(0)
+
+
+def test_percentiles_of_each_kind_of_number(page, server) -> None:
+    events = [
+        {
+            "ms": n,
+            "share": n / 8_000,
+            "id": 2**60 + n,
+            "mixed": n if n > 100 else "n/a",
+            "name": "a",
+        }
+        for n in range(1, 1_001)
+    ]
+    load(server, "timed", [*events, '{"name": "b", "share": 1e999}'])
+    visit(page, "explore", table="timed", open="name")
+    for field, texts in {
+        "ms": ["1", "500", "900", "950", "990", "1,000"],
+        "share": ["0.000125", "0.0625", "0.1125", "0.11875", "0.12375", "0.125"],
+        "id": [f"{2**60 + n:,}" for n in (1, 500, 900, 950, 990, 1_000)],
+        "mixed": ["101", "550", "910", "955", "991", "1,000"],
+    }.items():
+        named(page, "button", field).click()
+        has_percentiles(page, field, texts)
+    has_percentiles(page, "name", [])
+    search(page, "ms:<=100")
+    has_percentiles(page, "ms", ["1", "50", "90", "95", "99", "100"])
+    search(page, "name:=b")
+    finds(page, 1)
+    has_percentiles(page, "ms", [])
+
+
+def test_percentiles_of_many_events_are_marked_as_estimates(page, server) -> None:
+    load(server, "many", pa.table({"ms": range(100_001)}))
+    visit(page, "explore", table="many", open="ms")
+    rough = re.compile("≈")
+    has_percentiles(page, "ms", ["0", *[rough] * 4, "100,000"])
+    shown = page.locator(".percentiles dd").all_text_contents()[1:-1]
+    numbers = [int(one[1:].replace(",", "")) for one in shown]
+    assert numbers == pytest.approx([50_000, 90_000, 95_000, 99_000], rel=0.01)
 
 
 def test_fields_and_values_are_completed(page, server) -> None:
@@ -348,6 +527,15 @@ def test_a_click_finds_as_many_events_as_the_value_has(page, server, table) -> N
         named(page, "button", field).click()
 
 
+def test_a_split_by_odd_names_and_values(page, server) -> None:
+    load(server, "odd_split", [ODD] * 3)
+    visit(page, "explore", table="odd_split")
+    labels = {"value": '""', "-x y": "-1.5e-09", "select": "false"}
+    for field, value in ODD.items():
+        split_by(page, field)
+        has_legend(page, {labels.get(field, value): 3})
+
+
 def test_markup_in_events_and_links_stays_text(page, server) -> None:
     load(server, "marked", [{MARKUP: MARKUP, "_id": "own", "": 1}])
     visit(page, "explore", table="marked")
@@ -355,7 +543,8 @@ def test_markup_in_events_and_links_stays_text(page, server) -> None:
     named(page, "button", f"Show {MARKUP} as a column").click()
     named(page, "button", MARKUP).click()
     page.locator(".event").click()
-    for selector in "th", ".value", ".detail dt", ".detail dd":
+    split_by(page, MARKUP)
+    for selector in "#legend", "#split", "th", ".value", ".detail dt", ".detail dd":
         assert_text(page, selector)
     for index in range(3):
         page.locator(".detail").get_by_role("button", name="Filter for").nth(index).click()

@@ -1,4 +1,4 @@
-// The controls above the histogram: table, time range, live tail and filters.
+// The controls around the histogram: table, time range, live tail, filters, split and order.
 import { byId, form, h, labelled, patch, showDialog } from "../shared/dom.js";
 import { UNPINNED } from "../shared/links.js";
 import { clipped, timeText } from "../shared/values.js";
@@ -28,7 +28,17 @@ export function showControls(tables, search, state, actions) {
   byId("time-field").onchange = ({ target }) => actions.set({ time: target.value });
   byId("live").ariaPressed = Boolean(state.live);
   // New events would be outside a range with a fixed end.
-  byId("live").onclick = () => actions.set(state.live ? { live: "" } : { live: "1", row: "", limit: "", to: to && "now", ...UNPINNED });
+  byId("live").onclick = () => actions.set(state.live ? { live: "" } : { live: "1", order: "", row: "", limit: "", to: to && "now", ...UNPINNED });
+
+  const splits = new Map(search.width ? search.splitFields.map(({ path, keys }) => [path, keys.join(".")]) : []);
+  if (state.split && !splits.has(state.split)) splits.set(state.split, state.split);
+  const unsplit = search.source?.level ? "Split off errors" : "No split";
+  fill("split", [["", unsplit], ...splits.entries().map(([path, name]) => [path, `Split by ${clipped(name, 60)}`])], state.split ?? "");
+  byId("split").hidden = !search.width;
+  byId("split").onchange = ({ target }) => actions.set({ split: target.value });
+  byId("order").value = state.order === "oldest" ? "oldest" : "";
+  byId("order").hidden = !search.time;
+  byId("order").onchange = ({ target }) => actions.order(target.value);
 
   const span = search.to - search.from;
   const ends = search.width && [search.from, search.to].map((time) => clockText(time, search.zone).slice(0, span < 60_000 ? 23 : 19));

@@ -1,7 +1,8 @@
 // Finds the fields and values of events. Nothing here touches the DOM.
-import { textOf, timeOf } from "../shared/values.js";
+import { isNumeric, textOf, timeOf } from "../shared/values.js";
 
-export const VALUES_SHOWN = 5;
+// How many top values a field shows at first, and after each request for more.
+export const VALUES_SHOWN = [5, 25, 100];
 const RESERVED = /^_(id|time|log_time|source|partition|offset|doc|key|headers)$/;
 export const MESSAGE = /^(message|msg|body|text|log)$/i;
 
@@ -72,6 +73,13 @@ export function sampledValues(events, path) {
   const all = events.flatMap(({ fields }) => distinct(fields.get(path)?.values ?? []));
   const groups = [...Map.groupBy(all, (value) => textOf(value)).values()];
   return groups.map((same) => ({ value: same[0], events: same.length })).sort((a, b) => b.events - a.events);
+}
+
+// True for a numeric column, and for a field of mixed types whose values here are mostly numbers.
+export function hasNumbers(field, events) {
+  if (!field.sql || !["VARIANT", "JSON"].includes(field.type)) return isNumeric(field);
+  const values = events.flatMap(({ fields }) => fields.get(field.path)?.values ?? []);
+  return values.filter((one) => typeof one === "number" || JSON.isRawJSON(one)).length > values.length / 2;
 }
 
 // What to show first: a few fields that sort events into groups, and the message if there is one.

@@ -1,4 +1,4 @@
-// The newest events, each with a row that expands to all of its fields.
+// The newest or oldest events, each with a row that expands to all of its fields.
 import { byId, empty, h, patch, showDialog } from "../shared/dom.js";
 import { clipped, count, textOf } from "../shared/values.js";
 import { MESSAGE } from "./documents.js";
@@ -15,7 +15,8 @@ const joined = (field, length) => clipped(field.values.slice(0, VALUES_MAX).map(
 let drawn = [];
 
 export function showEvents(search, state, actions) {
-  const { events, hasAll, time, source, zone } = search;
+  const { events, hasAll, time, source, zone, firstEvents } = search;
+  const isOldestFirst = firstEvents === "oldest";
   const inputs = [events, state.row, JSON.stringify(state.column)];
   if (events && inputs.every((one, index) => one === drawn[index])) return;
   drawn = inputs;
@@ -32,7 +33,7 @@ export function showEvents(search, state, actions) {
 
   function plainTable(listed, isCurrent) {
     const row = (event) => h("tr", { class: "event", "aria-current": isCurrent(event) && "true" }, h("td", {}, timeLabel(event)), cells(event));
-    return h("table", { "aria-label": "Surrounding events" }, head(), h("tbody", {}, listed.map(row)));
+    return h("table", { "aria-label": "Surrounding events" }, head(), h("tbody", {}, (isOldestFirst ? listed.toReversed() : listed).map(row)));
   }
 
   function rows(event, index) {
@@ -52,11 +53,11 @@ export function showEvents(search, state, actions) {
     ];
   }
 
-  const more = h("button", { onclick: () => actions.set({ limit: events.length + PAGE, live: "" }) }, "Show older events");
+  const more = h("button", { onclick: () => actions.set({ limit: events.length + PAGE, live: "" }) }, `Show ${isOldestFirst ? "newer" : "older"} events`);
   patch(
     byId("events"),
     h("table", { "aria-label": "Events" }, head(), h("tbody", {}, events.map(rows))),
-    !hasAll && empty(events.length < EVENTS_MAX ? more : `These are the newest ${count(EVENTS_MAX)}. Narrow the search or the time range.`),
+    !hasAll && empty(events.length < EVENTS_MAX ? more : `These are the ${firstEvents} ${count(EVENTS_MAX)}. Narrow the search or the time range.`),
   );
 }
 

@@ -13,7 +13,7 @@ import { showHistogram } from "./histogram.js";
 import { Search } from "./search.js";
 import { alertSql, negated } from "./statements.js";
 
-const LISTS = ["filter", "column", "open", "count"];
+const LISTS = ["filter", "column", "open", "count", "top"];
 const LIVE_PAUSE_MS = 1000;
 let state = {};
 let tables = [];
@@ -37,6 +37,11 @@ const actions = {
     actions.set({ [list]: now.includes(entry) ? now.filter((one) => one !== entry) : [...now, entry] });
   },
   filter: (term) => actions.set({ filter: [...new Set([...(state.filter ?? []), term])].filter((one) => one !== negated(term)) }),
+  // New events would be beyond the end of a list that begins with the oldest, so that ends a live tail.
+  order(order) {
+    byId("events").scrollTop = 0;
+    actions.set({ order, row: "", limit: "", live: "" });
+  },
   zoom: (from, to) => actions.set({ from: timeText(from), to: timeText(to), live: "" }),
 };
 
@@ -44,7 +49,7 @@ export function open(options) {
   byId("search").value = options.get("q") ?? "";
   // The dates in the search of a link must mean what they meant to its author.
   const zone = !options.has("q") && !options.has("filter") && localStorage.zone;
-  moveTo({ ...(zone && { zone }), ...stateOf(options, LISTS) });
+  moveTo({ ...(zone && { zone }), ...stateOf(options, LISTS), ...(options.get("live") && { order: "" }) });
 }
 
 function moveTo(wanted, isStep) {
@@ -125,6 +130,7 @@ export function render() {
     byId("explore-notices"),
     pinNotice(state, () => actions.set(UNPINNED)),
     error && errorNotice(error),
+    !error && search.splitProblem && notice("warn", `The histogram can't be split by ${state.split}. ${search.splitProblem}`),
     [...search.warnings, ...hintsFor(state.q, search.events)].map((text) => notice("warn", text)),
   );
   if (!isBusy && !error && !search.source) patch(byId("events"), empty("No collections yet. Drop a file on this page to load it."));

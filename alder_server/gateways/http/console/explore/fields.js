@@ -1,7 +1,8 @@
-// The list of fields, with their coverage and top values.
+// The list of fields, with their coverage, top values and percentiles.
 import { byId, empty, h, patch } from "../shared/dom.js";
 import { clipped, count, counted, textOf } from "../shared/values.js";
 import { isScalar, sampledValues, VALUES_SHOWN } from "./documents.js";
+import { percentileTable } from "./percentiles.js";
 import { negated, termOf } from "./statements.js";
 
 const FIELDS_SHOWN = 100;
@@ -36,17 +37,22 @@ export function showFields(search, state, actions) {
   function entry(field) {
     const { path, keys, type, present } = field;
     const name = keys.join(".");
-    const toggle = { "data-key": "name", "aria-expanded": String(isOpen(field)), onclick: () => actions.toggle("open", path) };
+    function toggleOpen() {
+      if (shownValues(state, path) > VALUES_SHOWN[0]) actions.set({ top: withShownValues(state, path) });
+      actions.toggle("open", path);
+    }
+    const toggle = { "data-key": "name", "aria-expanded": String(isOpen(field)), onclick: toggleOpen };
     const pressed = { "data-key": "column", "aria-pressed": String(Boolean(state.column?.includes(path))) };
     const label = `Show ${name} as a column`;
-    const coverage = { title: `In ${count(present)} of the newest ${counted(search.events.length, "event")}` };
+    const coverage = { title: `In ${count(present)} of the ${search.firstEvents} ${counted(search.events.length, "event")}` };
+    const percentiles = () => search.total !== 0 && search.hasPercentiles(field) && percentileTable(search.percentiles.get(path));
     return h(
       "div",
       { class: "field", role: "group", "aria-label": name, "data-key": path },
       h("button", { ...toggle, "aria-label": name, title: `${name}: ${type.toLowerCase()}` }, h("span", {}, name)),
       h("small", coverage, !isOpen(field) && percent(present, search.events.length)),
       h("button", { ...pressed, class: "icon column", title: label, "aria-label": label, onclick: () => actions.toggle("column", path) }),
-      isOpen(field) && h("div", { class: "values" }, topValues(search, field, actions)),
+      isOpen(field) && h("div", { class: "values" }, percentiles(), topValues(search, field, state, actions)),
     );
   }
 
@@ -58,15 +64,25 @@ export function showFields(search, state, actions) {
   );
 }
 
-function topValues(search, field, actions) {
+// The state's list `top` has an entry such as 25:host for each field that shows more values than at first.
+const shownValues = ({ top }, path) => VALUES_SHOWN.find((size) => top?.includes(`${size}:${path}`)) ?? VALUES_SHOWN[0];
+
+function withShownValues({ top }, path, size) {
+  const others = (top ?? []).filter((entry) => entry.replace(/^\d+:/, "") !== path);
+  return size ? [...others, `${size}:${path}`] : others.length ? others : undefined;
+}
+
+function topValues(search, field, state, actions) {
   const { path, keys } = field;
+  const shown = shownValues(state, path);
   const isCounted = search.counts(field);
   const { rows, error } = isCounted ? (search.values.get(path) ?? {}) : { rows: sampledValues(search.events, path) };
   const total = isCounted ? search.total : search.events.length;
   if (error) return h("p", { class: "danger" }, error.message);
   if (!rows || total === undefined) {
     // With the probable height, the fields below don't jump.
-    const lines = Math.min(VALUES_SHOWN, sampledValues(search.events, path).length) + 1;
+    const sampled = sampledValues(search.events, path).length;
+    const lines = Math.min(shown, sampled) + 1 + (sampled > VALUES_SHOWN[0]);
     return h("p", { class: "muted", style: { height: `${lines * LINE_PX - 1}px` } }, "Counting…");
   }
   const present = isCounted ? rows.reduce((rest, one) => rest - (one.value === null ? one.events : 0), total) : field.present;
@@ -80,9 +96,15 @@ function topValues(search, field, actions) {
       h("small", { title: percent(events, total) }, count(events)),
       filterButtons(keys, value, actions),
     );
-  const coverage = `In ${percent(Math.max(0, present), total)} of ${isSample ? `the newest ${count(total)}` : counted(total, "event")}`;
+  const coverage = `In ${percent(Math.max(0, present), total)} of ${isSample ? `the ${search.firstEvents} ${count(total)}` : counted(total, "event")}`;
+  const values = rows.filter(({ value }) => value !== null);
+  const next = values.length > shown && VALUES_SHOWN.find((size) => size > shown);
+  // One button for both directions keeps the focus.
+  const resize = { class: "more", "data-key": "resize", onclick: () => actions.set({ top: withShownValues(state, path, next) }) };
   return [
-    h("ul", {}, rows.filter(({ value }) => value !== null).slice(0, VALUES_SHOWN).map(line)),
+    h("ul", {}, values.slice(0, shown).map(line)),
+    values.length > shown && !next && h("p", {}, h("small", {}, `Only the top ${shown} are listed`)),
+    values.length > VALUES_SHOWN[0] && h("button", resize, next ? "Show more values" : "Show fewer values"),
     h("p", {}, h("small", {}, coverage), filterButtons(keys, undefined, actions)),
     isSample && field.sql && h("button", { class: "more", onclick: () => actions.toggle("count", path) }, "Count all events"),
   ];

@@ -1,9 +1,8 @@
 // Events over time. Dragging, a click, or the arrow keys and Enter choose a shorter range.
 import { timeLabel } from "../query/drawing.js";
 import { byId, h, patch } from "../shared/dom.js";
-import { count, counted } from "../shared/values.js";
+import { clipped, count, counted } from "../shared/values.js";
 import { utcTicks } from "../vendor/charts.js";
-import { TONES } from "./levels.js";
 import { clockText, fromClock, offsetAt } from "./zone.js";
 
 const TICK_PX = 130;
@@ -16,9 +15,9 @@ let cursor = null;
 let isDragging = false;
 let widthPx = 0;
 
-export function showHistogram({ buckets, width, zone }, zoom) {
+export function showHistogram({ buckets, split, width, zone }, zoom) {
   if (latest && buckets === latest.buckets) return;
-  latest = { buckets, width, zone, zoom };
+  latest = { buckets, split, width, zone, zoom };
   draw();
 }
 
@@ -27,13 +26,11 @@ function draw() {
   if (isDragging || anchor !== cursor) return;
   shown = latest;
   byId("histogram").hidden = !shown.buckets?.length;
-  const tones = Object.keys(TONES).filter((tone) => shown.buckets?.some((one) => one[tone]));
-  patch(byId("legend"), tones.some((tone) => tone !== "other") && tones.map((tone) => [h("em", { "data-tone": tone }), h("span", {}, TONES[tone])]));
   if (byId("histogram").hidden) return;
-  const { buckets, width, zone } = shown;
+  const { buckets, split, width, zone } = shown;
   const most = Math.max(...buckets.map(({ events }) => events));
   const height = (events) => (events ? `max(2px, ${(100 * events) / most}%)` : "0");
-  const parts = (bucket) => tones.map((tone) => bucket[tone] > 0 && h("em", { "data-tone": tone, style: { flex: bucket[tone] } }));
+  const parts = (bucket) => bucket.parts.map((events, index) => events > 0 && swatch(split.series[index], { flex: events }));
   bars.replaceChildren(...buckets.map((one) => h("span", {}, h("span", { style: { height: height(one.events) } }, parts(one)))));
   bars.dataset.most = count(most);
   bars.ariaValueMax = buckets.length - 1;
@@ -47,6 +44,25 @@ function draw() {
   select(cursor);
 }
 
+const swatch = ({ tone, colour }, style) => h("em", { "data-tone": tone, style: { ...style, ...(colour && { background: colour }) } });
+
+// The series that have events, each with its `total`, and with its `events` in the chosen buckets.
+function seriesIn(chosen) {
+  const sum = (buckets, index) => buckets.reduce((events, { parts }) => events + parts[index], 0);
+  const series = shown.buckets?.length ? shown.split.series : [];
+  return series.map((one, index) => ({ ...one, total: sum(shown.buckets, index), events: sum(chosen, index) })).filter(({ total }) => total);
+}
+
+function showLegend(series, hasSelection) {
+  function entry(one) {
+    const { label, isRest, total, events } = one;
+    // With the width of the total, the entries stay in place while the pointer moves over the bars.
+    const number = h("b", { style: { minWidth: `${count(total).length}ch` } }, count(hasSelection ? events : total));
+    return h("li", { class: isRest && "rest" }, swatch(one), h("span", { title: clipped(label, 500) }, clipped(label, 100)), number);
+  }
+  patch(byId("legend"), (shown.split?.field || series.some(({ tone }) => tone !== "other")) && series.map(entry));
+}
+
 const selected = () => (cursor === null ? [] : shown.buckets.slice(Math.min(anchor, cursor), Math.max(anchor, cursor) + 1));
 
 function select(index, isExtending) {
@@ -54,12 +70,17 @@ function select(index, isExtending) {
   anchor = isExtending ? (anchor ?? cursor) : cursor;
   const chosen = selected();
   shown.buckets?.forEach((one, at) => bars.children[at].classList.toggle("chosen", chosen.includes(one)));
-  const sum = (part) => chosen.reduce((total, one) => total + one[part], 0);
-  const levels = ["bad", "warn"].filter(sum).map((tone) => `, ${counted(sum(tone), TONES[tone])}`);
+  const series = seriesIn(chosen);
+  showLegend(series, chosen.length > 0);
+  const events = chosen.reduce((sum, one) => sum + one.events, 0);
+  const present = series.filter((one) => one.events);
+  const levels = shown.split?.field ? [] : present.filter(({ tone }) => tone !== "other").map((one) => `, ${counted(one.events, one.label)}`);
   bars.ariaValueNow = cursor ?? 0;
   byId("readout").textContent = bars.ariaValueText = chosen.length
-    ? `${counted(sum("events"), "event")} from ${clockText(chosen[0].from, shown.zone)} to ${clockText(chosen.at(-1).to, shown.zone)}${levels.join("")}`
+    ? `${counted(events, "event")} from ${clockText(chosen[0].from, shown.zone)} to ${clockText(chosen.at(-1).to, shown.zone)}${levels.join("")}`
     : `Each bar is ${shown.width?.text}. Drag to zoom in.`;
+  // A screen reader would not notice that the legend's numbers have changed.
+  if (shown.split?.field) bars.ariaValueText += present.map((one) => `, ${clipped(one.label, 100)}: ${count(one.events)}`).join("");
 }
 
 function clear() {

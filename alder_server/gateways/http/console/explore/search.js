@@ -1,22 +1,29 @@
-// One search: its histogram, events and top values, which are all read at the same positions.
+// One search: its histogram, events, top values and percentiles, which are all read at the same positions.
 import { query, warningsOf } from "../shared/api.js";
 import { pinOf } from "../shared/links.js";
 import { timeOf } from "../shared/values.js";
-import { eventsOf, fieldsOf, sampledValues } from "./documents.js";
+import { eventsOf, fieldsOf, hasNumbers, sampledValues } from "./documents.js";
+import { BY_LEVEL, SERIES_MAX, splitByValues } from "./series.js";
 import { sourceOf } from "./source.js";
-import { boundsSql, eventsSql, histogramSql, scopeSql, settingsSql, valuesSql } from "./statements.js";
+import { boundsSql, eventsSql, histogramSql, percentilesSql, scopeSql, settingsSql, splitValuesSql, valuesSql } from "./statements.js";
 import { bucketsOf, rangeOf, widthFor } from "./time.js";
 
 export const PAGE = 200;
 export const EVENTS_MAX = 2000;
 const UNIQUE_SHARE = 0.9;
+// Exact percentiles need all values in one process. Estimates are merged from the shards.
+const EXACT_EVENTS_MAX = 100_000;
 
 // The parts of a search appear as its properties, and `onChange` is called after each.
 export class Search {
   warnings = new Set();
   // By path: {rows} or {error}.
   values = new Map();
+  // By path: {row, isEstimate} or {error}.
+  percentiles = new Map();
   begun = performance.now();
+  // By path: a split (see series.js) or {error}.
+  #splits = new Map();
   #all = new AbortController();
   #requests = new Map();
   #pending = 0;
@@ -80,12 +87,7 @@ export class Search {
     this.width = this.from < this.to && widthFor(this.from, this.to, this.zone);
     this.scope = scopeSql(this.source, state, this.time, range);
     this.period = scopeSql(this.source, { zone: this.zone }, this.time, range);
-    this.#splitBy(this.source.level);
-  }
-
-  #splitBy(level) {
-    this.level = level;
-    this.histogramSql = histogramSql(this.scope, this.time, this.width, level, this.zone);
+    this.level = this.source.level;
   }
 
   // Starts the statements that a state needs, and cancels those that it no longer needs.
@@ -93,15 +95,17 @@ export class Search {
     this.#state = state;
     if (!this.scope || this.#all.signal.aborted) return;
     const limit = Math.min(Math.max(parseInt(state.limit) || 0, PAGE), EVENTS_MAX);
-    this.eventsSql = eventsSql(this.source, this.scope, this.time, limit);
-    const wanted = new Map([
-      [this.eventsSql, [(result) => this.#setEvents(result, limit)]],
-      // A field that is only named like a level may have too many values to split by.
-      [this.histogramSql, [(result) => this.#setHistogram(result), this.level && (() => this.#splitBy(undefined))]],
-    ]);
+    const isOldestFirst = Boolean(this.time) && state.order === "oldest";
+    this.eventsSql = eventsSql(this.source, this.scope, this.time, limit, isOldestFirst);
+    const wanted = new Map([[this.eventsSql, [(result) => this.#setEvents(result, limit, isOldestFirst)]], ...this.#histogramRequests()]);
     for (const field of this.fields?.filter((one) => this.counts(one)) ?? []) {
       const set = (found) => this.values.set(field.path, found);
       wanted.set(valuesSql(this.scope, field), [set, (error) => set({ error })]);
+    }
+    const isEstimate = this.total > EXACT_EVENTS_MAX;
+    for (const field of this.fields?.filter((one) => this.total && this.hasPercentiles(one)) ?? []) {
+      const set = (found) => this.percentiles.set(field.path, found);
+      wanted.set(percentilesSql(this.scope, field, isEstimate), [({ rows: [row] }) => set({ row, isEstimate }), (error) => set({ error })]);
     }
     for (const [sql, request] of this.#requests) {
       if (wanted.has(sql)) continue;
@@ -109,6 +113,36 @@ export class Search {
       this.#requests.delete(sql);
     }
     for (const [sql, handlers] of wanted) if (!this.#requests.has(sql)) this.#request(sql, ...handlers);
+  }
+
+  // The next statement for the histogram, as an entry of `wanted`. A split needs its top values first.
+  #histogramRequests() {
+    const path = this.width && this.#state.split;
+    const chosen = path && this.#splits.get(path);
+    const fail = (error) => this.#splits.set(path, { error });
+    const field = path && this.splitFields.find((one) => one.path === path);
+    const isByField = Boolean(chosen?.series);
+    const split = isByField ? chosen : { ...BY_LEVEL, level: this.level };
+    this.histogramSql = histogramSql(this.scope, this.time, this.width, split, this.zone);
+    this.splitProblem = chosen?.error?.message;
+    if (path && !chosen) {
+      if (field) return [[splitValuesSql(this.scope, field, SERIES_MAX), [({ rows }) => this.#splits.set(path, splitByValues(field, rows)), fail]]];
+      if (!this.fields) return []; // The events may reveal the field.
+      this.splitProblem = "It is not a column, or it is inside a list.";
+    }
+    // A field that is only named like a level may have too many values to split by.
+    const onError = isByField ? fail : this.level && (() => (this.level = undefined));
+    return [[this.histogramSql, [(result) => this.#setHistogram(result, split), onError]]];
+  }
+
+  // The fields by which the histogram can be split.
+  get splitFields() {
+    const columns = new Set(this.source.fields.map(({ path }) => path));
+    return [...this.source.fields, ...(this.fields ?? []).filter(({ path, sql }) => sql && !columns.has(path))];
+  }
+
+  hasPercentiles(field) {
+    return Boolean(this.#state.open?.includes(field.path)) && hasNumbers(field, this.events);
   }
 
   // True if the server counts a field's values. That is needless if all events are here, and it is
@@ -134,12 +168,14 @@ export class Search {
     this.#attempt(work, signal, onError);
   }
 
-  #setHistogram({ rows }) {
+  #setHistogram({ rows }, split) {
+    this.split = split;
     this.total = rows.reduce((sum, { events }) => sum + events, 0);
-    this.buckets = this.width ? bucketsOf(rows, this.from, this.to, this.width) : [];
+    this.buckets = this.width ? bucketsOf(rows, this.from, this.to, this.width, split) : [];
   }
 
-  #setEvents(result, limit) {
+  #setEvents(result, limit, isOldestFirst) {
+    this.firstEvents = isOldestFirst ? "oldest" : "newest";
     this.events = eventsOf(this.source, result, this.time);
     this.hasAll = this.events.length < limit;
     this.fields = fieldsOf(this.source, this.events);

@@ -1,10 +1,11 @@
 // The SQL that Explore runs. Text from the user or from a link only ever becomes a string literal.
 import { literal } from "../shared/sql.js";
-import { textOf, timeText } from "../shared/values.js";
+import { isNumeric, textOf, timeText } from "../shared/values.js";
 import { VALUES_SHOWN } from "./documents.js";
 import { ORIGIN } from "./time.js";
 import { withOffset } from "./zone.js";
 
+export const PERCENTILES = [50, 90, 95, 99];
 const lines = (...parts) => parts.filter(Boolean).join("\n");
 export const quoted = (text) => (/^(?!(and|or|not)$)[a-z_][\w.-]*$/i.test(text) ? text : `"${text.replace(/["\\]/g, "\\$&")}"`);
 
@@ -35,16 +36,28 @@ export function scopeSql({ sql }, { q, filter = [], zone }, time, { from, to } =
   return lines(`FROM ${sql}`, conditions.length && `WHERE ${conditions.join("\n  AND ")}`);
 }
 
+const asText = ({ sql, type }) => (type === "VARCHAR" ? sql : `${sql}::VARCHAR`);
+
 // Levels may be in several fields, and not all of their values are strings.
 export function levelSql(fields) {
-  const texts = fields.map(({ sql, type }) => (type === "VARCHAR" ? sql : `${sql}::VARCHAR`));
+  const texts = fields.map(asText);
   return texts.length > 1 ? `coalesce(${texts.join(", ")})` : texts[0];
 }
 
-export function histogramSql(scope, time, width, level, zone) {
+// The values by which to split the histogram. A list is one value, so that each event is counted once.
+export function splitValuesSql(scope, field, limit) {
+  return lines(`SELECT ${asText(field)} AS value, count(*) AS events`, scope, `GROUP BY 1 ORDER BY 2 DESC, 1 LIMIT ${limit + 1}`);
+}
+
+// The split is by a `level`, by some `values` of a `field`, or neither.
+export function histogramSql(scope, time, width, { level, field, values }, zone) {
   if (!width) return lines("SELECT count(*) AS events", scope);
   const bucket = `time_bucket(INTERVAL '${width.text}', ${time}${width.shift ? `, ${timeSql(ORIGIN - width.shift, zone)}` : ""})`;
-  return lines(`SELECT ${bucket} AS time, ${level ? `${level} AS level, ` : ""}count(*) AS events`, scope, `GROUP BY 1${level ? ", 2" : ""} ORDER BY 1`);
+  const text = field && asText(field);
+  const value = field && (values.length ? `CASE WHEN ${text} IN (${values.map(literal).join(", ")}) THEN ${text} END` : "NULL::VARCHAR");
+  const part = field ? `${value} AS value` : level && `${level} AS level`;
+  const columns = [`${bucket} AS time`, part, "count(*) AS events", field && `count(${text}) AS with_value`];
+  return lines(`SELECT ${columns.filter(Boolean).join(", ")}`, scope, `GROUP BY 1${part ? ", 2" : ""} ORDER BY 1`);
 }
 
 // Ties are broken, so that a pinned link shows the same events.
@@ -83,11 +96,20 @@ export function completionSql(scope, { sql }, prefix, limit) {
 }
 
 // The events without a value come first, so that the same statement gives the field's coverage.
+// One more value than can be shown tells whether the list is complete.
 export function valuesSql(scope, { sql, type }) {
   const elements = `unnest(CASE WHEN len(list_distinct(${sql})) > 0 THEN list_distinct(${sql}) ELSE [NULL] END)`;
   const [value, from] = type.endsWith("[]") ? ["element", `FROM (SELECT ${elements} AS element ${scope})`] : [sql, scope];
-  const order = `ORDER BY ${value} IS NULL DESC, 2 DESC, 1 LIMIT ${VALUES_SHOWN + 1}`;
+  const order = `ORDER BY ${value} IS NULL DESC, 2 DESC, 1 LIMIT ${VALUES_SHOWN.at(-1) + 2}`;
   return lines(`SELECT ${value} AS value, count(*) AS events`, from, "GROUP BY 1", order);
+}
+
+// NaN and the infinities are left out, because JSON can't show them.
+export function percentilesSql(scope, field, isEstimate) {
+  const number = isNumeric(field) ? field.sql : `TRY_CAST(${asText(field)} AS DOUBLE)`;
+  const value = /INT|DECIMAL/.test(field.type) ? number : `CASE WHEN isfinite(${number}) THEN ${number} END`;
+  const quantiles = `${isEstimate ? "approx_quantile" : "quantile_disc"}(${value}, [${PERCENTILES.map((one) => one / 100).join(", ")}])`;
+  return lines(`SELECT min(${value}) AS low, ${quantiles} AS percentiles, max(${value}) AS high`, scope);
 }
 
 // A starting point for an alert. A window on the arrival time includes late events.

@@ -8,7 +8,7 @@ import { neighboursSql, offsetSql, placeSql, termOf } from "./statements.js";
 const STEP = 10;
 const SIDE_MAX = 500;
 
-// `tableOf(events, isCurrent)` draws events like the main list.
+// `tableOf(events, isCurrent)` draws events, which it gets newest first, like the main list.
 export function showSurroundings(search, event, tableOf) {
   const { source, time, settings, pin } = search;
   const shared = [...event.fields.values()].filter(({ values }) => values.length === 1 && textOf(values[0]).length < 200);

@@ -1,6 +1,5 @@
 // Time ranges and histogram buckets, in milliseconds since 1970. Nothing here touches the DOM.
 import { timeOf, timeText } from "../shared/values.js";
-import { toneOf } from "./levels.js";
 import { offsetAt } from "./zone.js";
 
 const UNIT_MS = { millisecond: 1, second: 1000, minute: 60_000, hour: 3_600_000, day: 86_400_000, week: 604_800_000 };
@@ -55,15 +54,18 @@ export function widthFor(from, to, zone) {
 }
 
 // All buckets of a range, also the empty ones. The outer two end where the range does.
-export function bucketsOf(rows, from, to, { ms, shift }) {
+// `parts` has the events of each series of the split.
+export function bucketsOf(rows, from, to, { ms, shift }, { series, divide }) {
   const first = ORIGIN - shift + Math.floor((from - ORIGIN + shift) / ms) * ms;
   const buckets = Array.from({ length: Math.ceil((to - first) / ms) }, (_, index) => {
     const start = first + index * ms;
-    return { start, from: Math.max(from, start), to: Math.min(to, start + ms), events: 0, bad: 0, warn: 0, other: 0 };
+    return { start, from: Math.max(from, start), to: Math.min(to, start + ms), events: 0, parts: series.map(() => 0) };
   });
-  for (const { time, level, events } of rows) {
-    const bucket = buckets[(timeOf(time) - first) / ms];
-    if (bucket) for (const part of ["events", toneOf(level)]) bucket[part] += events;
+  for (const row of rows) {
+    const bucket = buckets[(timeOf(row.time) - first) / ms];
+    if (!bucket) continue;
+    bucket.events += row.events;
+    for (const [index, events] of divide(row)) bucket.parts[index] += events;
   }
   return buckets;
 }

@@ -1,9 +1,9 @@
 // Draws series on a canvas.
+import { PALETTE } from "../shared/colours.js";
 import { clipped, timeText } from "../shared/values.js";
 import { Chart, roundTicks, utcTicks } from "../vendor/charts.js";
 import { rings } from "../vendor/countries.js";
 
-const PALETTE = ["#1f9e78", "#4c86e8", "#e8912d", "#d9568b", "#8f6be0", "#26aec4", "#b5a520", "#3f51a3", "#7f8c99", "#a3714b"];
 // Errors in green would mislead.
 const RED = "#dd5a4a";
 const ALARMING = /^(errors?|firing)$/i;
