@@ -13,6 +13,7 @@ import conda_forge
 import jvm
 import pytest
 from deployment import standalone
+from listening_server import listening
 from manual import ROOT, commands, terminal
 from waiting import WAIT_S_MAX, eventually
 
@@ -54,6 +55,20 @@ def test_the_grpcurl_commands_of_the_guide(tmp_path):
         refused = shell.run("""call Execute <<<'{"sql": "FROM missing"}'""", check=False)
         assert "NotFound" in refused.stderr
         assert '"reason": "UNKNOWN_COLLECTION"' in refused.stderr
+
+
+def test_grpcurl_with_tls_and_an_access_token(tmp_path):
+    grpcurl = from_conda_forge("grpcurl", "1.9.3") / "grpcurl"
+    with listening(tmp_path, auth=True, tls=True, postgres=False, http=False) as server:
+
+        def call(*options):
+            command = [grpcurl, "-cacert", server.tls_files["tls_ca"], *options]
+            command += ["-d", '{"sql": "SELECT 1 AS n"}', server.target, "alder.v1.Json/Execute"]
+            return subprocess.run(command, capture_output=True, text=True, check=False)
+
+        allowed = call("-H", f"authorization: Bearer {server.token}")
+        assert json.loads(allowed.stdout)["rows"] == ['{"n":1}']
+        assert "Unauthenticated" in call().stderr
 
 
 def copy_example(language: str, root: Path) -> Path:
