@@ -62,6 +62,8 @@ class Capabilities:
         to quarantine. Otherwise it lacks them, or has the placeholders."""
         self.plain_exports: Final = rules >= 8
         """The documents of MongoDB's exports lose their type wrappers."""
+        self.one_time_grammar: Final = rules >= 8
+        """An event time may have any format of the times in logs, or be in two fields."""
         self.slot_hash: Final = 8 if self.hashes_normal_form else min(rules, 3)
         """Collections with the same number here give equal strings the same slot."""
 

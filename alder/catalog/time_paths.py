@@ -3,10 +3,10 @@
 Rows depend on these names and their order, so a change needs a new version of the rules.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
-from alder.catalog.capabilities import USUAL_TIMES_RULES, capabilities_of
+from alder.catalog.capabilities import USUAL_TIMES_RULES, Capabilities, capabilities_of
 
 AUTO: Final = "auto"
 """Each document's time is in the first of the usual fields that has a plausible time."""
@@ -20,6 +20,8 @@ _USUAL_NAMES: Final = (
     "asctime", "timemillis", "time_iso8601", "time_local", "__realtime_timestamp", "created_at",
     "container_timestamp", "container_time",
 )  # fmt: skip
+PARTS: Final = ("date", "time")
+"""The names, in any letter case, of the fields of a date and of a time of day."""
 _RANKS: Final = {name: rank for rank, name in enumerate(_USUAL_NAMES)}
 
 
@@ -36,6 +38,18 @@ def is_auto(time_path: str, rules: int) -> bool:
 def is_usual(path: str) -> bool:
     """True if a path is a usual name of a time field, in any letter case."""
     return path.lower() in _RANKS
+
+
+def joins_parts(time_path: str, can: Capabilities) -> bool:
+    """True if an event time may be in two fields, which have the names of :data:`PARTS`."""
+    return can.one_time_grammar and (time_path == AUTO or time_path.lower() in PARTS)
+
+
+def time_sources(time_path: str, rules: int, paths: Collection[str]) -> list[str]:
+    """Those of ``paths``, other than the time path itself, that may hold an event time."""
+    usual = usual_paths(paths) if is_auto(time_path, rules) else []
+    parts = PARTS if joins_parts(time_path, capabilities_of(rules)) else ()
+    return usual + [path for path in paths if path.lower() in parts]
 
 
 def usual_paths(paths: Iterable[str]) -> list[str]:

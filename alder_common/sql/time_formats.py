@@ -18,14 +18,14 @@ import duckdb
 import pyarrow as pa
 
 from alder.sql import duckdb_engine
+from alder_common.sql.time_names import MAIL_ZONES, MONTH_NUMBERS
 
 BYTES_MIN: Final = 7
 BYTES_MAX: Final = 80
 BLANKS: Final = " \t\r\n"
 
-_MONTH_NAMES: Final = "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC"
-_ZONE_OFFSETS: Final = "EDT-04 EST-05 CDT-05 CST-06 MDT-06 MST-07 PDT-07 PST-08"
-"""The zone names of RFC 5322 that are not UTC."""
+_MONTH_NAMES: Final = " ".join(MONTH_NUMBERS).upper()
+_ZONE_OFFSETS: Final = " ".join(name + offset for name, offset in MAIL_ZONES.items())
 
 _BLANKS: Final = r"[ \t\r\n]*"
 _YEAR: Final = r"(?:[1-9]\d\d\d|0[1-9]\d\d|00[1-9]\d|000[1-9])"
@@ -116,7 +116,7 @@ def _time_key(text: str) -> str | None:
     hour, minute, second = (int(field or 0) for field in clock)
     if hour > 24 or (hour == 24 and (minute or second or fraction[:6].strip("0"))):
         return None
-    month_number = int(month) if month.isdigit() else _MONTH_NAMES.index(month) // 4 + 1
+    month_number = int(month) if month.isdigit() else MONTH_NUMBERS[month.lower()]
     try:
         days = date(int(year), month_number, int(day or 1)).toordinal()
     except ValueError:
@@ -154,8 +154,7 @@ def _key(minutes: int, second: int, fraction: str) -> str:
 
 
 def _offset_minutes(zone: str) -> int:
-    if zone.isalpha():
-        zone = _ZONE_OFFSETS.partition(zone)[2][:3]
+    zone = MAIL_ZONES.get(zone, zone)
     digits = zone[1:].replace(":", "")
     minutes = int(digits[:2] or 0) * 60 + int(digits[2:] or 0)
     return -minutes if zone.startswith("-") else minutes

@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from alder.catalog import paths
 from alder.catalog.field_types import split_column_name
-from alder.catalog.time_paths import AUTO, usual_paths
+from alder.catalog.time_paths import AUTO, PARTS, joins_parts, usual_paths
 from tailer.decode.engine import Engine
 from tailer.rows.epochs import Times
 from tailer.rows.rules import Rules
@@ -67,7 +67,28 @@ def event_times(
                 is_time = is_time & is_open & _is_plausible(tag, column, found)
             times[is_time] = found[is_time]
             is_missing &= ~is_time
+    # The two parts lack a zone, so a search prefers any whole time.
+    may_join = joins_parts(time_path, rules.can) and (is_missing.any() or not searches)
+    if may_join and (joined := _joined_parts(columns, fields)) is not None:
+        found, is_time = _filled(rules.text_times(joined, engine))
+        if searches:
+            is_time = is_time & is_missing & _is_plausible("string", joined, found)
+        times[is_time] = found[is_time]
     return times
+
+
+def _joined_parts(columns: pa.Table, fields: list[tuple[str, str, str]]) -> pa.Array | None:
+    """Each row's date, followed by its time of day. None if the rows lack one of the fields."""
+    parts = []
+    for part in PARTS:
+        own = sorted(one for one in fields if one[1].lower() == part and one[0] in {"string", part})
+        if not own:
+            return None
+        texts = (columns.column(name).combine_chunks().cast(pa.string()) for *_, name in own)
+        parts.append(pc.coalesce(*texts))
+    date, time = parts
+    is_clock = pc.match_substring_regex(time, r"^\d\d?:\d\d?(?:\D|$)")
+    return pc.binary_join_element_wise(date, pc.if_else(is_clock, time, None), " ")
 
 
 def is_recent(times_us: TimesUs) -> NDArray[np.bool_]:

@@ -22,7 +22,7 @@ from tailer.rows.epochs import Times, database_times, epoch_times
 from tailer.rows.equal_values import canonical_nested, text_at, value_at
 from tailer.rows.text_times import times_in_texts
 from tailer.rows.text_versions import ordered_versions
-from tailer.rows.zoned_times import times_in_zone
+from tailer.rows.zoned_times import times_in_any_format, times_in_zone
 
 Read = Callable[[Sequence[str], pa.Array, Engine], pa.Array]
 """Reads the value at a key path from JSON documents; null where it is absent."""
@@ -74,7 +74,9 @@ def rules_of(version: int, envelope: str = "", time_zone: str = "") -> Rules:
     else:
         as_written = _text_as_written, _value_as_written, _unchanged
         rules = Rules(*as_written, _engine_times, _engine_times, frozenset({"true"}), can)
-    if time_zone:
+    if can.one_time_grammar:
+        rules = replace(rules, text_times=partial(times_in_any_format, zone=time_zone))
+    elif time_zone:
         rules = replace(rules, text_times=partial(times_in_zone, zone=time_zone))
     elif can.finds_time:
         rules = replace(rules, text_times=times_in_zone)

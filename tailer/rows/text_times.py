@@ -19,6 +19,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
+from alder_common.sql.time_names import MAIL_ZONES, MONTH_NUMBERS
 from tailer.decode.engine import Engine
 from tailer.rows.epochs import epoch_times
 
@@ -50,23 +51,9 @@ _FORMS: Final = tuple(
         ),
     )
 )
-_MONTHS: Final = {
-    name: f"{number:02}"
-    for number, name in enumerate(re.findall("...", "janfebmaraprmayjunjulaugsepoctnovdec"), 1)
-}
-_ZONES: Final = {
-    "z": "+00",
-    "ut": "+00",
-    "gmt": "+00",
-    "utc": "+00",
-    "edt": "-04",
-    "est": "-05",
-    "cdt": "-05",
-    "cst": "-06",
-    "mdt": "-06",
-    "mst": "-07",
-    "pdt": "-07",
-    "pst": "-08",
+_MONTHS: Final = {name: f"{number:02}" for name, number in MONTH_NUMBERS.items()}
+_ZONES: Final = dict.fromkeys(("z", "ut", "gmt", "utc"), "+00") | {
+    name.lower(): offset for name, offset in MAIL_ZONES.items()
 }
 """The UTC offsets of the time zone names that RFC 5322 defines."""
 _SHAPE: Final = np.arange(256, dtype=np.uint8)

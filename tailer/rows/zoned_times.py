@@ -10,8 +10,9 @@ from typing import Final
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.sql.time_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
 from tailer.decode.engine import Engine
-from tailer.decode.zone_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
+from tailer.decode.time_grammar import hours_of_day, unambiguous_times
 from tailer.rows.text_times import times_in_texts
 
 _OTHER_MEANINGS: Final = (
@@ -49,16 +50,24 @@ def times_in_zone(texts: pa.Array, engine: Engine, zone: str = "") -> pa.Array:
         return times_in_texts(texts, engine, default_zone="" if zone else "Z")
 
 
+def times_in_any_format(texts: pa.Array, engine: Engine, zone: str = "") -> pa.Array:
+    """Like :func:`times_in_zone`, but also for every format that is found in the lines of logs."""
+    times = times_in_zone(texts, engine, zone)
+    if times.null_count == texts.null_count:
+        return times
+    # The grammar takes milliseconds to compile, which strings without a time of day don't need.
+    has_clock = pc.match_substring_regex(texts, r"\d[:.]\d\d?[:.]\d|\d:\d\d").fill_null(False)
+    is_left = pc.and_(pc.is_null(times), has_clock)
+    if not is_left.true_count:
+        return times
+    found = times_in_zone(unambiguous_times(texts.filter(is_left)), engine, zone)
+    return pc.replace_with_mask(times, is_left, found)
+
+
 def _replace_words(texts: pa.Array, zone: str) -> pa.Array:
     """Rewrites AM, PM and known abbreviations. A string with any other word stays as it is."""
     date, hour, minutes, half, offset, name, rest = pc.extract_regex(texts, _PARTS).flatten()
-    hours = hour.cast(pa.int64())
-    # A 24-hour time with a redundant PM stays as it is.
-    is_on_dial = pc.and_(pc.not_equal(half, ""), pc.less_equal(hours, 12))
-    since_half = pc.if_else(pc.equal(hours, 12), 0, hours)
-    half_begin = pc.if_else(pc.equal(pc.ascii_upper(half), "P"), 12, 0)
-    hours = pc.if_else(is_on_dial, pc.add(since_half, half_begin), hours)
-    hour = pc.ascii_lpad(hours.cast(pa.string()), 2, "0")
+    hour = hours_of_day(hour, half)
     names, offsets = _offsets_in(zone)
     named_offset = offsets.take(pc.index_in(pc.ascii_upper(name), names))
     offset = pc.if_else(pc.equal(offset, ""), named_offset, offset)

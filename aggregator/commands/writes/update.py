@@ -27,7 +27,7 @@ from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.time_paths import is_auto, usual_paths
+from alder.catalog.time_paths import time_sources
 from alder.common_errors import invalid, unsupported
 from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
@@ -286,7 +286,7 @@ class _Changes:
         if not collection.settings.merge:
             return after
         needed = *collection.required_paths, collection.time_path
-        times = usual_paths(after) if is_auto(collection.time_path, collection.rules) else ()
+        times = time_sources(collection.time_path, collection.rules, after)
         sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
 

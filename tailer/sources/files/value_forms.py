@@ -13,6 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.date_formats import DIRECTIVES, MONTHS, date_pattern
+from tailer.decode.time_grammar import hours_of_day
 from tailer.sources.files.value_spellings import SPACES, Texts
 
 POINT: Final = "."
@@ -160,13 +161,8 @@ def _moments(texts: Texts, pattern: str, kind: pa.DataType) -> Texts:
 
 def _of_24(hour: Texts, half: Texts) -> Texts:
     """Converts hours to the 24-hour clock. ``half`` is "a", "p", or empty for 24-hour input."""
-    number = hour.cast(pa.int64())
-    is_half = pc.not_equal(half, "")
-    from_zero = pc.if_else(pc.and_(is_half, pc.equal(number, 12)), 0, number)
-    later = pc.if_else(pc.equal(pc.ascii_lower(half), "p"), 12, 0)
-    # An hour above 12 with AM or PM is invalid.
-    none = pc.and_(is_half, pc.greater(number, 12))
-    return pc.utf8_lpad(pc.if_else(none, 99, pc.add(from_zero, later)).cast(pa.string()), 2, "0")
+    is_invalid = pc.and_(pc.not_equal(half, ""), pc.greater(hour.cast(pa.int64()), 12))
+    return pc.if_else(is_invalid, "99", hours_of_day(hour, half))
 
 
 def _in_utc(texts: Texts) -> Texts:

@@ -11,17 +11,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder_common.sql.time_names import MONTH
+from tailer.decode.headers import split_header
 from tailer.decode.model import Mask, RowIndices
-from tailer.sources.files.logs.lines import matches, split_header
+from tailer.decode.time_grammar import CLOCK, KLOG_TIME, Calendar, iso_times
+from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.patterns import (
-    CLOCK,
-    DOTTED_LOGGER,
-    LEVEL_NAMES,
-    MONTH,
-    library_layouts,
-)
-from tailer.sources.files.logs.timestamps import KLOG_TIME, Calendar, iso_times
+from tailer.sources.files.logs.patterns import DOTTED_LOGGER, LEVEL_NAMES, library_layouts
 
 _COMMON: Final = f"{LEVEL_NAMES}|VERBOSE|CRIT|ERR|PANIC|DPANIC|EMERG|TRC|DBG|INF|WRN|FTL"
 _POSTGRES: Final = "LOG|DETAIL|HINT|STATEMENT|CONTEXT|QUERY|LOCATION|DEBUG[1-5]"

@@ -10,18 +10,12 @@ import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
 from tailer.decode.engine import Engine
+from tailer.decode.headers import sizes_of, split_header
 from tailer.decode.model import Mask, RowIndices
+from tailer.decode.time_grammar import FIXED_TIME, Calendar, iso_timestamps
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import (
-    as_text,
-    joined,
-    matches,
-    sizes_of,
-    split_columns,
-    split_header,
-)
+from tailer.sources.files.logs.lines import as_text, joined, matches, split_columns
 from tailer.sources.files.logs.patterns import CRI_PREFIX, QUOTED
-from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
 Fields = dict[str, pa.Array]
 """Columns of escaped strings, or of JSON values for ``attrs`` and ``partial``."""

@@ -12,7 +12,9 @@ import pyarrow.compute as pc
 
 from alder.catalog.capabilities import FILE_RULES_NEWEST
 from alder.catalog.read_options import DAY_FIRST, LOG_FORMATS, MONTH_FIRST, ReadOptions
+from tailer.decode.headers import split_header
 from tailer.decode.model import Mask
+from tailer.decode.time_grammar import YEAR_FIRST, date_order
 from tailer.sources.files.logs import envelopes, tables
 from tailer.sources.files.logs.application import (
     UNTIMED_LINE,
@@ -22,10 +24,9 @@ from tailer.sources.files.logs.application import (
 )
 from tailer.sources.files.logs.first_rules import LOG_NAME, first_log_name
 from tailer.sources.files.logs.kinds import Kinds, classify
-from tailer.sources.files.logs.lines import as_text, matches, split_header
+from tailer.sources.files.logs.lines import as_text, matches
 from tailer.sources.files.logs.model import GUESS, Kind, LogFormat
 from tailer.sources.files.logs.patterns import CRI, LEVEL_NAMES, SYSLOG
-from tailer.sources.files.logs.timestamps import YEAR_FIRST, date_order
 
 HEAD_BYTES: Final = 1 << 16
 _CONTROL: Final = re.compile(rb"[\x00-\x06\x0e-\x19\x1c-\x1f]")

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
 from tailer.decode.model import RowIndices
+from tailer.decode.time_grammar import FIXED_TIME, SYSLOG_TIME, Calendar, iso_timestamps
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.application import application_fields
 from tailer.sources.files.logs.containers import cri_documents, docker_documents
@@ -21,7 +22,6 @@ from tailer.sources.files.logs.plain_access import plain_access_documents
 from tailer.sources.files.logs.records import Records
 from tailer.sources.files.logs.slow_queries import slow_query_documents
 from tailer.sources.files.logs.tables import table_documents
-from tailer.sources.files.logs.timestamps import FIXED_TIME, SYSLOG_TIME, Calendar, iso_timestamps
 
 _LEVELS: Final = ("emerg", "alert", "crit", "err", "warning", "notice", "info", "debug")
 _FACILITIES: Final = (

@@ -14,12 +14,13 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder_common.arrays.json_tokens import escaped
+from tailer.decode.headers import split_header
 from tailer.decode.model import Mask, RowIndices
+from tailer.decode.time_grammar import Calendar
 from tailer.sources.files.logs import containers, json_values
 from tailer.sources.files.logs.containers import Fields
-from tailer.sources.files.logs.lines import TERMINAL_CODE, as_text, joined, matches, split_header
+from tailer.sources.files.logs.lines import TERMINAL_CODE, as_text, joined, matches
 from tailer.sources.files.logs.model import Kind
-from tailer.sources.files.logs.timestamps import Calendar
 
 _TIME: Final = r"(?P<timestamp>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(?:Z|[+-]\d\d:\d\d))(?: |$)"
 """Docker and Kubernetes write all nine digits if they are asked for timestamps."""

@@ -8,17 +8,11 @@ from typing import Final
 
 import pyarrow as pa
 
+from alder_common.sql.time_names import MONTH
+from tailer.decode.time_grammar import CLOCK
 from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.model import Kind
-from tailer.sources.files.logs.patterns import (
-    ACCESS,
-    CLOCK,
-    CRI,
-    MONTH,
-    SYSLOG,
-    library_layouts,
-    logfmt_pair,
-)
+from tailer.sources.files.logs.patterns import ACCESS, CRI, SYSLOG, library_layouts, logfmt_pair
 
 _DATE: Final = rf"(?:\d{{4}}[-/]\d\d[-/]\d\d[T ]|\d\d[-/]{MONTH}[-/]\d{{4}} )"
 _TIME: Final = rf"\[?(?P<timestamp>{_DATE}?{CLOCK}(?:Z| UTC| ?[+-]\d\d:?\d\d)?)\]?"

@@ -9,9 +9,9 @@ import orjson
 
 from alder.catalog.capabilities import FILE_RULES_NEWEST, FileCapabilities
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
+from tailer.decode.time_grammar import PADDED_TIMES, TIMES, TimePatterns
 from tailer.sources.files.logs.lines import COLOUR_CODE, TERMINAL_CODE
 from tailer.sources.files.logs.patterns import LETTER_PAIR, LOGFMT_PAIR
-from tailer.sources.files.logs.timestamps import PADDED_TIMES, TIMES, TimePatterns
 
 
 class Kind(IntEnum):

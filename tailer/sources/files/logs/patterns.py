@@ -6,8 +6,9 @@ A change to a pattern changes the rows of registered files, so it needs a new ve
 
 from typing import Final
 
-MONTH: Final = "(?:Jan|Feb|Mar|Apr|May|Jun|Jul|Aug|Sep|Oct|Nov|Dec)"
-CLOCK: Final = r"\d\d:\d\d:\d\d(?:[.,]\d+)?"
+from alder_common.sql.time_names import MONTH
+from tailer.decode.time_grammar import CLOCK
+
 _ISO: Final = rf"\d{{4}}-\d\d-\d\dT{CLOCK}(?:Z|[+-]\d\d:?\d\d)"
 QUOTED: Final = r'(?:[^"\\]|\\.)*'
 _MESSAGE: Final = "(?: (?P<message>.*))?$"

@@ -10,10 +10,10 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
+from alder_common.sql.time_names import MONTH
+from tailer.decode.time_grammar import FIXED_TIME, Calendar, iso_timestamps
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.lines import split_columns
-from tailer.sources.files.logs.patterns import MONTH
-from tailer.sources.files.logs.timestamps import FIXED_TIME, Calendar, iso_timestamps
 
 _WORD: Final = r'[^\x00-\x20"\\]+'
 _NUMBER: Final = r"(?:0|[1-9]\d{0,17}|-)"

@@ -11,10 +11,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tailer.decode.headers import sizes_of
 from tailer.decode.model import Mask, RowIndices
 from tailer.sources.files.logs import containers, slow_queries, traces
 from tailer.sources.files.logs.kinds import Kinds, classify
-from tailer.sources.files.logs.lines import as_text, first_lines, joined, matches, sizes_of
+from tailer.sources.files.logs.lines import as_text, first_lines, joined, matches
 from tailer.sources.files.logs.model import Kind, LogFormat
 from tailer.sources.files.logs.tables import headers_of
 

@@ -7,12 +7,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
+from tailer.decode.headers import split_header
 from tailer.decode.model import RowIndices
+from tailer.decode.time_grammar import Calendar, iso_epochs, iso_timestamps
 from tailer.sources.files.logs import json_values
-from tailer.sources.files.logs.lines import matches, split_header
+from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.logfmt import logfmt_documents
 from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.timestamps import Calendar, iso_epochs, iso_timestamps
 
 TWO_LINES: Final = (r"^# Time: \d", "^# User@Host: ")
 """The start of a header. Older servers leave out the time if it has not changed."""

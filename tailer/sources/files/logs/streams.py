@@ -14,15 +14,16 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from tailer.decode.headers import sizes_of
 from tailer.decode.model import Mask, RowIndices
+from tailer.decode.time_grammar import Calendar
 from tailer.sources.files.logs import records
 from tailer.sources.files.logs.detection import HEAD_BYTES, detect_streams, with_date_order
 from tailer.sources.files.logs.documents import documents
 from tailer.sources.files.logs.envelopes import Unwrapped, unwrap, wrapped_documents
-from tailer.sources.files.logs.lines import first_lines, sizes_of
+from tailer.sources.files.logs.lines import first_lines
 from tailer.sources.files.logs.model import ENVELOPES, Kind, LogFormat
 from tailer.sources.files.logs.records import Lines, Records, link
-from tailer.sources.files.logs.timestamps import Calendar
 
 PAUSE_S: Final = 1.0
 """The lines of one record, such as a stack trace, are written within this time of each other."""

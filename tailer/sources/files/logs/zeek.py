@@ -7,9 +7,9 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from tailer.decode.model import Mask
+from tailer.decode.time_grammar import iso_epochs
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.lines import joined, matches, split_columns
-from tailer.sources.files.logs.timestamps import iso_epochs
 
 HEADER: Final = ("#fields\t", "#types\t")
 _NUMBERS: Final = frozenset({"count", "int", "port", "double", "interval"})

@@ -84,3 +84,10 @@ def test_csv_gives_the_same_rows_wherever_it_pauses(quote):
             found |= zip(batch.offsets, batch.records["s"].to_pylist(), strict=True)
         held = held[used:]
     assert found == dict(enumerate(values))
+
+
+def test_the_record_of_a_quiet_container_is_sent_while_others_keep_the_pipe_busy(pipe, monkeypatch):
+    monkeypatch.setattr(piped_records, "PAUSE_S", 0)
+    # The pipe never ends with a whole line, so it is never idle.
+    found = pipe.send(b"db-1  | ERROR: down\ndb-1  |   because\nweb-1  | one\nweb-1  | tw")
+    assert [row["message"] for row in found] == ["down\n  because", "one"]

@@ -1,13 +1,17 @@
 """Event times that are found in each document, and times with a word after them or no zone."""
 
 import json
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime, time
 
 import numpy as np
 import pyarrow as pa
 import pytest
+from log_samples import SAMPLES, line
+from text_files import rows
 
 from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from tailer.decode.headers import split_header
+from tailer.decode.time_grammar import TIMES
 from tailer.rows.factory import builder_of
 from tailer.rows.patched_documents import merged_documents
 from tailer.settings import TailerSettings
@@ -70,8 +74,8 @@ def times(of: Collection, records: list[dict] | pa.Table) -> list[str]:
     offsets = np.arange(len(records), dtype=np.int64)
     values = records if isinstance(records, pa.Table) else texts_of(records)
     raw = RawBatch(0, len(records), values, offsets, offsets * 0)
-    (rows,) = builder_of(of, "log", 0, TailerSettings(), ()).build(raw)
-    return [str(one) for one in rows.table["_time"].to_pylist()]
+    (built,) = builder_of(of, "log", 0, TailerSettings(), ()).build(raw)
+    return [str(one) for one in built.table["_time"].to_pylist()]
 
 
 @pytest.mark.parametrize("zone", STRINGS)
@@ -115,3 +119,58 @@ def test_only_typed_times_without_a_zone_get_that_of_the_collection(unit):
     for zone, expected in ((None, "2026-07-01 06:00:00"), ("UTC", "2026-07-01 08:00:00")):
         table = pa.table({"time": pa.array([moment, None], pa.timestamp(unit, zone))})
         assert times(collection("auto", BERLIN), table) == [expected, ARRIVAL]
+
+
+def test_the_formats_of_logs_are_event_times_unless_their_date_is_in_doubt():
+    cases = {
+        "Mar 1, 2026 8:00:00 PM": "2026-03-01 19:00:00",
+        "Sunday, March 1, 2026 8:00:00 a.m. EST": "2026-03-01 13:00:00",
+        "2026.03.01-08.00.00.5": "2026-03-01 07:00:00.500000",
+        "20260301-8:0:0:25": "2026-03-01 07:00:00.025000",
+        "1 March 2026 08:00:00 Asia/Tokyo": "2026-02-28 23:00:00",
+        "01/02/2026 08:00:00": ARRIVAL,
+        "13/02/2026 08:00:00": ARRIVAL,
+        "260301 08:00:00": ARRIVAL,
+        "Mar  1 08:00:00": ARRIVAL,
+        "Feb 30, 2026 08:00:00": ARRIVAL,
+        "Mar 1, 2026 25:00:00": ARRIVAL,
+    }
+    documents = [{"t": text} for text in cases]
+    assert times(collection("t", BERLIN), documents) == list(cases.values())
+    assert times(collection("t", BERLIN, rules=7), documents) == [ARRIVAL] * len(cases)
+
+
+def test_a_time_means_the_same_in_a_field_as_in_the_line_of_a_log():
+    names = [name for name, (text, at, _) in SAMPLES.items() if at and "2026" in text]
+    lines = [line(name, "up") for name in names if name != "no zone"]
+    _, parts, _ = split_header(pa.array(lines), rf"^.*?(?P<whole>{TIMES.dated})\W")
+    in_lines = times(collection("timestamp"), rows("\n".join(lines)))
+    assert ARRIVAL not in in_lines
+    assert times(collection("t"), [{"t": text} for text in parts["whole"].to_pylist()]) == in_lines
+
+
+@pytest.mark.parametrize("path", ["auto", "date", "time"])
+def test_a_date_and_a_time_of_day_in_two_fields(path):
+    documents = [
+        {"date": "2026-03-01", "time": "08:00:01.5"},
+        {"Date": "Mar 1, 2026", "Time": "8:00:00 PM"},
+        {"date": "2026-03-01", "time": "fast"},
+    ]
+    alone = "2026-02-28 23:00:00" if path == "date" else ARRIVAL
+    expected = ["2026-03-01 07:00:01.500000", "2026-03-01 19:00:00", alone]
+    assert times(collection(path, BERLIN), documents) == expected
+    assert times(collection(path, BERLIN, rules=7), documents)[0] == alone
+    sparse = [{f"f{n}": n} for n in range(400)] + documents
+    assert times(collection(path, BERLIN), sparse)[-3:] == expected
+    table = pa.table({"date": [date(2026, 3, 1)], "time": [time(8, 0, 1, 500_000)]})
+    assert times(collection(path, BERLIN), table) == expected[:1]
+
+
+def test_a_whole_time_is_preferred_to_one_in_two_fields():
+    document = {"date": "2026-03-01", "time": "09:00:00", "eventtime": 1772352000}
+    assert times(collection("auto"), [document]) == ["2026-03-01 08:00:00"]
+
+
+def test_the_runtime_gives_the_time_of_a_containers_text():
+    text = "2026-03-01T08:00:00.5Z stdout F 2026-03-01 09:00:00 INFO in another zone\n"
+    assert times(collection("auto", rules=7), rows(text)) == ["2026-03-01 08:00:00.500000"]

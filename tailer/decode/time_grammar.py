@@ -1,4 +1,7 @@
-"""Finds the times in logs, and rewrites them as ISO 8601, which queries compare without parsing."""
+"""The grammar of times in text. Finds their parts, and rewrites them as ISO 8601.
+
+The readers of logs use it to find a time in a line, and the rules to parse an event time.
+"""
 
 import re
 from collections.abc import Iterable, Mapping
@@ -7,23 +10,21 @@ from dataclasses import dataclass
 from datetime import date, timedelta
 from typing import Final
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
 from alder.catalog.read_options import DAY_FIRST, MONTH_FIRST
-from tailer.decode.zone_names import AMBIGUOUS_ZONES, ZONE_OFFSETS
-from tailer.sources.files.logs.lines import split_header
-from tailer.sources.files.logs.patterns import CLOCK, MONTH
+from alder_common.sql.time_names import AMBIGUOUS_ZONES, MONTH, MONTH_NUMBERS, ZONE_OFFSETS
+from tailer.decode.headers import split_header
 
 YEAR_FIRST: Final = "year-first"
-_MONTHS: Final = re.findall("...", "janfebmaraprmayjunjulaugsepoctnovdec")
+CLOCK: Final = r"\d\d:\d\d:\d\d(?:[.,]\d+)?"
 _NAME: Final = rf"(?i:{MONTH}(?:uary|ruary|ch|il|e|y|ust|t|tember|ober|ember)?)"
 _WEEKDAY: Final = "(?:Mon|Tue|Wed|Thu|Fri|Sat|Sun)[a-z]*,? +"
 _YEAR: Final = r"[12]\d\d\d"
 _MONTH_DAY: Final = r"[01]\d[0-3]\d"
-_SPELLED_DATE: Final = (
+_SEPARATED_DATE: Final = (
     rf"\d{{4}}[-/.](?:\d\d?|{_NAME})[-/.]\d\d?|\d\d?[-/.]\d\d?[-/.](?:\d{{4}}|\d\d)"
     rf"|\d\d?[-/ ]{_NAME}(?:[-/ ](?:\d{{4}}|\d\d))?|{_NAME} +\d\d?(?:,? {_YEAR})?"
     rf"|{_YEAR} {_NAME} +\d\d?"
@@ -44,9 +45,9 @@ def _dated_time(hours: str) -> str:
     return (
         # As C's asctime writes it, with the year at the end.
         rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{hours}){_ZONE} (?P<date>{_YEAR})"
-        rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SPELLED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
+        rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SEPARATED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
         rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{hours}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
-        rf"|(?P<date>{_SPELLED_DATE})[T ](?P<clock>\d\d?:\d\d)"
+        rf"|(?P<date>{_SEPARATED_DATE})[T ](?P<clock>\d\d?:\d\d)"
         rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
     )
 
@@ -77,6 +78,7 @@ FIXED_TIME: Final = (
 )
 """The times of access logs, syslog and container logs."""
 SYSLOG_TIME: Final = rf"(?:{FIXED_TIME}|(?P<date>{MONTH} +\d\d?) (?P<clock>{CLOCK}) (?P<date>\d+))"
+_WHOLE_DATE: Final = r"^\d{4}\D|^\d{8}$|[A-Za-z].*\d{4}$"
 _NUMERIC_DATE: Final = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)")
 _OFFSET: Final = re.compile(r"([+-])(\d\d??):?(\d\d)?(?!\d)")
 _HALF_DAY: Final = re.compile(r"^ ?([AaPp])(?:M|m(?!erica)|\.[Mm]\.)")
@@ -133,6 +135,17 @@ def iso_timestamps(texts: pa.Array, pattern: str, calendar: Calendar) -> pa.Arra
     return take_rows(pc.replace_with_mask(distinct.dictionary, is_time, iso), distinct.indices)
 
 
+def unambiguous_times(texts: pa.Array) -> pa.Array:
+    """Rewrites the strings that are a time with a whole date. Others become null.
+
+    So do dates like ``01/02/2026``, since one string does not show the order of their parts.
+    """
+    is_time, parts, _ = split_header(texts, rf"^\s*{TIMES.dated}\s*$")
+    is_whole = pc.match_substring_regex(parts["date"], _WHOLE_DATE)
+    times = pc.if_else(is_whole, iso_times(parts, Calendar(0)), None)
+    return pc.replace_with_mask(pa.nulls(len(texts), pa.string()), is_time, times)
+
+
 def iso_times(parts: Mapping[str, pa.Array], calendar: Calendar) -> pa.Array:
     """Combines the groups of a time's pattern. A time without a valid date becomes null."""
     days, zones = parts["date"].dictionary_encode(), parts["zone"].dictionary_encode()
@@ -140,7 +153,7 @@ def iso_times(parts: Mapping[str, pa.Array], calendar: Calendar) -> pa.Array:
     names = zones.dictionary.to_pylist()
     clocks = _iso_clocks(parts["clock"])
     if any(halves := [_half_day(name) for name in names]):
-        clocks = _in_24_hours(clocks, np.array(halves)[np.asarray(zones.indices)])
+        clocks = _in_24_hours(clocks, pa.array(halves).take(zones.indices))
     iso_zones = pa.array(map(_iso_zone, names), pa.string()).take(zones.indices)
     dates = iso_days.cast(pa.string()).take(days.indices)
     times = pc.binary_join_element_wise(dates, "T", clocks, iso_zones, "")
@@ -177,19 +190,30 @@ def _iso_clocks(clocks: pa.Array) -> pa.Array:
     return pc.replace_with_mask(clocks, is_odd, odd)
 
 
-def _half_day(suffix: str) -> int:
-    """1 for AM, 2 for PM, else 0."""
+def _half_day(suffix: str) -> str:
     found = _HALF_DAY.match(suffix)
-    return " AP".index(found[1].upper()) if found else 0
+    return found[1] if found else ""
 
 
-def _in_24_hours(clocks: pa.Array, halves: np.ndarray) -> pa.Array:
-    marked = clocks.filter(halves > 0)
-    hours = np.asarray(pc.utf8_slice_codeunits(marked, 0, 2).cast(pa.int64()))
-    hours = np.where(hours > 12, hours, hours % 12 + 12 * (halves[halves > 0] - 1))
-    digits = pc.utf8_lpad(pa.array(hours).cast(pa.string()), 2, "0")
-    changed = pc.binary_join_element_wise(digits, pc.utf8_slice_codeunits(marked, 2), "")
-    return pc.replace_with_mask(clocks, halves > 0, changed)
+def hours_of_day(hours: pa.Array, halves: pa.Array) -> pa.Array:
+    """Hours as two digits of the 24-hour clock. ``halves`` has the A of AM, the P of PM, or "".
+
+    An hour above 12 stays as it is.
+    """
+    numbers = hours.cast(pa.int64())
+    is_on_dial = pc.and_(pc.not_equal(halves, ""), pc.less_equal(numbers, 12))
+    since_half = pc.if_else(pc.equal(numbers, 12), 0, numbers)
+    half_begin = pc.if_else(pc.equal(pc.ascii_upper(halves), "P"), 12, 0)
+    numbers = pc.if_else(is_on_dial, pc.add(since_half, half_begin), numbers)
+    return pc.ascii_lpad(numbers.cast(pa.string()), 2, "0")
+
+
+def _in_24_hours(clocks: pa.Array, halves: pa.Array) -> pa.Array:
+    is_marked = pc.not_equal(halves, "")
+    marked = clocks.filter(is_marked)
+    hours = hours_of_day(pc.utf8_slice_codeunits(marked, 0, 2), halves.filter(is_marked))
+    changed = pc.binary_join_element_wise(hours, pc.utf8_slice_codeunits(marked, 2), "")
+    return pc.replace_with_mask(clocks, is_marked, changed)
 
 
 def _iso_zone(suffix: str) -> str:
@@ -220,7 +244,7 @@ def _year_month_day(text: str, order: str) -> tuple[str, str, str]:
     numbers = re.findall(r"\d+", text)
     if name := re.search("[a-z]{3}", text.lower()):
         day, *year = numbers[::-1] if len(numbers[0]) == 4 else numbers
-        return "".join(year), str(_MONTHS.index(name[0]) + 1), day
+        return "".join(year), str(MONTH_NUMBERS[name[0]]), day
     if len(numbers) == 2:
         month, day = numbers[::-1] if order == DAY_FIRST else numbers
         return "", month, day

@@ -1,10 +1,16 @@
-"""The abbreviations of time zones that logs and databases write after a time.
+"""The names of months and the abbreviations of time zones, for every parser of times.
 
 Rows depend on these tables, so a change needs new versions of the collections' and files' rules.
 """
 
 from typing import Final
 
+from alder.catalog.date_formats import MONTHS
+
+MONTH_NUMBERS: Final = {name: number for number, name in enumerate(MONTHS, 1)}
+"""By the first three letters, in lower case."""
+MONTH: Final = f"(?:{'|'.join(map(str.title, MONTHS))})"
+"""The pattern of a month's abbreviation."""
 _NAMES: Final = {
     "-10:00": "HST",
     "-09:00": "AKST",
@@ -43,3 +49,8 @@ AMBIGUOUS_ZONES: Final = {
     "PST": "-08:00",
 }
 """The most common offset of each abbreviation that several zones use, such as Chicago and China."""
+MAIL_ZONES: Final = {
+    name: (ZONE_OFFSETS | AMBIGUOUS_ZONES)[name][:3]
+    for name in ("EDT", "EST", "CDT", "CST", "MDT", "MST", "PDT", "PST")
+}
+"""The offsets in hours of the zones other than UTC that RFC 5322 defines."""
