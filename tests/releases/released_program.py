@@ -8,12 +8,13 @@ from pathlib import Path
 
 from release_folder import FOLDERS, ROOT
 
-COMMITS = ("a2c45ab", "9bb6127")
-"""The releases, oldest first."""
+VERSIONS = {"a2c45ab": "0.1.0", "9bb6127": "0.1.0", "e8fd053": "0.3.0"}
+"""The commits of releases, oldest first, and the version that each reports."""
+COMMITS = tuple(VERSIONS)
 WIRE = FOLDERS / "wire"
 REPOSITORY = os.environ.get("ALDER_TEST_REPOSITORY", str(ROOT))
 """The repository with the git history. Set the variable if the tests run in a copy without it."""
-_PACKAGES = ("aggregator", "alder", "controller", "leaf", "tailer")
+_PACKAGES = ("aggregator", "alder*", "controller", "leaf", "tailer")
 QUESTIONS = (
     "SELECT count(*), sum(n), min(n), max(n) FROM {}",
     "SELECT g, count(*), avg(n), count(DISTINCT k) FROM {} GROUP BY g ORDER BY g",
@@ -29,9 +30,9 @@ def document(n: int) -> dict[str, object]:
     return {"n": n, "k": n % KEYS, "g": f"g{n % 3}", "never": None, "mixed": n if n % 2 else "x"}
 
 
-def unpack_release(directory: Path, commit: str, *more: str) -> bool:
+def unpack_release(directory: Path, commit: str) -> bool:
     """Extracts the last release into ``directory``. Returns False if git history is missing."""
-    command = ["git", "-C", REPOSITORY, "archive", commit, *_PACKAGES, *more]
+    command = ["git", "-C", REPOSITORY, "archive", commit, *_PACKAGES]
     try:
         packed = subprocess.run(command, capture_output=True, check=True).stdout
     except (OSError, subprocess.CalledProcessError):

@@ -12,7 +12,15 @@ from pathlib import Path
 import duckdb
 import pytest
 from deployment import Deployment, ManagedProcess, cluster
-from released_program import COMMITS, KEYS, QUESTIONS, document, program_in, unpack_release
+from released_program import (
+    COMMITS,
+    KEYS,
+    QUESTIONS,
+    VERSIONS,
+    document,
+    program_in,
+    unpack_release,
+)
 from waiting import eventually
 
 from alder.client import Connection, Error, OperationalError
@@ -85,7 +93,8 @@ def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path, commit: st
                 with pytest.raises(Error):
                     connection.cluster.nodes()
             else:
-                assert "version 0.1.0" in nodes.processes["controller"].log_path.read_text()
+                log = nodes.processes["controller"].log_path.read_text()
+                assert f"version {VERSIONS[commit]}" in log
         append_and_ask(nodes, 0)
         with nodes.connect() as connection:
             connection.execute("CREATE VIEW numbers AS SELECT N FROM events WHERE G <> ''")
@@ -113,7 +122,7 @@ def test_nodes_of_two_versions_serve_queries_together(tmp_path: Path, commit: st
 
 
 def test_statements_keep_writing_during_an_upgrade(tmp_path: Path) -> None:
-    if not unpack_release(tmp_path / "release", "80cfc54", "alder_log", "alder_server"):
+    if not unpack_release(tmp_path / "release", "80cfc54"):
         pytest.skip("set ALDER_TEST_REPOSITORY to a clone that has the commit 80cfc54")
     nodes = cluster(tmp_path, {}, leaves=1, tailers=1)
     for process in nodes.processes.values():
