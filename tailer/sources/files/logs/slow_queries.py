@@ -25,8 +25,8 @@ _HEADER: Final = (
     r"^(?:# Time: (?P<time>[^\n]*)\n)?"
     r"# User@Host: (?P<user>[^\[\n]*)\[(?P<login>[^\]\n]*)\] @ (?P<host>\S*) ?\[(?P<ip>[^\]\n]*)\]"
     rf"(?P<pairs>{_PAIRS}*(?:\n#{_PAIRS}+)*)(?:\n|$)"
-    r"(?:use `?(?P<database>[^\n]*?)`?;\n)?"
-    r"(?:SET timestamp=(?P<epoch>\d{1,10}(?:\.\d+)?);(?:\n|$))?"
+    r"(?:(?:#\n)?(?P<comments>(?:#[^\n]*\n)*?)(?:#\n)?(?P<use>use [^\n]*;\n)?"
+    r"SET (?:\w+=\d+,)*timestamp=(?P<epoch>\d{1,10}(?:\.\d+)?);(?:\n|$))?"
 )
 
 
@@ -43,8 +43,10 @@ def slow_query_documents(
     fields = {
         "timestamp": pc.if_else(is_exact, written, times),
         "user": pc.coalesce(present(parts["user"]), present(parts["login"])),
-        **{name: present(parts[name]) for name in ("host", "ip", "database")},
-        "message": statements,
+        **{name: present(parts[name]) for name in ("host", "ip")},
+        "comments": present(pc.ascii_rtrim_whitespace(parts["comments"])),
+        # MySQL names the database only when it changes, so a field would be missing in most rows.
+        "message": pc.binary_join_element_wise(parts["use"], statements, ""),
     }
     objects = json_values.objects({name: escaped(values) for name, values in fields.items()})
     # A key such as Schema may have no value, and is then followed by the next key.

@@ -231,15 +231,17 @@ def test_a_slow_query_is_one_row_with_its_measures(size):
         "# Query_time: 2.500000  Lock_time: 0.000100 Rows_sent: 1", "use shop;",
         "SET timestamp=1772351997;", statement, *banner,
         "# Time: 260301  9:00:00", "# User@Host: [root] @ localhost []",
-        "# Thread_id: 8  Schema:   QC_hit: No  Last:", "SET timestamp=1772352000;", "DO 1;",
+        "# Thread_id: 8  Schema:   QC_hit: No  Last:", "#", "# explain: id\ttable", "#",
+        "SET insert_id=5,timestamp=1772352000;", "DO 1;",
         "# User@Host: a[a] @ h []", "# administrator command: Quit;", "# Time: 260301  9:00:01",
     ]  # fmt: skip
     assert rows("\n".join(lines), limits=replace(LIMITS, size_bytes_max=size)) == [
-        {"timestamp": f"{AT}.25Z", "user": "app", "ip": "10.0.0.7", "database": "shop", "id": 9,
-         "message": statement, "query_time": 2.5, "lock_time": 0.0001, "rows_sent": 1},
+        {"timestamp": f"{AT}.25Z", "user": "app", "ip": "10.0.0.7", "id": 9,
+         "message": f"use shop;\n{statement}",
+         "query_time": 2.5, "lock_time": 0.0001, "rows_sent": 1},
         *({"message": text} for text in banner),
         {"timestamp": f"{AT}.000000Z", "user": "root", "host": "localhost", "message": "DO 1;",
-         "thread_id": 8, "qc_hit": "No"},
+         "thread_id": 8, "qc_hit": "No", "comments": "# explain: id\ttable"},
         {"user": "a", "host": "h", "message": "# administrator command: Quit;"},
         {"message": lines[-1]},
     ]  # fmt: skip
