@@ -55,6 +55,12 @@ def timed_line(log: LogFormat) -> str:
     return _timed(log, f"{_LEAD}|{_LOOSE_LEAD}")
 
 
+_USUAL_TIME: Final = (
+    rf"^(?P<lead>\[?)(?P<time>(?P<date>\d{{4}}-\d\d-\d\d)[T ](?P<clock>{CLOCK})"
+    r"(?P<zone>Z|[+-]\d\d:?\d\d|))(?P<end>[\s\]])"
+)
+_USUAL_LINE: Final = rf"{_USUAL_TIME}[ |]*(?:\[|- |(?:{LEVEL_NAMES})\b)"
+"""The pattern of all times finds the same in such a line, but each batch compiles it for 5 ms."""
 LEVELED_LINE: Final = (
     rf"^\s*\[?(?:\d{{4}}-\d\d-\d\d[T ]|{MONTH} +\d\d? ){CLOCK}(?:Z|[+-]\d\d:?\d\d)?\]?"
     rf"{_SEPARATOR}{_LEVEL}"
@@ -144,9 +150,13 @@ def _leveled(log: LogFormat) -> tuple[str, ...]:
 
 def _without_times(log: LogFormat, lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]]:
     """The lines with a line feed for the time, which of them have one, and the times' parts."""
-    is_basic = matches(lines, rf"^(?:{LEVEL_NAMES}):[\w.$-]+:")  # Python's default has no time.
-    searched = pc.if_else(is_basic, "", lines) if is_basic.any() else lines
-    is_timed, parts, rest = split_header(searched, _timed(log, rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?"))
+    if matches(lines, _USUAL_LINE).all():
+        is_timed, parts, rest = split_header(lines, _USUAL_TIME)
+    else:
+        is_basic = matches(lines, rf"^(?:{LEVEL_NAMES}):[\w.$-]+:")  # Python's default has no time.
+        searched = pc.if_else(is_basic, "", lines) if is_basic.any() else lines
+        pattern = _timed(log, rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?")
+        is_timed, parts, rest = split_header(searched, pattern)
     rest = pc.binary_join_element_wise(parts["end"], rest, "")
     if (is_word := matches(parts["zone"], _WORDLIKE_ZONE)).any():
         is_word &= matches(rest, "^ [a-z]")

@@ -1,17 +1,19 @@
 """The logs of applications and containers: each line's time and level, also in mixed files."""
 
+import itertools
 import json
 import random
 import re
 from dataclasses import replace
 
+import pyarrow as pa
 import pytest
 import volume
-from log_samples import AT, SAMPLES, TRACES, line
+from log_samples import AT, DAY, SAMPLES, TRACES, line
 from text_files import LIMITS, by_offset, reader, rows
 
 from tailer.sources.files.formats import RULES
-from tailer.sources.files.logs import containers, records
+from tailer.sources.files.logs import application, containers, records
 
 
 @pytest.mark.parametrize("name", SAMPLES)
@@ -72,6 +74,20 @@ def test_no_word_of_a_damaged_header_is_lost(seed):
     stored = json.dumps(rows(text, format="application"))
     for word in ("kept", "end", "10.0.0.7"):
         assert stored.count(word) == text.count(word)
+
+
+@pytest.mark.parametrize("rules", [5, RULES])
+def test_the_usual_times_give_the_documents_of_the_general_pattern(rules, monkeypatch):
+    parts = [
+        ["", "["], [AT, f"{DAY} 08:00:00,5", "9999-99-99 99:99:99"], ["", "Z", "-10:00", "+0100"],
+        [" ", "\t", "] ", "]", "  ", " | "], ["INFO", "[Asia/Tokyo]", "- a - WARN", "[7]", "FINE"],
+        ["", " up", f" {AT} PM"],
+    ]  # fmt: skip
+    text = "\n".join(map("".join, itertools.product(*parts)))
+    assert application.matches(pa.array(text.split("\n")), application._USUAL_LINE).all()
+    usual = rows(text, format="application", rules=rules)
+    monkeypatch.setattr(application, "_USUAL_LINE", "^$")
+    assert rows(text, format="application", rules=rules) == usual
 
 
 def test_only_stack_traces_continue_a_rare_message():
