@@ -175,6 +175,17 @@ def test_overlapping_records_hold_back_a_bounded_number_of_lines(monkeypatch):
     assert "".join(row["message"] for row in rows(text)).count("a") == 400
 
 
+def test_overlapping_records_end_at_the_same_line_in_any_batches(monkeypatch):
+    monkeypatch.setattr(records, "RECORD_BYTES_MAX", 400)
+    monkeypatch.setattr(streams, "HEAD_BYTES", 300)
+    # The second stream begins just before that line, and waits for more lines to get its format.
+    lines = ["a-1  | Error: x", *["a-1  |  at f"] * 29, "b-1  | Error: y"]
+    text = "\n".join(lines + ["a-1  |  at f", "b-1  |  at g"] * 20)
+    whole = by_offset(reader(text))
+    assert list(whole)[:4] == [0, 30, 31, 32]
+    assert by_offset(reader(text, limits=replace(LIMITS, size_bytes_max=100))) == whole
+
+
 def test_a_line_long_after_a_message_is_not_part_of_it():
     start = datetime.fromisoformat(AT)
     texts = {
