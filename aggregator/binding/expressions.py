@@ -243,6 +243,7 @@ class Expressions:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         if target.kind is Kind.TEXT:
             target = replace(target, is_stated_text=True)
+        time_zones.warn_of_ignored_offset(self.context, value, target)
         value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not (
             value.parts or value.as_days or coercions.has_hidden_forms(value)

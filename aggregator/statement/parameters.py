@@ -13,11 +13,17 @@ from alder.common_errors import invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import query_pb2
 from alder_common.syntax import budget, tree
-from alder_common.syntax.nodes import Constant, Expression, Node, Parameter
+from alder_common.syntax.nodes import Cast, Constant, Expression, Node, Parameter, TypeName
 from alder_common.syntax.parsing import SQL_BYTES_MAX
 
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
 _NUMBER = re.compile(r"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?\Z")
+_JSON_KINDS: Final = {
+    **dict.fromkeys(("int_value", "float_value", "decimal_value"), "number"),
+    "string_value": "string",
+    "bool_value": "boolean",
+    "json_value": "object",
+}
 N = TypeVar("N", bound=Node)
 
 
@@ -81,7 +87,7 @@ def fill_parameters(root: N, values: Mapping[str, Expression]) -> N:
         if value is None or not memberships.is_list(value):
             return None
         budget.spend(len(tree.arguments(value)))
-        return tree.arguments(value)
+        return list(map(_without_variant, tree.arguments(value)))
 
     def bind(node: Expression) -> Expression:
         if isinstance(node, Parameter):
@@ -158,10 +164,38 @@ def _literal(parameter: query_pb2.Parameter, zoned: bool) -> Expression:
                     f"a list parameter is longer than {SQL_BYTES_MAX} bytes; append its values to "
                     "a collection and join with that collection"
                 )
-            elements = (_literal(one, zoned) for one in parameter.list_value.elements)
-            return tree.function(memberships.LIST, *elements)
+            return _list(parameter, zoned, is_mixed=len(_json_kinds(parameter)) > 1)
         case _:
             raise invalid("a parameter has no value; set null_value for NULL")
+
+
+def _list(parameter: query_pb2.Parameter, zoned: bool, is_mixed: bool) -> Expression:
+    """The elements of a mixed list are variants, because DuckDB turns [1, '007'] into [1, 7]."""
+    elements = [
+        _list(one, zoned, is_mixed) if one.HasField("list_value") else _literal(one, zoned)
+        for one in parameter.list_value.elements
+    ]
+    if is_mixed:
+        elements = [tree.cast(one, "VARIANT") for one in elements]
+    return tree.function(memberships.LIST, *elements)
+
+
+def _json_kinds(parameter: query_pb2.Parameter, depth: int = 0) -> set[tuple[int, str]]:
+    """The kinds of a list's values, each with its depth. A string may still spell another type."""
+    kinds: set[tuple[int, str]] = set()
+    for one in parameter.list_value.elements:
+        if (name := one.WhichOneof("value")) == "list_value":
+            kinds |= _json_kinds(one, depth + 1)
+        elif name in _JSON_KINDS:
+            kinds.add((depth, _JSON_KINDS[name]))
+    return kinds
+
+
+def _without_variant(element: Expression) -> Expression:
+    match element:
+        case Cast(child, TypeName("VARIANT")):
+            return child
+    return element
 
 
 def timestamp_literal(moment_us: int, type_name: str = "TIMESTAMP") -> Expression:

@@ -1,7 +1,7 @@
 """Builds SQL expressions that format rows as JSON or CSV.
 
 DuckDB evaluates the expressions over whole batches, which is much faster than Python code for each
-row. Numbers keep all their digits, and JSON columns stay unchanged. Times are written in ISO 8601
+row. Numbers keep all their digits, and JSON columns their layout. Times are written in ISO 8601
 (UTC) and bytes in base64. NaN and infinities, which JSON can't represent, become null.
 """
 
@@ -30,6 +30,7 @@ _BYTES: Final = (
     pa.types.is_fixed_size_binary,
 )
 _CSV_SPECIAL: Final = '[",\\r\\n]'
+_STRING_OR_NAN: Final = r'("(?:[^"\\]|\\.)*")|-?(?:NaN|Infinity)'
 _WITH_COMMAS: Final = ", ',', "
 
 
@@ -51,7 +52,7 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     """Returns an SQL expression that formats a column's values as JSON text. NULL stays NULL."""
     if is_json(data_type):
         # jsonl needs one document per line. In JSON, line breaks are only whitespace.
-        return f"translate({column}::VARCHAR, chr(10) || chr(13), '  ')"
+        return f"translate({_without_nan(f'{column}::VARCHAR')}, chr(10) || chr(13), '  ')"
     if getattr(data_type, "extension_name", None) == "arrow.uuid":
         return f"to_json({column})::VARCHAR"
     data_type = plain_type(data_type)
@@ -67,6 +68,15 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     if pa.types.is_nested(data_type):
         return _nested_text(data_type, column, stored)
     return f"to_json({scalar_text(data_type, column)})::VARCHAR"
+
+
+def _without_nan(text: str) -> str:
+    """DuckDB's JSON functions write NaN and the infinities as bare words, which parsers refuse."""
+    # The mark follows each string and replaces each word. No valid JSON contains it.
+    marked = f"regexp_replace({text}, '{_STRING_OR_NAN}', '\\1' || chr(1), 'g')"
+    repaired = f"replace(replace({marked}, '\"' || chr(1), '\"'), chr(1), 'null')"
+    has_words = f"contains({text}, 'NaN') OR contains({text}, 'Infinity')"
+    return f"CASE WHEN {has_words} THEN {repaired} ELSE {text} END"
 
 
 def _nested_text(data_type: pa.DataType, column: str, stored: bool) -> str:

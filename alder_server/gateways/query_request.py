@@ -11,6 +11,7 @@ from alder.client.token import Token
 from alder.common_errors import forbidden, invalid
 from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
+from alder_server.gateways.exact_json import with_exact_lists
 
 
 def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, float | None]:
@@ -33,7 +34,7 @@ def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, fl
     try:
         request = request_of(
             settings,
-            given.get("parameters"),
+            _parameters(given.get("parameters")),
             as_of=given.get("as_of"),
             min_lsn=given.get("min_lsn"),
         )
@@ -45,3 +46,9 @@ def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, fl
     if positions := given.get("min_positions"):
         request.min_positions.extend(Token.from_text(positions).to_proto())
     return request, timeout_s
+
+
+def _parameters(given: list[Any] | dict[str, Any] | None) -> list[Any] | dict[str, Any] | None:
+    if isinstance(given, dict):
+        return {name: with_exact_lists(one) for name, one in given.items()}
+    return given and list(map(with_exact_lists, given))

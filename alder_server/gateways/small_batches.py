@@ -30,7 +30,7 @@ def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | No
     for column, kind in zip(rows.columns, schema.types, strict=True):
         try:
             values = _values(column, kind)
-        except OverflowError:  # infinity, or a year that Python lacks
+        except OverflowError:  # NaN, infinity, or a year that Python lacks
             return None
         if values is None:
             return None
@@ -41,7 +41,7 @@ def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | No
 
 def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
     if is_json(kind):
-        return _each(column, lambda one: orjson.Fragment(one.replace("\n", " ").replace("\r", " ")))
+        return _each(column, _json)
     if pa.types.is_decimal(kind):
         return _each(column, lambda one: orjson.Fragment(f"{one:f}"))
     if pa.types.is_timestamp(kind) and kind.unit == "us":
@@ -52,6 +52,12 @@ def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
 
 def _each(column: pa.ChunkedArray, convert: Callable[[Any], object]) -> list[object]:
     return [None if one is None else convert(one) for one in column.to_pylist()]
+
+
+def _json(text: str) -> orjson.Fragment:
+    if "NaN" in text or "Infinity" in text:
+        raise OverflowError
+    return orjson.Fragment(text.replace("\n", " ").replace("\r", " "))
 
 
 def _time(microseconds: int) -> str:

@@ -1,7 +1,6 @@
 """Implements the service ``Json`` with the guarded services, as the other gateways do."""
 
 import asyncio
-import json
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
@@ -12,6 +11,7 @@ from alder.client.token import Token
 from alder.common_errors import invalid, over_limit
 from alder.rpc.subscriptions import subscription_of
 from alder.v1 import json_pb2, query_pb2
+from alder_server.gateways import exact_json
 from alder_server.gateways.backend import Backend, sized_work
 from alder_server.gateways.grpc_json import appends, results
 from alder_server.gateways.held_bodies import HeldBodies
@@ -115,9 +115,7 @@ def _parse_query(
 
 def _parse_parameters(text: str) -> object:
     try:
-        # orjson would round integers beyond 64 bits.
-        values = json.loads(text)
-        json.dumps(values, ensure_ascii=False).encode()  # fails for a lone surrogate
+        values = exact_json.parse(text)
     except (ValueError, RecursionError) as error:
         raise invalid(f"the parameters are not valid JSON: {error}") from None
     if not isinstance(values, list | dict):

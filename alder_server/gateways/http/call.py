@@ -1,9 +1,9 @@
 """An HTTP request as an endpoint sees it: the caller, the body, and helpers to respond."""
 
 import asyncio
-import json
 from collections.abc import AsyncIterator, Callable, Coroutine, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
@@ -14,6 +14,7 @@ from starlette.types import Receive, Send
 from alder.auth.model import Identity
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.errors import AlderError
+from alder_server.gateways import exact_json
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.errors import json_response
@@ -31,7 +32,7 @@ _KINDS: Final[Mapping[str, tuple[type, ...]]] = {
     "string": (str,),
     "boolean": (bool,),
     "integer": (int,),
-    "number": (int, float),
+    "number": (int, float, Decimal),
     "array or object": (list, dict),
 }
 
@@ -220,9 +221,7 @@ def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:
     ``kinds`` maps each allowed member name to its JSON type.
     """
     try:
-        # orjson would round integers beyond 64 bits.
-        found = json.loads(text or "{}")
-        json.dumps(found, ensure_ascii=False).encode()  # fails for a lone surrogate
+        found = exact_json.parse(text or "{}")
     except (ValueError, RecursionError) as error:
         raise invalid(f"the body is not valid JSON: {error}") from None
     if not isinstance(found, dict):
@@ -232,4 +231,8 @@ def members(text: str, kinds: Mapping[str, str]) -> dict[str, Any]:
             raise invalid(f"unknown member {name[:40]!r}; the valid members are {', '.join(kinds)}")
         if value is not None and type(value) not in _KINDS[kinds[name]]:
             raise invalid(f"the member {name} must be a JSON {kinds[name]}")
-    return {name: value for name, value in found.items() if value is not None}
+    return {
+        name: float(value) if type(value) is Decimal else value
+        for name, value in found.items()
+        if value is not None
+    }

@@ -273,3 +273,95 @@ def test_large_batches_of_changes_are_split_and_new_columns_are_described(client
     client.append(collection="keyed", documents=wider)
     assert follow(wider) == ["n", "pad", "more"]
     stream.cancel()
+
+
+def test_decimal_parameters_keep_their_digits(site, client):
+    name, ones = f"t{next(NUMBERS)}", [f"1.00000000000000000{n}" for n in (1, 2, 3)]
+    client.rows(f"CREATE TABLE {name} (id BIGINT PRIMARY KEY, amount DECIMAL(38,18))")
+    for at, one in enumerate(ones):
+        client.rows(f"INSERT INTO {name} VALUES (?, ?)", parameters=f"[{at}, {one}]")
+    sql = f"SELECT id FROM {name} WHERE amount = ANY($1)"
+    assert client.rows(sql, parameters=f'{{"1": [2.5, {ones[1]}]}}') == [{"id": 1}]
+    client.rows(f"DELETE FROM {name} WHERE amount = ?", parameters=f"[{ones[0]}]")
+    body = (
+        f'{{"sql": "SELECT amount::VARCHAR AS a FROM {name} WHERE amount < ?", '
+        f'"parameters": [{ones[2]}], "timeout_s": 30.000000000000000001}}'
+    )
+    assert Http(site.http_port, site.secret)("POST", "/v1/query", body)["rows"] == [{"a": ones[1]}]
+    sql = "SELECT typeof(?) AS a, typeof(?) AS b, typeof(?) AS c, ?::VARCHAR AS d"
+    parameters = f'[0.30000000000000004, 0.{"3" * 50}, 1.00000000000000001e999, {{"x":{ones[0]}}}]'
+    assert client.rows(sql, parameters=parameters) == [
+        {"a": "DOUBLE", "b": "DOUBLE", "c": "DOUBLE", "d": f'{{"x":{ones[0]}}}'}
+    ]
+
+
+@pytest.mark.parametrize(
+    "value",
+    [[1, "007", True], [1, "a", None], [0.5, "2.6"], [[1], ["007"]], [1, [2]], [{"a": 1}, "b"]],
+)
+def test_a_mixed_list_parameter_keeps_its_elements(client, table, value):
+    parameters = json.dumps([value])
+    assert json.dumps(client.rows("SELECT ? AS l", parameters=parameters)) == json.dumps(
+        [{"l": value}]
+    )
+    client.rows(f"INSERT INTO {table} (l) SELECT ?", parameters=parameters)
+    assert client.rows(f"SELECT _doc FROM {table}") == [{"_doc": {"l": value}}]
+
+
+def test_a_mixed_list_parameter_can_be_cast_and_searched(client, table):
+    stored = client.append(collection=table, documents=['{"c":"007"}', '{"c":"7"}', '{"c":"1"}'])
+    sql = f"SELECT c FROM {table} WHERE c = ANY(?) ORDER BY c::VARCHAR"
+    found = client.rows(sql, stored.positions, parameters='[[1, "007"]]')
+    assert found == [{"c": "007"}, {"c": "1"}]
+    found = client.rows("SELECT $1::INT[] AS n, $1::VARCHAR[] AS s", parameters='[[1, "2"]]')
+    assert found == [{"n": [1, 2], "s": ["1", "2"]}]
+
+
+@pytest.mark.parametrize(
+    ("time", "zone", "is_ignored"),
+    [
+        ("2026-01-01T00:00:00+02:00", "", True),
+        ("2026-01-01 00:00:00.5-0330", "", True),
+        ("2026-01-01T00:00:00Z", "Europe/Berlin", True),
+        ("2026-01-01T00:00:00Z", "", False),
+        ("2026-01-01T00:00:00+00:00", "UTC", False),
+        ("2026-01-01T00:00:00", "Europe/Berlin", False),
+    ],
+)
+def test_a_cast_that_ignores_an_offset_warns(client, table, time, zone, is_ignored):
+    given = {"parameters": json.dumps([time]), "time_zone": zone}
+    for sql in "SELECT ?::TIMESTAMP", f"INSERT INTO {table} (t) VALUES (?::TIMESTAMP)":
+        *_, last = client.execute(sql=sql, **given)
+        assert any("ignores the offset" in one for one in last.trailer.warnings) == is_ignored
+    *_, last = client.execute(sql="SELECT ?::TIMESTAMPTZ", **given)
+    assert not last.trailer.warnings
+
+
+@pytest.mark.parametrize("rows", [1, 2_000])
+def test_nan_in_json_values_is_null(client, rows):
+    text = 'NaN \\" -Infinity \\'
+    sql = f"SELECT json_object('NaN', 0/0, 's', ?, 'l', [1/0, -1/0, -1]) AS v FROM range({rows})"
+    expected = {"v": {"NaN": None, "s": text, "l": [None, None, -1]}}
+    assert client.rows(sql, parameters=json.dumps([text])) == [expected] * rows
+
+
+def test_documents_without_a_usable_version_are_reported(client):
+    name = f"t{next(NUMBERS)}"
+    client.rows(f"CREATE TABLE {name} WITH (key = 'id', version = 'v')")
+    good = ["1", "-1", str(2**63 - 1), '"17"', '"2026-01-01T00:00:00.5+02:00"', '"2026-01-01"']
+    good += ['"Mon, 20 May 2024 10:11:08 GMT"', '"00000027:00000758:0005"', '1,"x":NaN']
+    bad = ["1.5", "5.0", '"1.2.3"', '""', str(2**63), str(-(2**63)), "true", "[1]", "NaN"]
+    bad += ["1" * 30 + ',"x":NaN', '1,"id":NaN']
+    for version in good + bad:
+        stored = client.append(
+            collection=name, documents=[f'{{"id":{next(NUMBERS)},"v":{version}}}']
+        )
+        assert stored.quarantined == (version in bad), version
+    documents = [f'{{"id":"d{at}","v":{one}}}' for at, one in enumerate(bad + good)]
+    stored = client.append(collection=name, documents=documents)
+    assert stored.quarantined == len(bad)
+    assert [one.partition(":")[0] for one in stored.reasons] == [
+        f"document {n}" for n in range(1, 11)
+    ]
+    sql = f"SELECT count(*) AS n FROM {name}"
+    assert client.rows(sql, stored.positions) == [{"n": 2 * len(good)}]
