@@ -39,21 +39,23 @@ _ZONE: Final = (
     rf"| ?[+-](?:\d\d:?\d\d|0\d|1[0-4]))(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES})| {_REGION})?"
     rf"(?:\[{_REGION}\])?)"
 )
+_NARROW_ZONE: Final = _ZONE.replace(" ?(?i:[AP]M", "[ \u202f]?(?i:[AP]M")
+"""Java since version 20, and other users of Unicode's locales, write a narrow space before AM."""
 
 
-def _dated_time(hours: str) -> str:
+def _dated_time(hours: str, zone: str) -> str:
     return (
         # As C's asctime writes it, with the year at the end.
-        rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{hours}){_ZONE} (?P<date>{_YEAR})"
+        rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{hours}){zone} (?P<date>{_YEAR})"
         rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SEPARATED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
         rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{hours}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
         rf"|(?P<date>{_SEPARATED_DATE})[T ](?P<clock>\d\d?:\d\d)"
-        rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
+        rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){zone})"
     )
 
 
-def _other_time(clock: str) -> str:
-    return rf"(?:(?P<clock>{clock}){_ZONE}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
+def _other_time(clock: str, zone: str) -> str:
+    return rf"(?:(?P<clock>{clock}){zone}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +69,12 @@ class TimePatterns:
 
 
 TIMES: Final = TimePatterns(
-    _dated_time(r"\d\d?:\d\d?:\d\d?(?:[.,:]\d+)?"), _other_time(r"\d\d?:\d\d:\d\d(?:[.,]\d+)?")
+    _dated_time(r"\d\d?:\d\d?:\d\d?(?:[.,:]\d+)?", _NARROW_ZONE),
+    _other_time(r"\d\d?:\d\d:\d\d(?:[.,]\d+)?", _NARROW_ZONE),
 )
-PADDED_TIMES: Final = TimePatterns(_dated_time(r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?"), _other_time(CLOCK))
+PADDED_TIMES: Final = TimePatterns(
+    _dated_time(r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?", _ZONE), _other_time(CLOCK, _ZONE)
+)
 """Version 5 of the files' rules requires leading zeros."""
 KLOG_TIME: Final = rf"(?P<date>{_MONTH_DAY}) (?P<clock>{CLOCK})"
 FIXED_TIME: Final = (
@@ -81,7 +86,7 @@ SYSLOG_TIME: Final = rf"(?:{FIXED_TIME}|(?P<date>{MONTH} +\d\d?) (?P<clock>{CLOC
 _WHOLE_DATE: Final = r"^\d{4}\D|^\d{8}$|[A-Za-z].*\d{4}$"
 _NUMERIC_DATE: Final = re.compile(r"(\d\d?)([-/.])(\d\d?)\2(\d{4}|\d\d)")
 _OFFSET: Final = re.compile(r"([+-])(\d\d??):?(\d\d)?(?!\d)")
-_HALF_DAY: Final = re.compile(r"^ ?([AaPp])(?:M|m(?!erica)|\.[Mm]\.)")
+_HALF_DAY: Final = re.compile(r"^[ \u202f]?([AaPp])(?:M|m(?!erica)|\.[Mm]\.)")
 _AHEAD: Final = timedelta(days=7)
 """How far a record may be ahead of its file's time, because of time zones and wrong clocks."""
 _RECENT: Final = timedelta(days=21)

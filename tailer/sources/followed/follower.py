@@ -17,6 +17,7 @@ from tailer.sources.files.logs.model import GUESS, LogFormat
 from tailer.sources.files.logs.streams import PAUSE_S
 from tailer.sources.followed import positions
 from tailer.sources.followed.batches import Batches, Writer
+from tailer.sources.followed.held_lines import HeldLines
 from tailer.sources.followed.open_file import OpenFile
 from tailer.sources.followed.positions import Position
 
@@ -52,6 +53,7 @@ class Follower:
         self._known: dict[OpenFile, Position] = {}
         self._lost = dict.fromkeys(positions.decode(state), self._now_s)
         self._drained: dict[OpenFile, tuple[str, Writer]] = {}
+        self._held: dict[OpenFile, HeldLines] = {}
         self.problems: list[str] = []
         self.warning = ""
         self.is_current = False
@@ -62,6 +64,9 @@ class Follower:
         self._now_s, self.problems, self.is_current = self._clock(), [], False
         listed = self._list()
         self._refresh(listed)
+        for file in list(self._held):
+            with self._reporting(file.name):
+                yield from self._read_held(file)
         new = self._identify(listed)
         for file in sorted([*self._known, *new], key=lambda one: one.status.st_mtime_ns):
             with self._reporting(file.name):
@@ -135,6 +140,8 @@ class Follower:
             or positions.relocated(lost, new)
         ):
             return {}
+        if new:  # If a file was truncated during this poll, its lines may be read from a new copy.
+            self._held = {file: one for file, one in self._held.items() if one.end.is_in(file)}
         self._known, self._lost, self._has_moves, self.is_current = known, lost, bool(moved), True
         return new
 
@@ -179,6 +186,29 @@ class Follower:
         if file in self._known:
             self._known[file] = _stamped(position, file)
             self._drained[file] = file.stamp, writer
+        if position.offset < size and not file.is_compressed:
+            self._hold(file, position)
+
+    def _hold(self, file: OpenFile, position: Position) -> None:
+        if held := HeldLines.after(position, file, file.status.st_mtime_ns // 1_000):
+            self._held[file] = held
+
+    def _read_held(self, file: OpenFile) -> Iterator[tuple[pa.Table, bytes]]:
+        """Reads the lines that a file had at the last poll, if it is truncated and has no copy."""
+        held, position = self._held[file], self._known.get(file) or Position(file.name, file.inode)
+        if held.begin == position.offset and held.end.is_in(file):
+            return
+        del self._held[file]
+        # A file that has lost only these lines continues at its position.
+        if held.begin != position.offset or (position.offset and position.is_in(file)):
+            return
+        others = (one for one in self._open.values() if one not in self._known)
+        if any(not one.is_compressed and held.end.is_in(one) for one in others):
+            return
+        while found := self._batches.after(position, held, Writer.PAUSED, held.written_us):
+            records, position = found
+            self._known[file] = position
+            yield records, self._state()
 
     def _writer(self, file: OpenFile) -> Writer:
         idle_s = self._now_s - file.changed_s
@@ -197,6 +227,7 @@ class Follower:
             if not file.path and self._now_s - file.changed_s >= REOPEN_S:
                 self._open.pop(key).close()
                 self._drained.pop(file, None)
+                self._held.pop(file, None)
                 if file in self._known:
                     self._lost[self._known.pop(file)] = self._now_s
         # A text may only seem to be gone, because its file or folder can't be read.

@@ -43,6 +43,8 @@ _LINES_PER_RECORD: Final = {"application": 19, "slowlog": 1_000}
 """How many unindented lines without a format a log may have for each line of its main format."""
 _VALUE_CELL: Final = re.compile(rb"(?:^|[,;|]) *[-+\d][\d.:/TZ +-]*(?:[,;|]|$)")
 _HEADER_WORDS_MAX: Final = 3
+_NOTICE_LINES_MAX: Final = 3
+_STACK_FRAME: Final = r'^\s+(?:at |File ")'
 _ORDERS: Final = {"y": YEAR_FIRST, "Y": YEAR_FIRST, "m": MONTH_FIRST, "d": DAY_FIRST}
 
 
@@ -139,12 +141,18 @@ def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
 
 def _is_timestamped(inner: LogFormat, lines: pa.Array) -> bool:
     is_timed, _, texts = split_header(lines, envelopes.TIMESTAMPED_LINE)
-    # The head may end in the middle of a line.
-    if not (len(texts) and is_timed[:-1].all()) or matches(lines, CRI).any():
+    # The tool may begin with a notice of its own, and the head may end in the middle of a line.
+    first = min(int(is_timed.argmax()), _NOTICE_LINES_MAX)
+    if not (len(texts) and is_timed[first:-1].all()) or matches(lines, CRI).any():
         return False
     # A program that writes this time itself continues with its level or its message.
     is_whole = (classify(inner, texts) != Kind.OTHER) & ~matches(texts, UNTIMED_LINE)
-    return bool(2 * is_whole.sum() >= matches(texts, r"^\S").sum())
+    is_whole |= matches(texts, _STACK_FRAME)
+    whole, unindented = is_whole.sum(), matches(texts, r"^\S").sum()
+    if 2 * whole >= unindented:
+        return True
+    leveled = (leveled_lines(inner, lines.filter(is_timed)) & ~is_whole).sum()
+    return bool(whole >= leveled and whole * _LINES_PER_RECORD["application"] >= unindented)
 
 
 def _log_name(plain: LogFormat, lines: pa.Array, json_lines: int, name: str) -> str | None:

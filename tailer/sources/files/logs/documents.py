@@ -15,6 +15,7 @@ from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.application import application_fields
 from tailer.sources.files.logs.containers import cri_documents, docker_documents
 from tailer.sources.files.logs.kinds import patterns
+from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.logfmt import logfmt_documents
 from tailer.sources.files.logs.model import Kind, LogFormat
 from tailer.sources.files.logs.patterns import NUMBERS
@@ -28,6 +29,8 @@ _FACILITIES: Final = (
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv",
     "ftp", "ntp", "audit", "alert", "clock", *(f"local{number}" for number in range(8)),
 )  # fmt: skip
+_JAVA_LEVEL: Final = r"^\n(?P<level>SEVERE|WARNING|INFO|CONFIG|FINE|FINER|FINEST): "
+"""java.util.logging writes it on the line after the time."""
 _Converted = Iterator[tuple[RowIndices, pa.Array]]
 
 
@@ -78,7 +81,10 @@ def _convert(records: Records, kind: Kind, own: RowIndices, calendar: Calendar) 
         yield left, cri_documents(heads, calendar)
     elif kind is Kind.APPLICATION and not log.has_first_rules:
         for found, fields in application_fields(log, heads, calendar):
-            yield found, _objects(log, fields, tails.take(found))
+            added = tails.take(found)
+            if log.has_two_stages and "level" not in fields and matches(added, _JAVA_LEVEL).any():
+                fields["level"] = pc.struct_field(pc.extract_regex(added, _JAVA_LEVEL), 0)
+            yield found, _objects(log, fields, added)
     elif kind not in {Kind.OTHER, Kind.FOREIGN}:
         times = {Kind.PATTERN: log.times.dated, Kind.SYSLOG: SYSLOG_TIME}
         time = FIXED_TIME if log.has_first_rules else times.get(kind, FIXED_TIME)

@@ -25,6 +25,8 @@ from tailer.sources.files.logs.model import Kind
 _TIME: Final = r"(?P<timestamp>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(?:Z|[+-]\d\d:\d\d))(?: |$)"
 """Docker and Kubernetes write all nine digits if they are asked for timestamps."""
 TIMESTAMPED_LINE: Final = f"^{_TIME}"
+TIMED_JSON: Final = rf'^{_TIME}\{{\s*".*\}}$'
+"""The lines with only a time that no other format resembles."""
 KUBECTL_LINE: Final = rf"^\[pod/(?P<pod>[\w.-]+)/(?P<container>[\w.-]+)\](?: |$)(?:{_TIME})?"
 COMPOSE_LINE: Final = rf"^(?P<container>[A-Za-z][\w.@-]*) +\|(?: |$)(?:{_TIME})?"
 REPLICA_LINE: Final = r"^[A-Za-z][\w.-]*[-_]\d+  +\|(?: |$)"
@@ -34,6 +36,9 @@ _PREFIXES: Final = {
     Kind.KUBECTL: KUBECTL_LINE,
     Kind.TIMESTAMPED: TIMESTAMPED_LINE,
 }
+_ZONED: Final = r'"[^"]*(?:Z|UTC|GMT|:[\d.,]+ ?[+-]\d\d:?\d\d)"'
+_EXACT_TIMES: Final = {"timestamp": rf"{_ZONED}|\d", "time": rf"{_ZONED}|\d{{13}}"}
+"""The values of JSON that are surely instants. A short number in ``time`` may be a duration."""
 _LINE_FEED: Final = "\ufdd0"
 """Unicode reserves this for internal use. The parsers rely on lines that have no line feed."""
 
@@ -105,18 +110,30 @@ def wrapped_documents(
     # Queries on the runtimes' logs can rely on a field with the whole text, whatever its format.
     keeps_text = is_docker or unwrapped.kind is Kind.CRI
     text = {"log" if is_docker else "message": escaped(texts)}
+    times = unwrapped.times.take(rows[firsts])
     documents, is_object = inner, matches(texts, f"(?s){containers.OBJECT}")
     if is_object.any():
         own = {name: values.filter(is_object) for name, values in (fields | text).items()}
-        found = containers.with_inner_fields(own, texts.filter(is_object), keeps_text)
+        objects = texts.filter(is_object)
+        if (is_doubtful := _have_doubtful_times(objects, is_docker)).any():
+            own["@timestamp"] = pc.if_else(is_doubtful, times.filter(is_object), None)
+        found = containers.with_inner_fields(own, objects, keeps_text)
         documents = pc.replace_with_mask(documents, is_object, found)
     if (is_text := ~is_object).any():
         fields |= text if keeps_text else {}
         own = {name: values.filter(is_text) for name, values in fields.items()}
-        times = unwrapped.times.take(rows[firsts][is_text])
-        found = _with_parsed_fields(own, times, inner.filter(is_text))
+        found = _with_parsed_fields(own, times.filter(is_text), inner.filter(is_text))
         documents = pc.replace_with_mask(documents, is_text, found)
     return documents.view(pa.binary())
+
+
+def _have_doubtful_times(objects: pa.Array, is_docker: bool) -> Mask:
+    """Which objects lack an instant in a field that --time auto prefers to the envelope's."""
+    found = np.zeros(len(objects), np.bool_)
+    for name in ("timestamp", "time") if is_docker else ("timestamp",):
+        if (has_key := matches(objects, key := rf'"{name}"\s*:\s*')).any():
+            found |= has_key & ~matches(objects, f"{key}(?:{_EXACT_TIMES[name]})")
+    return found & ~matches(objects, '"@timestamp"') if found.any() else found
 
 
 def _with_parsed_fields(fields: Fields, times: pa.Array, inner: pa.Array) -> pa.Array:

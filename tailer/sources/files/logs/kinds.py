@@ -31,6 +31,7 @@ Kinds = NDArray[np.int8]
 """The :class:`Kind` of each line."""
 
 _EVENT_KEY: Final = "(?:time|timestamp|ts|t|date|level|lvl|msg)="
+_VALUE: Final = r'(?:"(?:[^"\\]|\\.)*"|[^\s"]\S*)'
 _CANDIDATE: Final = r"\d[:.]\d|\d{6}|=| \||^(?:[{\[<(#]|[A-Z]{3})"
 """Any line with a format has this. For a few lines, compiling the other patterns is most work."""
 _TABLE_KINDS: Final = {"zeek": (Kind.ZEEK_HEADER, Kind.ZEEK), "w3c": (Kind.W3C_HEADER, Kind.W3C)}
@@ -98,8 +99,8 @@ def _general_tests(log: LogFormat) -> Iterator[_Test]:
         yield Kind.KUBECTL, (envelopes.KUBECTL_LINE,)
         is_compose = log.name == "compose"
         yield Kind.COMPOSE, (envelopes.COMPOSE_LINE if is_compose else envelopes.REPLICA_LINE,)
-        if log.name == "timestamped":
-            yield Kind.TIMESTAMPED, (envelopes.TIMESTAMPED_LINE,)
+        is_timed = log.name == "timestamped"
+        yield Kind.TIMESTAMPED, (envelopes.TIMESTAMPED_LINE if is_timed else envelopes.TIMED_JSON,)
     yield Kind.APPLICATION, (LEVELED_LINE,)
     if not log.options.types:
         yield Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)
@@ -107,9 +108,10 @@ def _general_tests(log: LogFormat) -> Iterator[_Test]:
     yield Kind.SYSLOG, (CERTAIN_SYSLOG,)
     # More keys without a value in a row are more likely the words of a sentence.
     pairs = f"(?:{log.pair}(?:{LOGFMT_FLAG}){{0,2}})"
+    last_value = _VALUE if log.has_two_stages else r"\S+"
     event = (
-        f'^(?:{pairs}*{_EVENT_KEY}(?:"(?:[^"\\\\]|\\\\.)*"|[^\\s"]\\S*)[ \\t]+'
-        f"(?:{LOGFMT_FLAG}){{0,2}}{pairs}+|{pairs}+{_EVENT_KEY}\\S+)$"
+        rf"^(?:{pairs}*{_EVENT_KEY}{_VALUE}[ \t]+(?:{LOGFMT_FLAG}){{0,2}}{pairs}+"
+        f"|{pairs}+{_EVENT_KEY}{last_value})$"
     )
     yield Kind.LOGFMT, (f"^{pairs}+$", event) if log.name == "logfmt" else (event,)
     if log.name == "syslog":

@@ -25,6 +25,7 @@ def logfmt_documents(log: LogFormat, lines: pa.Array, lowers_keys: bool = False)
 
     Quoted values and the log's text fields are always strings. Except under the first rules, the
     first time, level and message win, which the logger has written, and a repeated one gets ``_2``.
+    With two stages, the field ``_repeated`` has the text of the pairs that lose.
     """
     if not matches(lines, f"^(?:{log.pair})+$").all():
         lines = _with_flag_values(log, lines)
@@ -40,10 +41,19 @@ def logfmt_documents(log: LogFormat, lines: pa.Array, lowers_keys: bool = False)
         is_repeated[len(names) - 1 - _last_of_each_name(rows[::-1], names[::-1])] = False
         names = pc.if_else(is_repeated, pc.binary_join_element_wise(names, "_2", ""), names)
         kept = _last_of_each_name(rows, names)
+    endings = "}"
+    if log.has_two_stages and len(kept) < len(names):
+        lost = np.setdiff1d(np.arange(len(names)), kept)
+        pairs = pc.binary_join_element_wise(texts.take(2 * lost), texts.take(2 * lost + 1), "=")
+        counts = np.bincount(rows[lost], minlength=len(lines))
+        repeated = json_values.strings(joined(pairs, counts, " "))
+        members = pc.binary_join_element_wise(',"_repeated":', repeated, "}", "")
+        endings = pc.if_else(counts > 0, members, "}")
     names, values = names.take(kept), texts.take(2 * kept + 1)
     is_text = pc.is_in(names, pa.array(log.text_fields, pa.string()))
     members = pc.binary_join_element_wise(json_values.strings(names), _values(values, is_text), ":")
-    return pc.binary_join_element_wise("{", joined(members, np.bincount(rows[kept]), ","), "}", "")
+    members = joined(members, np.bincount(rows[kept]), ",")
+    return pc.binary_join_element_wise("{", members, endings, "")
 
 
 def _last_of_each_name(rows: RowIndices, names: pa.Array) -> RowIndices:

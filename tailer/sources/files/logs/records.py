@@ -23,6 +23,7 @@ RECORD_BYTES_MAX: Final = 1 << 20
 """A record takes no further line beyond this size, which bounds the lines that callers hold."""
 _JAVA_HEADER: Final = r"^[A-Z][a-z]{2} \d\d?, \d{4} [\d:]+ [AP]M [\w.$]+(?: [\w<>$]+)?$"
 """java.util.logging writes the level and the message on a second line."""
+_NARROW_JAVA_HEADER: Final = _JAVA_HEADER.replace(" [AP]M", "[ \u202f][AP]M")
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +126,8 @@ def _messages(
 ) -> tuple[RowIndices, Mask]:
     """For each line, the first line of its record, and whether the record may continue."""
     if not (log.has_first_rules or log.options.pattern or (kinds == Kind.PLAIN_ACCESS).all()):
-        _mark_second_lines(texts, kinds, is_near, _JAVA_HEADER, "^[A-Z]+: ")
+        header = _NARROW_JAVA_HEADER if log.has_two_stages else _JAVA_HEADER
+        _mark_second_lines(texts, kinds, is_near, header, "^[A-Z]+: ")
     if (kinds == Kind.SLOWLOG).any():
         _mark_second_lines(texts, kinds, is_near, *slow_queries.TWO_LINES)
     is_head = np.isin(kinds, (Kind.APPLICATION, Kind.SYSLOG, Kind.SLOWLOG))

@@ -98,7 +98,7 @@ def test_only_stack_traces_continue_a_rare_message():
 def test_the_second_line_of_javas_default_format_belongs_to_the_first():
     text = "Mar 01, 2026 8:00:00 AM a.B start\nINFO: up\nINFO: alone\n"
     assert rows(text) == [
-        {"timestamp": AT, "message": "a.B start\nINFO: up"},
+        {"timestamp": AT, "level": "INFO", "message": "a.B start\nINFO: up"},
         {"level": "INFO", "message": "alone"},
     ]
 
@@ -174,7 +174,7 @@ def test_lines_with_delimiters_are_a_log_if_other_lines_lack_them():
 
 def test_repeated_keys_do_not_replace_the_header_of_logfmt():
     assert rows(f"time={AT} level=ERROR a=1 level=3 time=12ms a=2") == [
-        {"time": AT, "level": "ERROR", "level_2": 3, "time_2": "12ms", "a": 2}
+        {"time": AT, "level": "ERROR", "level_2": 3, "time_2": "12ms", "a": 2, "_repeated": "a=1"}
     ]
 
 
@@ -261,3 +261,29 @@ def test_a_slow_query_is_one_row_with_its_measures(size):
         {"user": "a", "host": "h", "message": "# administrator command: Quit;"},
         {"message": lines[-1]},
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize("space", [" ", "\u202f"])
+def test_java_has_its_level_on_the_second_line(space):
+    header = f"Mar 01, 2026 1:00:00{space}PM a.Shop main"
+    found = rows(f"{header}\nINFO: up\n{header}\nSEVERE: down\n\tat a.B\n")
+    assert [(one["timestamp"], one["level"], one["message"]) for one in found] == [
+        ("2026-03-01T13:00:00", "INFO", "a.Shop main\nINFO: up"),
+        ("2026-03-01T13:00:00", "SEVERE", "a.Shop main\nSEVERE: down\n\tat a.B"),
+    ]
+
+
+def test_logfmt_keeps_the_values_of_repeated_keys():
+    text = 'level=info user=al user="b o" user=cy\nlevel=info user=di\nmsg=a msg=b msg=c\n'
+    assert rows(text) == [
+        {"level": "info", "user": "cy", "_repeated": 'user=al user="b o"'},
+        {"level": "info", "user": "di"},
+        {"msg": "a", "msg_2": "c", "_repeated": "msg=b"},
+    ]
+    assert rows(text, rules=5)[0] == {"level": "info", "user": "cy"}
+
+
+@pytest.mark.parametrize("end", ['msg="x', 'msg="a"b', 'msg="'])
+def test_a_logfmt_line_with_an_unfinished_quote_stays_text(end):
+    line = f"level=info user=al {end}"
+    assert rows(f"level=info msg=ok\nlevel=info msg=ok\n{line}\n")[2] == {"message": line}

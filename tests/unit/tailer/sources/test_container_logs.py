@@ -222,6 +222,30 @@ def test_the_runtime_keeps_its_text_and_its_time():
     assert (row["message"], row["log"]) == (own["message"], whole)
 
 
+@pytest.mark.parametrize("wrap", [cri, docker])
+@pytest.mark.parametrize(
+    ("own", "needs_runtime_time"),
+    [
+        ({"timestamp": "2026-03-01 09:00:00"}, {cri, docker}),
+        ({"timestamp": "2026-03-01"}, {cri, docker}),
+        ({"time": "2026-03-01 09:00:00"}, {docker}),
+        ({"time": 1_500_000_000}, {docker}),
+        ({"timestamp": "2026-03-01T09:00:00.5+01:00", "time": 1_772_352_000_000}, ()),
+        ({"timestamp": 1_772_352_000, "time": f"{AT}Z"}, ()),
+        ({"timestamp": "2026-03-01 09:00:00", "@timestamp": f"{AT}Z"}, ()),
+    ],
+)
+def test_json_without_an_exact_time_gets_that_of_the_runtime(wrap, own, needs_runtime_time):
+    [row] = rows(wrap(0, json.dumps(own), None)[0])
+    assert row.items() >= own.items()
+    assert row.get("@timestamp") == (STAMP if wrap in needs_runtime_time else own.get("@timestamp"))
+
+
+def test_json_after_a_time_is_parsed_in_any_log():
+    lines = [f"{STAMP} INFO starting"] * 9 + [f'{STAMP} {{"level": "error"}}']
+    assert rows("\n".join(lines))[-1] == {"timestamp": STAMP, "level": "error"}
+
+
 def test_files_of_the_earlier_rules_keep_a_row_for_each_line():
     texts = [f"{AT} ERROR no", "\tat a.B"]
     assert rows("\n".join(cri(0, text, None)[0] for text in texts), rules=5) == [
@@ -241,6 +265,10 @@ def test_files_of_the_earlier_rules_keep_a_row_for_each_line():
         ('[pod/a/b] {"a": 1}\n[pod/a/b] {"a": 2}\n', "kubectl"),
         (f'{STAMP} {{"a": 1, "b": 2}}\n{STAMP} {{"a": 1, "b": 2}}\n', "timestamped"),
         (f"{STAMP} {AT} INFO a\n{STAMP} \tat a.B\n", "timestamped"),
+        (f"Defaulted container\n{STAMP} {AT} INFO a\n{STAMP} {AT} INFO b\n", "timestamped"),
+        (f"{STAMP} {AT} INFO a {{\n{STAMP} b\n{STAMP} c\n{STAMP} }}\n", "timestamped"),
+        (f"{STAMP} up\n{STAMP} Error: x\n{STAMP}     at f (a.js:1:2)\n", "timestamped"),
+        (f"{STAMP} INFO a\n{STAMP} INFO b\n{STAMP} {AT} was c\n", "application"),
         (f"{STAMP} INFO a\n{STAMP} [main] WARN b\n", "application"),
         (f"info  | {AT} a\nerror | {AT} b\ninfo  | {AT} c\n", "application"),
         (f"name  | time\nann   | {AT}\nann   | {AT}\n", None),

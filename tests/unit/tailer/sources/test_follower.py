@@ -62,14 +62,14 @@ def log(tmp_path: Path):
         yield made
 
 
-def _rotations(log: Followed, rng: random.Random, written: list[str]):
+def _rotations(log: Followed, rng: random.Random, written: list[str], prefix: str):
     """Writes and rotates, and yields between any two system calls."""
     live = log.folder / "app.log"
 
     def write(name):
         for _ in range(rng.randrange(4)):
             written.append(f"line {len(written)} " + "x" * rng.choice([1, 30, 2000]))
-            yield from in_parts(f"{written[-1]}\n".encode(), name)
+            yield from in_parts(f"{prefix}{written[-1]}\n".encode(), name)
 
     def in_parts(data, name):
         cut = rng.choice([0, rng.randrange(len(data) + 1)])
@@ -96,14 +96,17 @@ def _rotations(log: Followed, rng: random.Random, written: list[str]):
                 yield from in_parts(pa.compress(path.read_bytes(), codec, True), path.name + suffix)
                 yield path.unlink()
     written.append("end")
-    log.write(b"end\n")
+    log.write(f"{prefix}end\n".encode())
 
 
 @pytest.mark.slow
-def test_each_line_is_appended_once_whenever_rotations_and_crashes_happen(tmp_path, monkeypatch):
+@pytest.mark.parametrize(("form", "prefix"), [("text", ""), ("application", "INFO: ")])
+def test_each_line_is_appended_once_whenever_rotations_and_crashes_happen(
+    tmp_path, monkeypatch, form, prefix
+):
     def check(seed: int, log: Followed) -> None:
         rng, written = random.Random(seed), []
-        steps, rate = _rotations(log, rng, written), rng.choice([0.01, 0.05, 0.2])
+        steps, rate = _rotations(log, rng, written, prefix), rng.choice([0.01, 0.05, 0.2])
 
         def advance() -> None:
             for _ in range(rng.choice([1, 1, 2, 6]) * (not steps.gi_running)):
@@ -125,7 +128,7 @@ def test_each_line_is_appended_once_whenever_rotations_and_crashes_happen(tmp_pa
 
     for seed in range(volume.size(25, 2000)):
         (folder := tmp_path / str(seed)).mkdir()
-        with closing(Followed(folder, format="text")) as log:
+        with closing(Followed(folder, format=form)) as log:
             check(seed, log)
 
 
@@ -146,6 +149,37 @@ def test_a_copy_may_lack_lines_that_were_read(log: Followed) -> None:
     log.poll()
     (log.folder / "app.log").write_bytes(b"three\n")
     assert log.settled() == ["one", "two", "three"]
+
+
+@pytest.mark.parametrize("earlier", [0, 3, 9_000])
+@pytest.mark.parametrize("prefix", ["", "web-1  | "])
+@pytest.mark.parametrize("copied", [None, "whole", "shorter", "compressed"])
+def test_lines_that_wait_for_their_end_survive_a_truncation(log, earlier, prefix, copied):
+    def write(*lines):
+        log.write("".join(f"{prefix}{one}\n" for one in lines).encode())
+
+    write(*(f"INFO: old {n}" for n in range(earlier)))
+    old = log.settled()
+    write("ERROR: failed", "  at a.B")
+    text = (log.folder / "app.log").read_bytes()
+    assert log.poll() == old
+    if copied == "compressed":
+        log.write(gzip.compress(text), "app.log.1.gz")
+    elif copied:
+        log.write(text[:-4] if copied == "shorter" else text, "app.log.1")
+    os.truncate(log.folder / "app.log", 0)
+    write("INFO: new")
+    assert sorted(log.settled()) == sorted([*old, "failed\n  at a.B", "new"])
+    log.restart()
+    assert len(log.settled()) == earlier + 2
+
+
+def test_a_record_continues_in_the_copy_of_its_file(log: Followed) -> None:
+    log.write(b"ERROR: failed\n")
+    log.poll()
+    log.write(b"ERROR: failed\n  at a.B\n", "app.log.1")
+    os.truncate(log.folder / "app.log", 0)
+    assert log.settled() == ["failed\n  at a.B"]
 
 
 def test_files_with_the_same_start_are_told_apart(log: Followed) -> None:
