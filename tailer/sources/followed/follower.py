@@ -64,7 +64,7 @@ class Follower:
         self._now_s, self.problems, self.is_current = self._clock(), [], False
         listed = self._list()
         self._refresh(listed)
-        for file in list(self._held):
+        for file in list(filter(self._has_lost_lines, self._held)):
             with self._reporting(file.name):
                 yield from self._read_held(file)
         new = self._identify(listed)
@@ -137,18 +137,18 @@ class Follower:
         if (new or moved) and (
             self._list() != listed
             or not all(map(_has, known, known.values()))
+            or any(map(self._has_lost_lines, self._held))
             or positions.relocated(lost, new)
         ):
             return {}
-        if new:  # If a file was truncated during this poll, its lines may be read from a new copy.
-            self._held = {file: one for file, one in self._held.items() if one.end.is_in(file)}
         self._known, self._lost, self._has_moves, self.is_current = known, lost, bool(moved), True
         return new
 
     def _unknown(self) -> list[OpenFile]:
         """Takes the positions from truncated files, and returns the files that have none."""
         for file, position in list(self._known.items()):
-            if not (self._is_drained(file) or _has(file, position)):
+            # The next poll needs the position of a file that was truncated during this one.
+            if not (self._is_drained(file) or _has(file, position) or file in self._held):
                 self._lost[self._known.pop(file)] = self._now_s
             elif position.name != file.name:
                 self._known[file] = position.in_file(file)
@@ -173,11 +173,16 @@ class Follower:
         if position.stamp == file.stamp or self._is_drained(file):
             return
         writer, size = self._writer(file), file.size()
+        written_us = _written_us(file)
+        self._hold(file, position)
         while position.offset < size:
             # The file may have grown while others were read.
             writer = Writer.ACTIVE if file.has_grown() else writer
-            written_us = file.status.st_mtime_ns // 1_000
-            found = self._batches.after(position, file, writer, written_us, file.settled_bytes)
+            try:
+                found = self._batches.after(position, file, writer, written_us, file.settled_bytes)
+            except AlderError:
+                self._held.pop(file, None)  # It is no log, and there may be many such files.
+                raise
             if found is None or not found[1].is_in(file):
                 break
             records, position = found
@@ -186,21 +191,29 @@ class Follower:
         if file in self._known:
             self._known[file] = _stamped(position, file)
             self._drained[file] = file.stamp, writer
-        if position.offset < size and not file.is_compressed:
-            self._hold(file, position)
+        self._hold(file, position)
 
     def _hold(self, file: OpenFile, position: Position) -> None:
-        if held := HeldLines.after(position, file, file.status.st_mtime_ns // 1_000):
+        """Keeps the lines after a position. If the file is truncated, the earlier copy stays."""
+        held = None if file.is_compressed else HeldLines.after(position, file, _written_us(file))
+        if self._has_lost_lines(file):
+            return
+        if held:
             self._held[file] = held
+        else:
+            self._held.pop(file, None)
+
+    def _has_lost_lines(self, file: OpenFile) -> bool:
+        with self._reporting(file.name):
+            return file in self._held and not self._held[file].end.is_in(file)
+        return False
 
     def _read_held(self, file: OpenFile) -> Iterator[tuple[pa.Table, bytes]]:
-        """Reads the lines that a file had at the last poll, if it is truncated and has no copy."""
-        held, position = self._held[file], self._known.get(file) or Position(file.name, file.inode)
-        if held.begin == position.offset and held.end.is_in(file):
-            return
-        del self._held[file]
+        """Reads the held lines of a truncated file, unless a copy of the file has them."""
+        held = self._held.pop(file)
+        position = self._known.get(file) or Position(file.name, file.inode)
         # A file that has lost only these lines continues at its position.
-        if held.begin != position.offset or (position.offset and position.is_in(file)):
+        if not held.follow(position) or (position.offset and position.is_in(file)):
             return
         others = (one for one in self._open.values() if one not in self._known)
         if any(not one.is_compressed and held.end.is_in(one) for one in others):
@@ -252,6 +265,10 @@ class Follower:
 
 def _id(status: os.stat_result) -> _FileId:
     return status.st_dev, status.st_ino
+
+
+def _written_us(file: OpenFile) -> int:
+    return file.status.st_mtime_ns // 1_000
 
 
 def _has(file: OpenFile, position: Position) -> bool:

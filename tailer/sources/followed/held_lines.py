@@ -1,4 +1,4 @@
-"""A copy of the lines that wait for their record's end, in case their file is truncated."""
+"""A copy of the lines that are not yet in the log, in case their file is truncated."""
 
 from dataclasses import dataclass
 
@@ -7,7 +7,7 @@ from tailer.sources.files.logs.detection import HEAD_BYTES
 from tailer.sources.followed.positions import Position, Text, tail_at
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class HeldLines:
     """Implements ``positions.Text`` for a text's head, and for its bytes around a position.
 
@@ -38,6 +38,10 @@ class HeldLines:
             return None
         where = text.name, text.last_path, text.inode
         return cls(*where, position.offset, end, head, data, written_us)
+
+    def follow(self, position: Position) -> bool:
+        """True if the lines continue the text at a position."""
+        return self.begin <= position.offset < self.end.offset and position.is_in(self)
 
     def size(self) -> int:
         """The offset at which the lines end."""

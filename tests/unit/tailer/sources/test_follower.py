@@ -174,6 +174,12 @@ def test_lines_that_wait_for_their_end_survive_a_truncation(log, earlier, prefix
     assert len(log.settled()) == earlier + 2
 
 
+def test_a_file_may_be_truncated_while_its_lines_are_appended(log: Followed) -> None:
+    log.write(b"INFO: one\nINFO: two\n")
+    assert log.poll(crashes=lambda: os.truncate(log.folder / "app.log", 0)) == ["one"]
+    assert log.settled() == ["one", "two"]
+
+
 def test_a_record_continues_in_the_copy_of_its_file(log: Followed) -> None:
     log.write(b"ERROR: failed\n")
     log.poll()
