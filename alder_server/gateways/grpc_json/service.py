@@ -17,7 +17,6 @@ from alder_server.gateways.grpc_json import appends, results
 from alder_server.gateways.held_bodies import HeldBodies
 from alder_server.gateways.query_request import request_from
 
-JSON: Final = json_pb2.DESCRIPTOR.services_by_name["Json"]
 QUERY_BYTES_MAX: Final = 2 << 20
 """The size of a request with a statement, as over HTTP. Its parameters become Python objects."""
 _Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
