@@ -1,13 +1,15 @@
 """Runs a server process: starts its components, reports readiness, and stops them on a signal."""
 
 import asyncio
+import fcntl
 import gc
 import logging
+import os
 import resource
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
 from typing import Final
@@ -31,6 +33,8 @@ It returns the message to print when the process is ready.
 
 SWITCH_INTERVAL_S: Final = 0.001
 """The longest time for which a thread that runs Python code can block the event loop."""
+DESCRIPTOR_TABLE_SIZE: Final = 16_384
+"""The files and sockets for which a process has room from the start. Each takes 8 bytes."""
 IS_STOPPING: Final[ContextVar[Callable[[], bool]]] = ContextVar("stopping", default=lambda: False)
 """Holds a function that returns true once a stop signal has arrived.
 
@@ -90,6 +94,7 @@ def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]
 
     Once the components have started, ``ready`` is called with the message that ``build`` returned.
     """
+    _grow_descriptor_table()
     with exporting(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(_run(build, ready, signals))
 
@@ -102,6 +107,18 @@ def allow_open_files() -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+
+
+def _grow_descriptor_table() -> None:
+    """Makes Linux size its table of this process's open files now. A fork does not inherit it.
+
+    Otherwise the table doubles on demand. In a process with threads, each doubling blocks the query
+    that opens a file, or the event loop that accepts a connection, for 5 to 10 ms.
+    """
+    if sys.platform == "linux":
+        limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        with suppress(OSError), open(os.devnull, "rb") as file:
+            os.close(fcntl.fcntl(file, fcntl.F_DUPFD, min(limit, DESCRIPTOR_TABLE_SIZE) - 1))
 
 
 async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
