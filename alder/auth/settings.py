@@ -46,18 +46,23 @@ class AuthSettings:
       only to metrics.
     - ``allowed_hosts``: more names, separated by commas, under which the HTTP port may be reached
       while authentication is off.
+    - ``allowed_sources``: the folders and addresses, separated by commas, that any caller may add
+      as sources while authentication is off.
+
+    Without a ``mode``, authentication is off, and the process may listen only on loopback.
     """
 
-    mode: str = "off"
+    mode: str = ""
     secret_file: str = ""
     node_certificate: str = ""
     audit_file: str = ""
     metrics_token_file: str = ""
     jwt: JwtSettings = JwtSettings()
     allowed_hosts: str = ""
+    allowed_sources: str = ""
 
     def __post_init__(self) -> None:
-        if self.mode not in MODES:
+        if self.mode and self.mode not in MODES:
             raise invalid(f"auth.mode must be {' or '.join(MODES)}, not {self.mode!r}")
         if not re.fullmatch(r"[A-Za-z0-9._:, -]*", self.allowed_hosts):
             raise invalid(

@@ -85,6 +85,7 @@ class Source:
       it; 0 if that is unknown.
     - ``confined``: True if symbolic links may not lead out of the source's folder.
     - ``copies_requested``: how often users have asked for a new copy of a table.
+    - ``within``: the folders that its local files must stay in; empty for no such limit.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -101,6 +102,7 @@ class Source:
     first_partitions: int = 0
     confined: bool = False
     copies_requested: int = 0
+    within: tuple[str, ...] = ()
 
     @property
     def kind(self) -> SourceKind:
@@ -156,7 +158,7 @@ class Source:
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":
         """Converts a protobuf message to a source."""
         partitions = tuple(map(SourcePartition.from_proto, message.partitions))
-        return from_message(cls, message, partitions=partitions)
+        return from_message(cls, message, partitions=partitions, within=tuple(message.within))
 
     def to_proto(self) -> catalog_pb2.Source:
         """The source as a protobuf message."""

@@ -102,7 +102,8 @@ def security_options(function: Function) -> Function:
             "--auth",
             "auth_mode",
             type=click.Choice(["off", "required"]),
-            help="Whether callers need a token or a client certificate [default: off].",
+            help="Whether callers need a token or a client certificate [default: off on loopback; "
+            "any other address needs this option].",
         ),
         file("--secret-file", "auth_secret_file", help="File with the nodes' shared secret."),
         file(
@@ -115,6 +116,13 @@ def security_options(function: Function) -> Function:
             "auth_allowed_hosts",
             metavar="NAMES",
             help="More host names, separated by commas, that HTTP clients may use without --auth.",
+        ),
+        click.option(
+            "--allowed-sources",
+            "auth_allowed_sources",
+            metavar="LOCATIONS",
+            help="Folders and URL prefixes, separated by commas, that any caller may add as "
+            "sources without --auth. The server's own user may add all.",
         ),
         file("--tls-cert", help="The server's certificate; turns TLS on."),
         file("--tls-key", help="The private key of the server's certificate."),

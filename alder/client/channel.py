@@ -17,6 +17,7 @@ from google.protobuf.message import Message
 from alder.client.append_route import AppendRoute
 from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
+from alder.client.new_sources import proving_sources
 from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
 from alder.dbapi_errors import Error, OperationalError, invalid_argument
 from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
@@ -110,11 +111,12 @@ class Channel:
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
         """Calls a method such as ``Query.status`` and returns its response."""
         deadline_s = deadline_of(timeout_s)
-        return self._retried(
-            lambda endpoint: endpoint.unary(method, request, left_s(deadline_s)),
-            lambda: _only_reads(method, request),
-            deadline_s,
-        )
+        with proving_sources(request):
+            return self._retried(
+                lambda endpoint: endpoint.unary(method, request, left_s(deadline_s)),
+                lambda: _only_reads(method, request),
+                deadline_s,
+            )
 
     def stream(self, method: str, request: Message, timeout_s: float | None) -> ResponseStream:
         """Starts a call with a streamed response, and waits for the first message.
@@ -122,11 +124,12 @@ class Channel:
         The call can be retried only until that message arrives.
         """
         deadline_s = deadline_of(timeout_s)
-        return self._retried(
-            lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
-            lambda: _only_reads(method, request),
-            deadline_s,
-        )
+        with proving_sources(request):
+            return self._retried(
+                lambda endpoint: endpoint.stream(method, request, left_s(deadline_s)),
+                lambda: _only_reads(method, request),
+                deadline_s,
+            )
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
         """Streams requests to the current address, without retries.

@@ -138,7 +138,7 @@ class SkippedRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class Source(_message.Message):
-    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "confined", "copies_requested")
+    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "confined", "copies_requested", "within")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -150,6 +150,7 @@ class Source(_message.Message):
     FIRST_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     CONFINED_FIELD_NUMBER: _ClassVar[int]
     COPIES_REQUESTED_FIELD_NUMBER: _ClassVar[int]
+    WITHIN_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     topic_id: str
@@ -161,7 +162,8 @@ class Source(_message.Message):
     first_partitions: int
     confined: bool
     copies_requested: int
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., confined: _Optional[bool] = ..., copies_requested: _Optional[int] = ...) -> None: ...
+    within: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., confined: _Optional[bool] = ..., copies_requested: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class Shard(_message.Message):
     __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "other_leaves")
@@ -352,7 +354,7 @@ class DeclareTableResponse(_message.Message):
     def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ...) -> None: ...
 
 class TableSelection(_message.Message):
-    __slots__ = ("url", "schemas", "tables", "excluded", "states")
+    __slots__ = ("url", "schemas", "tables", "excluded", "states", "owner_proof")
     class StatesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -365,12 +367,14 @@ class TableSelection(_message.Message):
     TABLES_FIELD_NUMBER: _ClassVar[int]
     EXCLUDED_FIELD_NUMBER: _ClassVar[int]
     STATES_FIELD_NUMBER: _ClassVar[int]
+    OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
     url: str
     schemas: _containers.RepeatedScalarFieldContainer[str]
     tables: _containers.RepeatedScalarFieldContainer[str]
     excluded: _containers.RepeatedScalarFieldContainer[str]
     states: _containers.ScalarMap[str, bytes]
-    def __init__(self, url: _Optional[str] = ..., schemas: _Optional[_Iterable[str]] = ..., tables: _Optional[_Iterable[str]] = ..., excluded: _Optional[_Iterable[str]] = ..., states: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
+    owner_proof: str
+    def __init__(self, url: _Optional[str] = ..., schemas: _Optional[_Iterable[str]] = ..., tables: _Optional[_Iterable[str]] = ..., excluded: _Optional[_Iterable[str]] = ..., states: _Optional[_Mapping[str, bytes]] = ..., owner_proof: _Optional[str] = ...) -> None: ...
 
 class MirrorRequest(_message.Message):
     __slots__ = ("tables", "prefix", "shards", "replicas", "history_us")
@@ -537,7 +541,7 @@ class ServerIdentity(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with", "owner_proof", "within")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -551,6 +555,8 @@ class CreateCollectionRequest(_message.Message):
     STAGE_FIELD_NUMBER: _ClassVar[int]
     STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     COLOCATE_WITH_FIELD_NUMBER: _ClassVar[int]
+    OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
+    WITHIN_FIELD_NUMBER: _ClassVar[int]
     name: str
     key_path: str
     time_path: str
@@ -564,7 +570,9 @@ class CreateCollectionRequest(_message.Message):
     stage: bool
     staged_topic_id: str
     colocate_with: str
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ...) -> None: ...
+    owner_proof: str
+    within: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
     __slots__ = ("collection", "revision", "staged_topic_id")
@@ -597,12 +605,14 @@ class AddColumnsResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., has_altered: _Optional[bool] = ...) -> None: ...
 
 class DropCollectionRequest(_message.Message):
-    __slots__ = ("name", "keep_readers")
+    __slots__ = ("name", "keep_readers", "cascade")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEEP_READERS_FIELD_NUMBER: _ClassVar[int]
+    CASCADE_FIELD_NUMBER: _ClassVar[int]
     name: str
     keep_readers: bool
-    def __init__(self, name: _Optional[str] = ..., keep_readers: _Optional[bool] = ...) -> None: ...
+    cascade: bool
+    def __init__(self, name: _Optional[str] = ..., keep_readers: _Optional[bool] = ..., cascade: _Optional[bool] = ...) -> None: ...
 
 class DropCollectionResponse(_message.Message):
     __slots__ = ("revision",)
@@ -715,16 +725,18 @@ class DefineResponse(_message.Message):
     def __init__(self, version: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class UndefineRequest(_message.Message):
-    __slots__ = ("name", "kind", "if_exists", "keep_readers")
+    __slots__ = ("name", "kind", "if_exists", "keep_readers", "cascade")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     IF_EXISTS_FIELD_NUMBER: _ClassVar[int]
     KEEP_READERS_FIELD_NUMBER: _ClassVar[int]
+    CASCADE_FIELD_NUMBER: _ClassVar[int]
     name: str
     kind: DefinitionKind
     if_exists: bool
     keep_readers: bool
-    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., if_exists: _Optional[bool] = ..., keep_readers: _Optional[bool] = ...) -> None: ...
+    cascade: bool
+    def __init__(self, name: _Optional[str] = ..., kind: _Optional[_Union[DefinitionKind, str]] = ..., if_exists: _Optional[bool] = ..., keep_readers: _Optional[bool] = ..., cascade: _Optional[bool] = ...) -> None: ...
 
 class UndefineResponse(_message.Message):
     __slots__ = ("revision",)
@@ -785,7 +797,7 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots", "copy_again", "log_partitions")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots", "copy_again", "log_partitions", "owner_proof", "within")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
@@ -797,6 +809,8 @@ class ChangeSourcesRequest(_message.Message):
     KEEP_SLOTS_FIELD_NUMBER: _ClassVar[int]
     COPY_AGAIN_FIELD_NUMBER: _ClassVar[int]
     LOG_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
+    WITHIN_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
@@ -808,7 +822,9 @@ class ChangeSourcesRequest(_message.Message):
     keep_slots: bool
     copy_again: bool
     log_partitions: int
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ..., log_partitions: _Optional[int] = ...) -> None: ...
+    owner_proof: str
+    within: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ..., log_partitions: _Optional[int] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
     __slots__ = ("source", "topics")

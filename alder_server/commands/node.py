@@ -20,8 +20,9 @@ from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
 from alder.system.quick_import import quick_import
 from alder_common.host.machine import THIS_HOST
+from alder_common.host.private_files import close_data_directory, close_store
 from alder_server.nodes.process import run_until_signal, server_process
-from alder_server.nodes.security import auth_of, warnings_of
+from alder_server.nodes.security import auth_of, check_security, warnings_of
 
 Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
 
@@ -56,6 +57,11 @@ def _command(name: str, summary: str) -> click.Command:
         node = load_node(config, **options)
         with server_process(log_format, log_level, node.node_id):
             check_ports(node.listen, node.metrics_port)
+            check_security(node.listen, auth_of(node), node.tls)
+            if node.data:
+                close_data_directory(Path(node.data))
+            close_store(node.checkpoints)
+            close_store(node.storage)
             THIS_HOST.use(node.node_id, node.data, node.tls.cert, node.tls.ca)
             module = quick_import(f"alder_server.nodes.{name}")
             warnings = warnings_of(node.listen, auth_of(node), node.tls)

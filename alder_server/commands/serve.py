@@ -16,9 +16,11 @@ from alder.cli.options import (
 from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
 from alder.rpc.ports import check_ports
 from alder_common.host.machine import THIS_HOST
+from alder_common.host.private_files import close_data_directory, close_store
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.nodes.processes.shares import starts_on_demand
+from alder_server.nodes.security import check_security
 from alder_server.serve.separated import run_separated
 from alder_server.serve.shares import (
     default_query_processes,
@@ -121,6 +123,10 @@ def serve(
                 settings, controller=replace(settings.controller, shards_default=shards)
             )
         check_ports(listen, metrics_port or 0)
+        check_security(listen, settings.auth, settings.tls)
+        close_data_directory(data)
+        close_store(settings.checkpoints)
+        close_store(settings.storage)
         THIS_HOST.use("serve", str(data), settings.tls.cert, settings.tls.ca)
         is_default = query_processes is None
         if query_processes is None:

@@ -6,7 +6,7 @@
 import asyncio
 import math
 import time
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from contextvars import Context
 from functools import partial
@@ -82,12 +82,6 @@ class Guard:
         Until this is called, no users, roles or access tokens are known.
         """
         self._follower, self._others_have = follower, others_have
-
-    def services(
-        self, services: Mapping[ServiceDescriptor, object]
-    ) -> dict[ServiceDescriptor, object]:
-        """Adds access control to each of the services (see :meth:`service`)."""
-        return {service: self.service(service, one) for service, one in services.items()}
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
         """Wraps a service so that every call is checked against the access rule of its RPC.

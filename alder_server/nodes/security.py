@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -17,7 +17,9 @@ from alder.rpc.security import ChannelSecurity
 from alder.rpc.tls import TlsFiles
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.rpc.server import Server
+from alder_server.guard.allowed_sources import AllowedSources
 from alder_server.guard.service import Guard, OthersHave
+from alder_server.guard.sources import SourceGuard
 
 T = TypeVar("T")
 Services = Mapping[ServiceDescriptor, object]
@@ -32,12 +34,14 @@ class Security:
     """The authentication and TLS setup of one process.
 
     ``channels`` has the credentials and TLS settings for outgoing calls to other nodes. ``guard``
-    checks incoming calls, and is None if authentication is off.
+    checks incoming calls, and is None if authentication is off. Then ``sources`` checks those that
+    name a source.
     """
 
     channels: ChannelSecurity
     guard: Guard | None
     allowed_hosts: str = ""
+    sources: SourceGuard = field(default_factory=lambda: SourceGuard(AllowedSources()))
 
     def follow(self, follower: CatalogFollower, others_have: OthersHave | None = None) -> None:
         """Sets the catalog follower from which users and their access tokens are read.
@@ -46,14 +50,15 @@ class Security:
         """
         if self.guard:
             self.guard.follow(follower, others_have)
+        self.sources.follow(follower)
 
     def service(self, service: ServiceDescriptor, implementation: T) -> T:
-        """Wraps a service so that each call's privileges are checked, if authentication is on."""
-        return self.guard.service(service, implementation) if self.guard else implementation
+        """Wraps a service so that each call's privileges are checked."""
+        return (self.guard or self.sources).service(service, implementation)
 
     def services(self, services: Services) -> Services:
-        """Wraps services so that each call's privileges are checked, if authentication is on."""
-        return self.guard.services(services) if self.guard else services
+        """Wraps services so that each call's privileges are checked."""
+        return {service: self.service(service, one) for service, one in services.items()}
 
     def server(self, shared_port: bool = False, reconnect_ms: int = 0) -> Server:
         """Creates a gRPC server that authenticates callers.
@@ -65,7 +70,7 @@ class Security:
 
     def without_tls(self) -> "Security":
         """Returns a copy without TLS, for the Unix sockets between the processes of one server."""
-        return Security(ChannelSecurity(self.channels.token), self.guard)
+        return replace(self, channels=ChannelSecurity(self.channels.token))
 
 
 async def secure(
@@ -85,7 +90,9 @@ async def secure(
     if guard:
         await guard.start()
         stack.push_async_callback(guard.close)
-    return Security(ChannelSecurity(next(iter(secrets), ""), files), guard, auth.allowed_hosts)
+    channels = ChannelSecurity(next(iter(secrets), ""), files)
+    sources = SourceGuard(AllowedSources.parse(auth.allowed_sources))
+    return Security(channels, guard, auth.allowed_hosts, sources)
 
 
 async def secure_node(stack: AsyncExitStack, config: NodeConfig) -> Security:
@@ -106,6 +113,15 @@ def metrics_token_file(auth: AuthSettings) -> str | None:
 def is_unprotected(listen: str, auth: AuthSettings, tls: TlsSettings) -> bool:
     """True if callers on other machines can use this server without authenticating."""
     return not (auth.required or tls.mutual or is_loopback(listen))
+
+
+def check_security(listen: str, auth: AuthSettings, tls: TlsSettings) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) for settings that a server must not start with."""
+    AllowedSources.parse(auth.allowed_sources)
+    if not auth.mode and is_unprotected(listen, auth, tls):
+        raise invalid(
+            f"{UNPROTECTED.format(listen)}. If only trusted programs can reach it, give --auth off"
+        )
 
 
 def warnings_of(listen: str, auth: AuthSettings, tls: TlsSettings) -> list[str]:

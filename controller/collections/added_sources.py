@@ -16,7 +16,9 @@ from controller.collections.requests import check_urls, new_source
 Sources = tuple[Source, ...]
 
 
-def with_urls(sources: Sources, urls: Sequence[str], removed: Sequence[str]) -> Sources:
+def with_urls(
+    sources: Sources, urls: Sequence[str], removed: Sequence[str], within: Sequence[str]
+) -> Sources:
     """Adds a source for each URL. Raises AlderError: INVALID_ARGUMENT, LIMIT, ALREADY_EXISTS."""
     check_urls(urls)
     for known in sources:
@@ -26,7 +28,7 @@ def with_urls(sources: Sources, urls: Sequence[str], removed: Sequence[str]) -> 
                 f"{known.url} is read already, as the source {known.name}; leave this URL out",
             )
     for url in urls:
-        sources += (new_source(url, sources, removed),)
+        sources += (new_source(url, sources, removed, within),)
     return sources
 
 

@@ -75,7 +75,9 @@ def created(
         time_path=stored_time_path(request.time_path),
         shard_by_path=request.shard_by_path,
         settings=replace(kept, time_zone=checked_zone(kept.time_zone)),
-        sources=requests.sources(request.source_urls, topic.topic_id, topic.partitions),
+        sources=requests.sources(
+            request.source_urls, topic.topic_id, topic.partitions, request.within
+        ),
         shards=place_shards(state.snapshot, shards, replicas),
         replicas=replicas,
         rules=RULES_NEWEST,

@@ -5,10 +5,12 @@ new version adds only edges that start at that version. Any new cycle must there
 the new version, and a search that starts there finds the cycle.
 """
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
 from alder.catalog.model import Snapshot, check_collection_name
 from alder.common_errors import conflict, forbidden, invalid, over_limit
@@ -82,9 +84,7 @@ def undefined(snapshot: Snapshot, request: catalog_pb2.UndefineRequest) -> Seque
             return ()
         what = _KINDS.get(request.kind, "definition")
         raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no {what} {request.name!r}")
-    if not request.keep_readers:
-        check_unread(snapshot, request.name)
-    return (RemoveDefinition(request.name),)
+    return (*drop_readers(snapshot, request), RemoveDefinition(request.name))
 
 
 def accelerated(snapshot: Snapshot, request: catalog_pb2.AccelerateRequest) -> Sequence[Change]:
@@ -120,16 +120,33 @@ def check_unused(snapshot: Snapshot, name: str) -> None:
             raise already_exists(known)
 
 
-def check_unread(snapshot: Snapshot, name: str) -> None:
-    """Raises AlderError(CONFLICT) if another view depends on the collection or view ``name``.
+def drop_readers(
+    snapshot: Snapshot, request: catalog_pb2.UndefineRequest | catalog_pb2.DropCollectionRequest
+) -> Sequence[Change]:
+    """Returns the changes that drop the views which depend on a dropped collection or view.
 
-    Only the newest version of each view counts.
+    Raises AlderError: CONFLICT if there are any and the request does not cascade; FORBIDDEN.
     """
-    for other in snapshot.definitions.values():
-        reads = {unpinned(entry)[0] for entry in other.newest.reads}
-        if other.is_view and other.name != name and name in reads:
-            view = other.name if IDENTITY.get().sees(other.name) else "of another user"
-            raise conflict(f"the view {view} reads {name}; drop or replace that view first")
+    readers = [] if request.keep_readers else _readers(snapshot, request.name)
+    caller = IDENTITY.get()
+    if readers and not request.cascade:
+        view = readers[0] if caller.sees(readers[0]) else "of another user"
+        raise conflict(f"the view {view} reads {request.name}; drop or replace that view first")
+    if not all(caller.may(Right.DEFINE, view) for view in readers):
+        raise forbidden(f"{caller.user} may not drop all views that read {request.name}")
+    return [RemoveDefinition(view) for view in readers]
+
+
+def _readers(snapshot: Snapshot, name: str) -> list[str]:
+    """The views whose newest version reads a name. Those that read it directly come first."""
+    direct: defaultdict[str, list[str]] = defaultdict(list)
+    for view in snapshot.definitions.values():
+        for entry in view.newest.reads if view.is_view else ():
+            direct[unpinned(entry)[0]].append(view.name)
+    names = [name]
+    for read in names:
+        names += direct.pop(read, ())
+    return list(dict.fromkeys(names))[1:]
 
 
 def _bound(snapshot: Snapshot, request: catalog_pb2.DefineRequest) -> Sequence[Change]:

@@ -237,7 +237,9 @@ def log_partitions(
     return request.log_partitions or default
 
 
-def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[Source, ...]:
+def sources(
+    urls: Iterable[str], topic_id: str, log_partitions: int, within: Sequence[str] = ()
+) -> tuple[Source, ...]:
     """Builds the sources of a new collection, and assigns a name to each source.
 
     The log comes first, then the file sources (``file1``, ``file2``, ...), then the Kafka sources
@@ -252,11 +254,13 @@ def sources(urls: Iterable[str], topic_id: str, log_partitions: int) -> tuple[So
     )
     found = [log]
     for url in sorted(urls, key=lambda url: kind_of(url).prefix):
-        found.append(new_source(url, found))
+        found.append(new_source(url, found, within=within))
     return tuple(found)
 
 
-def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) -> Source:
+def new_source(
+    url: str, others: Sequence[Source], removed: Sequence[str] = (), within: Sequence[str] = ()
+) -> Source:
     """Creates a source for a URL, with the next free name such as ``file2`` or ``kafka1``.
 
     A Kafka source also stores the time at which it was added. With the option ``start=latest``,
@@ -269,7 +273,9 @@ def new_source(url: str, others: Sequence[Source], removed: Sequence[str] = ()) 
     names = (f"{HISTORY if is_history else kind.prefix}{number}" for number in itertools.count(1))
     added_us = time.time_ns() // 1_000 if kind.is_stream else 0
     name = next(name for name in names if name not in taken)
-    return Source(name, url, added_us=added_us, confined=url.startswith("file://"))
+    return Source(
+        name, url, added_us=added_us, confined=url.startswith("file://"), within=tuple(within)
+    )
 
 
 def already_exists(name: str) -> AlderError:

@@ -486,6 +486,7 @@ class CollectionRequests:
             await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=name), timeout_s)
             state = await self._catalog.change(
                 lambda state: (
+                    *definitions.drop_readers(state.snapshot, request),
                     *rebuild.aborted(state, self._collection(state, name)),
                     RemoveCollection(name),
                 )
@@ -495,8 +496,7 @@ class CollectionRequests:
     def _droppable(self, request: catalog_pb2.DropCollectionRequest) -> Collection:
         collection = self._collection(self._catalog.state, request.name)
         rebuild.check_serves(collection)
-        if not request.keep_readers:
-            definitions.check_unread(self.snapshot, request.name)
+        definitions.drop_readers(self.snapshot, request)  # Its errors.
         return collection
 
     async def _redefine(self, decide: Decision) -> CatalogState:

@@ -100,7 +100,9 @@ def _extended(
     collection: Collection, request: catalog_pb2.ChangeSourcesRequest, settings: ControllerSettings
 ) -> Collection:
     check_source_count(len(request.add_urls), settings)
-    sources = with_urls(collection.sources, request.add_urls, collection.removed_sources)
+    sources = with_urls(
+        collection.sources, request.add_urls, collection.removed_sources, request.within
+    )
     if request.HasField("listed"):
         listed = found_source(collection, request.listed.source)
         sources = with_topics(sources, listed, request.listed.topics, collection.removed_sources)

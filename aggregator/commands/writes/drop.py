@@ -2,17 +2,12 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from graphlib import CycleError, TopologicalSorter
 from typing import ClassVar
 
 from aggregator.commands.definitions import KINDS, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
 from aggregator.execution.model import Run
-from alder.auth.model import Right
-from alder.catalog.definitions import unpinned
-from alder.catalog.model import Snapshot
-from alder.common_errors import conflict, forbidden
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import DropCollectionRequest, UndefineRequest
@@ -22,7 +17,7 @@ from alder.v1.catalog_pb2 import DropCollectionRequest, UndefineRequest
 class Drop:
     """Drops a collection, or all versions of a view or saved query.
 
-    If views read it, they are dropped first with ``cascade``, and stay with ``keep_readers``.
+    If views read it, they are dropped too with ``cascade``, and stay with ``keep_readers``.
     Otherwise the command fails.
     """
 
@@ -36,13 +31,6 @@ class Drop:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the dropped name."""
-        snapshot = server.follower.snapshot
-        known = {"VIEW": snapshot.definitions, "TABLE": snapshot.collections}.get(self.what, ())
-        readers = _readers(self.name, snapshot) if self.cascade and self.name in known else []
-        if not all(run.rights.may(Right.DEFINE, one) for one in readers):
-            raise forbidden(f"{run.rights.user} may not drop all views that read {self.name}")
-        for view in readers:
-            await Drop("VIEW", view, if_exists=True).run(run, server)
         await wait_for_revision(
             server, run, await self._dropped(server, server.queries.left_s(run))
         )
@@ -56,35 +44,19 @@ class Drop:
                 kind=KINDS[self.what],
                 if_exists=self.if_exists,
                 keep_readers=self.keep_readers,
+                cascade=self.cascade,
             )
             return (await server.catalog.undefine(request, timeout_s=timeout_s)).revision
         try:
-            drop = DropCollectionRequest(name=self.name, keep_readers=self.keep_readers)
+            drop = DropCollectionRequest(
+                name=self.name, keep_readers=self.keep_readers, cascade=self.cascade
+            )
             return (await server.catalog.drop_collection(drop, timeout_s=timeout_s)).revision
         except AlderError as error:
             is_absent = self.name not in server.follower.snapshot.definitions
             if error.reason is Reason.UNKNOWN_COLLECTION and self.if_exists and is_absent:
                 return 0
             raise
-
-
-def _readers(name: str, snapshot: Snapshot) -> list[str]:
-    """The views that read a name, directly or not. Each comes before those that it reads."""
-    found: dict[str, list[str]] = {}
-    waiting = {name}
-    while waiting:
-        read = waiting.pop()
-        found[read] = [
-            one.name
-            for one in snapshot.definitions.values()
-            if one.is_view and one.name != read
-            if any(unpinned(table)[0] == read for table in one.newest.reads)
-        ]
-        waiting.update(found[read] - found.keys())
-    try:
-        return [one for one in TopologicalSorter(found).static_order() if one != name]
-    except CycleError:
-        raise conflict(f"views of {name} read each other's versions; replace one first") from None
 
 
 def parse(sql: str, first: Sequence[Token]) -> Drop | None:

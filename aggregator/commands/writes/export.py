@@ -62,22 +62,26 @@ class Export:
         check_distinct(source.rows.column_names)
         cancelled = threading.Event()
         try:
-            await asyncio.to_thread(_write, source.rows, root + name, cancelled)
+            await asyncio.to_thread(_write, source.rows, root, name, cancelled)
         finally:
             cancelled.set()
         row = source.rows.num_rows, position or None, root + name
         return replace(source, rows=Answer.of_rows(self.result, [row]).rows)
 
 
-def _write(rows: pa.Table, url: str, cancelled: threading.Event) -> None:
+def _write(rows: pa.Table, root: str, name: str, cancelled: threading.Event) -> None:
     from pyarrow import parquet  # Most aggregators never export, so they need not load this.
 
+    url = root + name
+    is_local = not root.startswith("s3://")
+    if is_local and not Path(url).resolve().is_relative_to(Path(root).resolve()):
+        raise forbidden(f"a link makes {url} lead out of {root}; remove it, or choose another name")
     row_bytes = max(size_bytes_of(rows) // max(rows.num_rows, 1), 1)
     group_rows = min(_GROUP_ROWS, _GROUP_BYTES // row_bytes + 1)
     rows = with_json_types(rows)
     try:
         with (
-            _new_object(url) if url.startswith("s3://") else _new_file(Path(url)) as sink,
+            _new_file(Path(url)) if is_local else _new_object(url) as sink,
             parquet.ParquetWriter(sink, rows.schema, compression="zstd") as writer,
         ):
             for begin in range(0, rows.num_rows, group_rows):

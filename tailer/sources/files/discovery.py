@@ -22,6 +22,7 @@ from alder_common.interfaces.tiers import CatalogClient
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
 from tailer.sources.files.formats import RULES
+from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
 from tailer.sources.files.s3.identity import same_version
@@ -65,7 +66,7 @@ class Discovery:
         self._settings = settings
         self._options = {k: v.lower() for k, v in FileUrl.parse(source.url).options.items()}
         self._rereads = settings.changed_files == "reread"
-        self._lister = Lister(source.url, settings.files_listed_max, source.confined)
+        self._lister = Lister(source.url, settings.files_listed_max, Links.of(source))
         self._blocks: set[FileBlock] = set()
         self._known: dict[str, str] = {}
         """The identity of the newest registered version of each file."""

@@ -23,15 +23,19 @@ _FOLDER_FLAGS: Final = getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY | os.
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """Where the links of a source may lead. ``is_enforced`` is false for older sources."""
+    """Where the links of a source may lead. ``is_enforced`` is false for older sources.
+
+    If ``within`` has folders, the source's own folders count only while they are inside these.
+    """
 
     url: str = ""
     is_enforced: bool = False
+    within: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, source: Source) -> "Links":
         """The rule for a file source."""
-        return cls(source.url, source.confined)
+        return cls(source.url, source.confined, source.within)
 
     def allowed_folders(self) -> tuple[str, ...]:
         """The real paths of the source's folder and of the option ``links``, each ending in /."""
@@ -43,8 +47,11 @@ class Links:
         # The last name is never resolved, because the folder's writers can replace it with a link.
         if fixed == parents and os.path.isdir(named := os.path.join(folder, name)):
             folder = os.path.normpath(named)
-        folders = folder, *map(os.path.realpath, url.link_targets)
-        return tuple(os.path.join(one, "") for one in folders)
+        folders = [
+            os.path.join(one, "") for one in (folder, *map(os.path.realpath, url.link_targets))
+        ]
+        limits = tuple(os.path.join(one, "") for one in self.within or ["/"])
+        return tuple(one for one in folders if one.startswith(limits))
 
     def open(self, path: str, flags: int) -> int:
         """Opens a file, and returns its descriptor. Raises OSError."""

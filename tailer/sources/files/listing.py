@@ -72,25 +72,25 @@ class _Folder:
 
 
 def list_files(
-    url: str, looked_at_max: int, confined: bool = False, *, is_growing: bool = False
+    url: str, looked_at_max: int, links: Links | None = None, *, is_growing: bool = False
 ) -> Listing:
     """Lists once, sorted by name; see :class:`Lister`."""
-    listing = Lister(url, looked_at_max, confined, is_growing=is_growing).list()
+    listing = Lister(url, looked_at_max, links, is_growing=is_growing).list()
     return replace(listing, files=dict(sorted(listing.files.items())))
 
 
 class Lister:
     """Lists the files that a URL matches (:class:`Pattern`), again and again.
 
-    If ``confined`` is true, files outside of the allowed folders are left out.
+    If ``links`` are enforced, files outside of the allowed folders are left out.
     """
 
     def __init__(
-        self, url: str, looked_at_max: int, confined: bool = False, *, is_growing: bool = False
+        self, url: str, looked_at_max: int, links: Links | None = None, *, is_growing: bool = False
     ) -> None:
         self._url = FileUrl.parse(url).pattern
         self._looked_at_max = looked_at_max
-        self._links = Links(url, confined)
+        self._links = links or Links(url)
         self._is_growing = is_growing
         self._folders: dict[str, _Folder] = {}
         self._reuse_s = 0.0

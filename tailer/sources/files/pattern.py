@@ -66,6 +66,16 @@ class Pattern:
         """True if the pattern chooses files at most by their suffix."""
         return all(re.fullmatch(r"//|\*\*|\*(\.[\w.]+)?", part) for part in self._parts)
 
+    def means(self, path: str) -> bool:
+        """Whether a listing would have a file with this path."""
+        *folders, name = path.removeprefix(self.folder).split("/")
+        states, parent = self.start, self.folder
+        for folder in folders:
+            states = self.enter(states, parent, folder) if folder else states
+            parent += f"{folder}/"
+        is_inside = path.startswith(self.folder) and ".." not in folders
+        return is_inside and self.takes(states, parent, name)
+
     def enter(self, states: States, parent: str, name: str) -> States:
         """The states inside a subfolder of ``parent``; empty if no file in it can match."""
         following = []

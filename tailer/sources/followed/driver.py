@@ -11,6 +11,7 @@ from alder.catalog.read_options import ReadOptions
 from alder.common_errors import unavailable
 from tailer.sources.connector import Connector, ConnectorLog, Target
 from tailer.sources.driver import SourceDriver
+from tailer.sources.files.links import Links
 from tailer.sources.followed.batches import Batches
 from tailer.sources.followed.follower import Follower
 from tailer.sources.model import ReadLimits
@@ -39,7 +40,7 @@ class _FollowedFiles(Connector):
         await log.load()
         options = ReadOptions.parse(FileUrl.parse(self._url).options)
         follower = Follower(
-            self._url, Batches(options, self._limits), log.state, confined=source.confined
+            self._url, Batches(options, self._limits), log.state, links=Links.of(source)
         )
         # With one thread, the files are closed only after a cancelled read has ended.
         thread = ThreadPoolExecutor(1, "followed-files")

@@ -42,10 +42,10 @@ class Follower:
         batches: Batches,
         state: bytes,
         clock: Callable[[], float] = time.monotonic,
-        confined: bool = False,
+        links: Links | None = None,
     ) -> None:
         self._url = url
-        self._links = Links(url, confined)
+        self._links = links or Links(url)
         self._batches = batches
         self._clock = clock
         self._started_s = self._now_s = clock()
@@ -100,7 +100,7 @@ class Follower:
         return next((f"in {name!r}, {warning}" for name, warning in warnings if warning), "")
 
     def _list(self) -> dict[_FileId, str]:
-        listing = list_files(self._url, FILES_MAX, self._links.is_enforced, is_growing=True)
+        listing = list_files(self._url, FILES_MAX, self._links, is_growing=True)
         self.warning = listing.warning
         if listing.is_cut:
             raise over_limit(

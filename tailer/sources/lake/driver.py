@@ -16,6 +16,7 @@ from alder.errors import AlderError
 from tailer.settings import TailerSettings
 from tailer.sources.connector import Connector, Target
 from tailer.sources.driver import SourceDriver
+from tailer.sources.files.links import Links
 from tailer.sources.lake.folder import Folder
 from tailer.sources.lake.follower import Follower
 from tailer.sources.lake.ledger import Ledger
@@ -38,14 +39,14 @@ class Driver(SourceDriver):
         return TableConnector(next(iter(targets)), self.limits, self.settings)
 
 
-def open_table(url: LakeUrl, is_confined: bool) -> LakeTable:
+def open_table(url: LakeUrl, links: Links) -> LakeTable:
     """Imports the library of a table. Raises AlderError(UNSUPPORTED) if it is not installed."""
     if find_spec(library := "deltalake" if url.format == DELTA else "pyiceberg") is None:
         raise unsupported(
             f"it needs the package {library}; install Alder with the extra `lake` on the tailers, "
             "as in `pip install '.[lake]'`"
         )
-    folder = Folder(url.location, url.links, is_confined)
+    folder = Folder(url.location, url.links, links)
     if url.format == DELTA:
         from tailer.sources.lake.delta import DeltaTable
 
@@ -75,7 +76,7 @@ class TableConnector(Connector):
             if url.format == FILES:
                 table = await run(ListedTable, target.source, self._settings)
             else:
-                table = await run(open_table, url, target.source.confined)
+                table = await run(open_table, url, Links.of(target.source))
             await ledger.load()
             self._check_continues(ledger, url)
             paths = target.collection.key_paths, target.collection.settings.version_path

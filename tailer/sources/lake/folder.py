@@ -8,6 +8,7 @@ import errno
 import os
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from urllib.parse import quote, urlencode
 
 import pyarrow as pa
@@ -28,13 +29,13 @@ def plain_path(location: str) -> str:
 class Folder:
     """The root folder of a table, on disk or in S3. Methods raise OSError."""
 
-    def __init__(self, root: str, others: tuple[str, ...], is_confined: bool) -> None:
-        """``others`` may have files too. If ``is_confined``, no link may lead anywhere else."""
+    def __init__(self, root: str, others: tuple[str, ...], links: Links) -> None:
+        """``others`` may have files too. If ``links`` are enforced, none may lead anywhere else."""
         self.root = root
         self._allowed = tuple(f"{one}/" for one in (root, *others))
         local = [one for one in (root, *others) if one.startswith("/")] or ["/dev/null"]
         url = f"{FILE_SCHEME}{quote(local[0])}?{urlencode({'links': ','.join(local[1:])})}"
-        self._links = Links(url, is_confined)
+        self._links = replace(links, url=url)
 
     def checked(self, path: str) -> str:
         """Returns a path unchanged, unless it is outside of the allowed folders."""

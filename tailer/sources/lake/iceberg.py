@@ -17,6 +17,7 @@ from pyiceberg.table.metadata import TableMetadata
 from alder.catalog.file_blocks import time_us_of
 from alder.catalog.lake_url import LakeUrl
 from alder.common_errors import unavailable, unsupported
+from tailer.sources.files.links import Links
 from tailer.sources.lake.folder import Folder, plain_path
 from tailer.sources.lake.model import TableVersion, digest
 
@@ -88,7 +89,9 @@ class CatalogTable:
         if name == (newest := digest(table.metadata_location)):
             return None
         root = plain_path(table.metadata_location).rsplit("/", 2)[0]
-        files = _Files(partial(_open_with, table.io, Folder(root, self._url.links, True)))
+        files = _Files(
+            partial(_open_with, table.io, Folder(root, self._url.links, Links(is_enforced=True)))
+        )
         return _version(newest, table.metadata, files)
 
 

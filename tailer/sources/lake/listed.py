@@ -22,6 +22,7 @@ from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
 from tailer.sources.files.formats import RULES
+from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
 from tailer.sources.lake.model import JSON_ROWS, TableVersion, digest
@@ -35,7 +36,7 @@ class ListedTable:
     """The files that a source's URL matches. Methods raise AlderError and OSError."""
 
     def __init__(self, source: Source, settings: TailerSettings) -> None:
-        self._lister = Lister(source.url, settings.files_listed_max, source.confined)
+        self._lister = Lister(source.url, settings.files_listed_max, Links.of(source))
         self._reader = FileReader.of(source, read_limits(settings))
         self._settings = settings
         options = FileUrl.parse(source.url).options

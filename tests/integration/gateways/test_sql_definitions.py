@@ -32,6 +32,20 @@ def ask(client):
     return lambda *query: client.execute(*query).fetchall()
 
 
+@pytest.mark.parametrize("dropped", ["TABLE t", "VIEW root"])
+def test_a_cascade_is_one_commit_of_the_catalog(client, ask, dropped):
+    ask("CREATE TABLE t AS SELECT 1 AS n")
+    ask("CREATE VIEW root AS FROM t")
+    ask("CREATE VIEW unrelated AS SELECT 1 AS n")
+    for number in range(6):
+        ask(f"CREATE VIEW v{number} AS FROM {f'v{number - 2}' if number > 1 else 'root'}")
+    before = client.status().catalog.revision
+    ask(f"DROP {dropped} CASCADE")
+    assert client.status().catalog.revision == before + 1
+    left = ["unrelated"] if dropped == "TABLE t" else ["t", "unrelated"]
+    assert [row[0] for row in ask("SHOW TABLES") + ask("SHOW VIEWS")] == left
+
+
 def test_a_table_is_replaced_under_its_views(ask):
     ask("CREATE OR REPLACE TABLE t AS SELECT range AS n FROM range(5)")
     ask("INSERT INTO t VALUES (5)")

@@ -154,7 +154,7 @@ def test_a_server_that_is_open_to_its_network_works_and_warns_how_to_secure_it(t
     if subprocess.run([*OWN_NETWORK, "ip", "link"], capture_output=True).returncode:
         pytest.skip("NETWORK TESTS SKIPPED: no network namespace can be made")
     script = """ip link set lo up; unset ALDER_PG_PORT ALDER_SERVER
-        "$0" -m alder serve --listen 0.0.0.0:7700 --query-processes 0 >out 2>log &
+        "$0" -m alder serve --listen 0.0.0.0:7700 --auth off --query-processes 0 >out 2>log &
         until [ -s out ]; do kill -0 $!; sleep 0.1; done
         "$0" -m alder status >status"""
     line = [*OWN_NETWORK, "bash", "-ec", script, sys.executable]

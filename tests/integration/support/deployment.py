@@ -21,6 +21,7 @@ from jvm import free_port
 from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Connection, connect
+from alder.rpc.ports import is_loopback
 
 QUERY_PROCESSES = int(os.environ.get("ALDER_TEST_QUERY_PROCESSES", sys.platform == "linux"))
 QUICK_SAVING = "\n[log]\ntrim_interval_s = 0.2\n"
@@ -212,6 +213,7 @@ def node(
     values = {"node_id": name, "listen": listen, "data": str(root / name)}
     values |= {} if role == "controller" else {"controller": controller}
     values |= {"storage": storage} if storage else {}
+    values |= {} if is_loopback(listen) else {"auth.mode": "off"}
     if storage and role == "controller":
         settings = {**settings, "log.trim_interval_s": 0.2}
     path = root / f"{name}.toml"

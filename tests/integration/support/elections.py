@@ -14,6 +14,7 @@ from waiting import eventually
 
 from alder.errors import AlderError
 from alder.rpc.methods import CHANNEL_OPTIONS, LEADER_HEALTH
+from alder.rpc.ports import is_loopback
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import cluster_client
 
@@ -30,6 +31,7 @@ def shared_cluster(
         role = name.partition("-")[0]
         values = {"node_id": name, "listen": listen, "data": str(root / name), "log": log}
         values |= stored if role in ("controller", "leaf") else {}
+        values |= {} if is_loopback(listen) else {"auth.mode": "off"}
         if role == "controller":
             values["catalog"] = catalog
         else:

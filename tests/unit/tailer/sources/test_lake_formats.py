@@ -18,13 +18,14 @@ from pyroaring import BitMap
 
 from alder.catalog.lake_url import LakeUrl
 from alder.errors import AlderError
+from tailer.sources.files.links import Links
 from tailer.sources.lake.driver import open_table
 
 pytestmark = pytest.mark.slow
 
 
 def opened(url):
-    return open_table(LakeUrl.parse(url), True)
+    return open_table(LakeUrl.parse(url), Links(url, True))
 
 
 def read(url):

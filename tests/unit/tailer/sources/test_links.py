@@ -54,7 +54,7 @@ def root(tmp_path):
 )
 def test_files_outside_of_the_allowed_folders_are_skipped(root, pattern, names, skipped):
     url = f"file://{root}/{pattern.format(root=root)}"
-    listing = list_files(url, 100, confined=True)
+    listing = list_files(url, 100, Links(url, True))
     assert [Path(name).stem for name in listing.files] == names.split()
     assert skipped in listing.warning
     assert ("it is skipped" in listing.warning) == bool(skipped)
@@ -85,7 +85,7 @@ def test_a_link_that_appears_after_the_check_is_not_followed(root, monkeypatch, 
 
 def test_followed_files_are_confined_too(root):
     url = f"file://{root}/logs/*.log?follow=true"
-    follower = Follower(url, Batches(ReadOptions(), LIMITS), b"", confined=True)
+    follower = Follower(url, Batches(ReadOptions(), LIMITS), b"", links=Links(url, True))
     read = str([table.to_pylist() for table, _ in follower.poll() if table])
     follower.close()
     assert ("own.log" in read, "private.log" in read, follower.problems) == (True, False, [])
