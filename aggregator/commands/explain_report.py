@@ -24,6 +24,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
+from alder.sql.tokens import with_placeholders
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import shown_path
@@ -83,29 +84,41 @@ _TABLE_NAMES: Final = {"__groups": "grouped", "__row": "one"}
 
 @dataclass(slots=True)
 class Branch:
-    """A node of the report's tree: one line of text and its child nodes."""
+    """A node of the report's tree: one line of text and its child nodes.
+
+    ``masked`` is the line with placeholders for its values; empty if it has none.
+    """
 
     text: str
+    masked: str = ""
     inside: "list[Branch]" = field(default_factory=list)
 
-    def add(self, text: str) -> "Branch":
+    def add(self, text: str, masked: str = "") -> "Branch":
         """Adds a child line and returns its node."""
-        branch = Branch(text)
+        branch = Branch(text, masked)
         self.inside.append(branch)
         return branch
 
-    def lines(self) -> list[str]:
+    def add_sql(self, label: str, sql: str) -> "Branch":
+        """Adds a child line with SQL, which may contain the values of parameters."""
+        return self.add(
+            f"{label}: {sql}", f"{label}: {with_placeholders(sql[:TEXT_CHARACTERS_MAX])}"
+        )
+
+    def lines(self, shows_values: bool = True) -> list[str]:
         """Draws the tree as printable lines."""
-        found = [_one_line(self.text)]
+        found = [_one_line(self.text if shows_values else self.masked or self.text)]
         for branch in self.inside:
             last = branch is self.inside[-1]
-            first, *others = branch.lines()
+            first, *others = branch.lines(shows_values)
             found.append(("└─ " if last else "├─ ") + first)
             found += [("   " if last else "│  ") + line for line in others]
         return found
 
 
-def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list[str]:
+def report_plan(
+    prepared: Prepared, steps: Mapping[str, Sequence[Step]], shows_values: bool = True
+) -> list[str]:
     """The EXPLAIN report of a plan that has not run. ``steps`` are the operators by table."""
     root = _root(prepared.plan)
     names = _Names(prepared.plan)
@@ -116,14 +129,14 @@ def report_plan(prepared: Prepared, steps: Mapping[str, Sequence[Step]]) -> list
         branch = _add_read(root, read, prepared.at.matching(read), names, steps[read.table])
         _add_local_step(branch, prepared.plan, read)
     if prepared.plan.local is None:
-        root.add(f"finish: {names.finish_sql()}")
+        root.add_sql("finish", names.finish_sql())
     else:
-        root.add(f"finish: {names.local_finish_sql()}")
-        root.add(f"finish, if all leaves have few rows: {names.finish_sql()}")
-    return root.lines()
+        root.add_sql("finish", names.local_finish_sql())
+        root.add_sql("finish, if all leaves have few rows", names.finish_sql())
+    return root.lines(shows_values)
 
 
-def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
+def report_run(run: Run, answered: Answered, ends: Ends, shows_values: bool = True) -> list[str]:
     """The EXPLAIN ANALYZE report of a plan that has run."""
     prepared = answered.prepared
     root = _root(prepared.plan)
@@ -153,8 +166,8 @@ def report_run(run: Run, answered: Answered, ends: Ends) -> list[str]:
             branch.add(f"sent to the leaves: {_count(answer.input_bytes, 'byte')}")
         _add_missing(branch, collection, prepared.at.missing.get(key, {}))
         _add_leaves(branch, answer)
-    root.add(f"finish: {names.local_finish_sql() if has_stepped else names.finish_sql()}")
-    return root.lines()
+    root.add_sql("finish", names.local_finish_sql() if has_stepped else names.finish_sql())
+    return root.lines(shows_values)
 
 
 def _root(plan: Plan) -> Branch:
@@ -168,8 +181,8 @@ def _add_preaggregation(root: Branch, plan: Plan) -> None:
         f"pre-aggregate {partials[0].name} instead, if the query repeats and has few groups"
     )
     for read in partials:
-        branch.add(f"fragment: {names.fragment(read, read.name)[0]}")
-    branch.add(f"finish: {names.finish_sql()}")
+        branch.add_sql("fragment", names.fragment(read, read.name)[0])
+    branch.add_sql("finish", names.finish_sql())
 
 
 def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
@@ -214,21 +227,24 @@ def _add_read(
     for column in read.fragment.columns:
         if UNNEST in column.types:
             branch.add(f"rows: one for each element of {members.shown(column.path)}")
-    branch.add(f"columns: {', '.join(_columns(read.fragment.columns)) or 'none'}")
+    branch.add_sql("columns", ", ".join(_columns(read.fragment.columns)) or "none")
     sql, conditions = names.fragment(read, collection.name)
-    branch.add(f"pushed down: {' AND '.join(conditions) or 'no condition'}")
-    terms = "; ".join(map(_term, read.fragment.terms))
-    branch.add(f"for indexes: {terms or 'no condition'}")
+    branch.add_sql("pushed down", " AND ".join(conditions) or "no condition")
+    terms, masked = (
+        "; ".join(_term(term, shows_values) for term in read.fragment.terms) or "no condition"
+        for shows_values in (True, False)
+    )
+    branch.add(f"for indexes: {terms}", f"for indexes: {masked}")
     for step in steps:
         branch.add(f"operator {step.operator}: {step.reason}")
-    branch.add(f"fragment: {sql}")
+    branch.add_sql("fragment", sql)
     return branch
 
 
 def _add_local_step(branch: Branch, plan: Plan, read: Read) -> None:
     for step in plan.local.steps if plan.local else ():
         if step.table == read.table:
-            line = branch.add(f"local step, on the leaves: {_Names(plan).step_sql(step)}")
+            line = branch.add_sql("local step, on the leaves", _Names(plan).step_sql(step))
             if step.message.key:
                 line.add("rows without a shard key are sent, and the step runs over them here")
 
@@ -323,11 +339,14 @@ def shard_line(scan: leaf_pb2.ShardScan) -> str:
     return line
 
 
-def _term(term: leaf_pb2.Term) -> str:
+def _term(term: leaf_pb2.Term, shows_values: bool) -> str:
     if term.operator == alternatives.OPERATOR:
-        branches = [" and ".join(map(_term, one)) for one in alternatives.branches(term)]
+        branches = [
+            " and ".join(_term(part, shows_values) for part in parts)
+            for parts in alternatives.branches(term)
+        ]
         return f"({' or '.join(branches[:VALUES_MAX])}{' or …' * (len(branches) > VALUES_MAX)})"
-    values = [str(value) for value in term.values_json]
+    values = [str(value) if shows_values else "?" for value in term.values_json]
     operator = MATCH if term.operator == text_search.OPERATOR else term.operator
     if len(values) == 1 and operator != "in":
         return f"{shown_path(term.path)} {operator} {values[0]}"

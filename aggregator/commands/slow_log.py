@@ -48,10 +48,12 @@ class SlowLog:
         report: Report | None = None
         if run.prepared and len(self._pending) < PENDING_MAX:
             if answered:
-                report = partial(explain_report.report_run, run, answered, {})
+                report = partial(explain_report.report_run, run, answered, {}, shows_values=False)
             else:
                 steps = operators(run, run.prepared, self._queries.scatter)
-                report = partial(explain_report.report_plan, run.prepared, steps)
+                report = partial(
+                    explain_report.report_plan, run.prepared, steps, shows_values=False
+                )
         task = asyncio.create_task(self._write(run, took_s, report))
         self._pending.add(task)
         task.add_done_callback(self._pending.discard)

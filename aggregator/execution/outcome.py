@@ -101,7 +101,9 @@ def _failed(run: Run, error: Exception) -> str:
     if isinstance(error, AlderError):
         reason = error.reason
         error.metadata["query_id"] = run.query_id
-        _log(run, level_of(error), f"failed: {error}", reason.value)
+        level = level_of(error)
+        # The message for a mistake in the statement often quotes a value, and the client has it.
+        _log(run, level, f"failed: {error}" if level > logging.DEBUG else "failed", reason.value)
     metrics.QUERY_ERRORS.add(1, reason)
     return _OUTCOMES.get(reason, "invalid")
 

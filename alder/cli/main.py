@@ -8,6 +8,7 @@ import io
 import os
 import sys
 from collections.abc import Mapping
+from functools import partial
 from importlib import import_module
 from importlib.util import find_spec
 from typing import Final
@@ -72,13 +73,17 @@ class LazyGroup(click.Group):
 
 @click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @click.version_option(__version__, prog_name="alder")
-def cli() -> None:
+@click.pass_context
+def cli(context: click.Context) -> None:
     """Alder: live analytics on event streams.
 
     Commands connect to the server given by --server or ALDER_SERVER (host:port, default
     127.0.0.1:7700). If the server requires authentication, set ALDER_TOKEN to an access token. If
     the server uses TLS, set ALDER_TLS_CA to the file of its CA certificate.
     """
+    if COMMANDS[context.invoked_subcommand or ""].is_private:
+        # The umask also covers RocksDB, SQLite, DuckDB and child processes.
+        context.call_on_close(partial(os.umask, os.umask(0o077)))
 
 
 def main() -> None:

@@ -43,6 +43,7 @@ CHANGING_VERBS: Final = ROW_VERBS | {
 }  # fmt: skip
 """The first words of the statements that have side effects."""
 _BLANK: Final = re.compile(r"(?:\s|--[^\n\r]*)+")
+_VALUE_IN_NAME: Final = re.compile(r"'(?:[^']|'')*'?|\b\d[\w.]*")
 _COMMENT_EDGE: Final = re.compile(r"/\*|\*/")
 _RULES: Final = (
     (Kind.TEXT, re.compile(r"[eE]'(?:[^'\\]|\\.|'')*(?:'|\Z)", re.DOTALL)),
@@ -89,6 +90,21 @@ def statements(sql: str) -> list[str]:
 def verb_of(sql: str) -> str:
     """The first word of a statement in upper case, not counting the keyword for its dialect."""
     return next((one.word for one in tokens(sql) if one.text.upper() not in {";", "POSTGRES"}), "")
+
+
+def with_placeholders(sql: str) -> str:
+    """Replaces each string and number with ``?``, and leaves comments out."""
+    parts, end = [], 0
+    for token in tokens(sql):
+        if token.begin > end:
+            parts.append(" ")
+        is_value = token.kind in (Kind.TEXT, Kind.NUMBER) and not sql.endswith("$", 0, token.begin)
+        if token.kind is Kind.QUOTED:  # The default name of a column is its expression.
+            parts.append(_VALUE_IN_NAME.sub("?", token.text))
+        else:
+            parts.append("?" if is_value else token.text)
+        end = token.end
+    return "".join(parts).lstrip()
 
 
 def name_of(token: Token) -> str | None:

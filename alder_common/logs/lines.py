@@ -7,6 +7,7 @@ from typing import Final
 import orjson
 
 from alder.errors import AlderError, Reason, without_secrets
+from alder.sql.tokens import with_placeholders
 from alder.system.terminal import printable
 
 FIELDS: Final = ("query_id", "trace_id", "reason", "user", "client", "sql", "held_back")
@@ -70,7 +71,12 @@ def is_defect(error: BaseException | None) -> bool:
 
 
 def _fields(record: logging.LogRecord) -> dict[str, object]:
-    return {name: value for name in FIELDS if (value := getattr(record, name, None))}
+    fields = {name: value for name in FIELDS if (value := getattr(record, name, None))}
+    if (
+        "sql" in fields
+    ):  # Some drivers, and the aggregator for leaves, put parameters into the text.
+        fields["sql"] = with_placeholders(fields["sql"])
+    return fields
 
 
 def _traceback(formatter: logging.Formatter, record: logging.LogRecord) -> str:

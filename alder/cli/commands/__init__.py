@@ -7,10 +7,14 @@ from typing import Final
 
 @dataclass(frozen=True, slots=True)
 class LazyCommand:
-    """The module name and the one-line help of a command that is imported only when it runs."""
+    """The module name and the one-line help of a command that is imported only when it runs.
+
+    If ``is_private``, only the user has access to the files that it creates.
+    """
 
     module: str
     help: str
+    is_private: bool = False
 
 
 _CLUSTER: Final = f"{__name__}.cluster"

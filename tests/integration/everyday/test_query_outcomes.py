@@ -62,7 +62,7 @@ def test_each_outcome_is_counted_once_and_slow_queries_log_their_plan(tmp_path, 
     lines = [TextLines().format(one) for one in caplog.records if one.name.endswith("slow_log")]
     assert len(lines) == (0 if slow_s else 5)
     for line in lines:
-        parts = ("1 row in the result", "n > 1") if query_id in line else ("\n  class rows",)
+        parts = ("1 row in the result", "n > ?") if query_id in line else ("\n  class rows",)
         assert all(part in line for part in parts), line
 
 
