@@ -33,6 +33,7 @@ from aggregator.execution.queries import Queries
 from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.shared_served import ServedJournal, SharedServed
+from aggregator.parts.opaque_cuts import encrypt_cut, resolve_tokens
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
 from aggregator.protection.running import Progress, Running, Stage
@@ -186,6 +187,10 @@ class Aggregator:
         ):
             check_size(run.sql)
             run.now_us = _fixed_now_us(request)
+            if request.as_of or request.min_positions:
+                snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
+                if cut := resolve_tokens(request, snapshot, query.user, now_us):
+                    run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
             plain = self._quick_inserts.recognize(request)
             command = self._checked(plain.command) if plain else self._command(request)
             free = self._bypasses_admission(request.sql, command)
@@ -210,6 +215,8 @@ class Aggregator:
                     self._slow_log.ended(run)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
+            if run.lent_by and answer.reads:
+                trailer.opaque_cut = self._opaque_cut(run, answer, query.user)
             if run.inserted is not None and request.inserted_replaces_result:
                 yield query_pb2.ExecuteResponse(trailer=trailer)
                 return
@@ -229,6 +236,11 @@ class Aggregator:
                     yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
+
+    def _opaque_cut(self, run: Run, answer: Answer, user: str) -> str:
+        read_us = run.prepared.plan.now_us if run.prepared else None
+        now_us = run.now_us or read_us or self._wall_clock_us()
+        return encrypt_cut(answer.reads, run.definitions, now_us, self._follower.snapshot, user)
 
     async def subscribe(
         self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
@@ -451,7 +463,7 @@ def _query_ids() -> Callable[[], str]:
 
 
 def _fixed_now_us(request: query_pb2.ExecuteRequest) -> int | None:
-    # A view may hide rows by now(). Its readers can't use as_of, so they can't move the clock.
+    # A view may hide rows by now(). Its readers have only opaque cuts, which fix the clock.
     if request.now_us and not request.as_of:
         raise invalid("now_us needs as_of; pass both as an earlier result has reported them")
     return request.now_us or None

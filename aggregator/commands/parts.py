@@ -7,7 +7,7 @@ an ordinary query.
 
 from dataclasses import dataclass
 from functools import partial
-from typing import ClassVar, Final
+from typing import ClassVar
 
 import pyarrow as pa
 
@@ -17,6 +17,7 @@ from aggregator.execution.model import Answered, Cut, Prepared, Run
 from aggregator.execution.queries import Queries
 from aggregator.parts import ranges
 from aggregator.parts.divided_table import find_divided_table
+from aggregator.parts.opaque_cuts import LENT_CUT_HOURS
 from aggregator.parts.pinned_cut import PinnedCut
 from aggregator.parts.ranges import Part
 from aggregator.parts.texts import Texts
@@ -27,9 +28,6 @@ from alder.errors import AlderError, Reason
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY
-
-LENT_CUT_HOURS: Final = 24
-"""How long a reader with borrowed privileges may use a cut, whose rows may be hidden by now."""
 
 
 @dataclass(frozen=True, slots=True)

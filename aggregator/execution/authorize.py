@@ -6,6 +6,7 @@ This happens for every query, before any cached plan or result is used.
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
+from hashlib import blake2b
 
 from aggregator.binding import utc_views
 from aggregator.execution.metadata import Metadata
@@ -17,7 +18,7 @@ from aggregator.statement.table_name import TableName
 from alder.auth.model import Identity, Right
 from alder.catalog.definitions import Version
 from alder.catalog.model import Collection
-from alder.common_errors import forbidden
+from alder.common_errors import conflict, forbidden
 from alder_common.rpc.caller import IDENTITY, note_names, note_recheck
 
 
@@ -83,7 +84,24 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     parsed = await _expanded(run, statements, parsed, pinned)
     if lending and parsed.open_pivot is not None and run.zone:
         utc_views.check_pivots(parsed.statement.node)
+    if run.lent_by:
+        run.definitions = _hash_definitions(saved, pinned, parsed)
+        if run.as_of_definitions is not None and not run.definitions <= run.as_of_definitions:
+            raise conflict(
+                "as_of is from a query with other views or claims, or one of them has changed; "
+                "start again at the first page"
+            )
     return Authorized(parsed, pinned, check.collections)
+
+
+def _hash_definitions(
+    saved: tuple[str, Version] | None, pinned: views.Views, parsed: ParsedStatement
+) -> frozenset[str]:
+    """Hashes everything that decides which rows a query with borrowed privileges may see."""
+    versions = [(key, view.version) for key, view in pinned.items()] + ([saved] if saved else [])
+    texts = [f"{name} {version.number} {version.sql}" for name, version in versions]
+    texts += map(repr, parsed.reader)
+    return frozenset(blake2b(text.encode(), digest_size=12).hexdigest() for text in texts)
 
 
 def _inner_views(keys: Iterable[str], reads: Mapping[str, Sequence[TableName]]) -> set[str]:

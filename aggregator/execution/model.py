@@ -89,6 +89,10 @@ class Run:
     """The result with all leaf responses. The slow-query log clears this field after using it."""
     rights: Identity = field(default_factory=IDENTITY.get)
     lent_by: str = ""
+    definitions: frozenset[str] = frozenset()
+    """With ``lent_by``: what decides which rows are hidden; see ``parts.opaque_cuts``."""
+    as_of_definitions: frozenset[str] | None = None
+    """If the request's ``as_of`` was opaque: the ``definitions`` of the query that gave it."""
     version: Version | None = None
     """The view or saved query that ``sql`` comes from. Its stored name bindings apply."""
     node: Query | None = None
@@ -129,13 +133,13 @@ class Run:
     def borrow_from(self, name: str) -> None:
         """Marks the query as reading a view or saved query with the publisher's privileges.
 
-        Raises AlderError(FORBIDDEN) if the request has ``as_of`` or tolerates missing shards,
-        because either could reveal hidden rows.
+        Raises AlderError(FORBIDDEN) if the request has a plain ``as_of`` or tolerates missing
+        shards, because either could reveal hidden rows.
         """
         self.lent_by = self.lent_by or name
         self.progress.concealed = True
-        if self.request.as_of:
-            raise needs_own_privileges("as_of", self.lent_by)
+        if self.request.as_of and self.as_of_definitions is None:
+            raise needs_own_privileges("as_of that is not opaque", self.lent_by)
         if Policy.from_proto(self.request.policy).tolerant:
             # A missing shard might hold the list of rows that the view must hide.
             raise needs_own_privileges("a result with missing shards", self.lent_by)

@@ -19,6 +19,7 @@ from aggregator.planning.similar_statements import SimilarStatements
 from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
     dialect,
+    exact_claims,
     open_pivots,
     published,
     reader_values,
@@ -137,6 +138,11 @@ class StatementCache:
         own = tuple([(use, reader_values.value_of(use, reader)) for use in parsed.reader_uses])
         strings = [reader_values.strings_of(value) for _, value in own]
         sizes = tuple([None if one is None else len(one) for one in strings])
+        ambiguous = frozenset(
+            Argument(number)
+            for number, string in enumerate(chain(*filter(None, strings)), len(parsed.values))
+            if exact_claims.is_ambiguous(tree.string_value(string) or "")
+        )
 
         def fill(statement: Statement) -> Statement:
             arguments = map(Argument, count(len(parsed.values)))
@@ -144,9 +150,12 @@ class StatementCache:
                 use: None if size is None else [*islice(arguments, size)]
                 for use, size in zip(parsed.reader_uses, sizes, strict=True)
             }
-            return replace(statement, node=reader_values.fill_reader_values(statement.node, values))
+            node = reader_values.fill_reader_values(statement.node, values)
+            if ambiguous:
+                node = exact_claims.compare_exactly(node, ambiguous)
+            return replace(statement, node=node)
 
-        key = parsed.shape.key, sizes
+        key = parsed.shape.key, sizes, ambiguous
         filled = self._rewritten.get(key) or await self._build(
             key, partial(_rewrite_shape, parsed, fill)
         )

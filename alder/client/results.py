@@ -153,6 +153,7 @@ class ResultInfo:
     last ``stale_s`` seconds may be missing from the result.
 
     ``warnings`` describe probable mistakes in the statement, such as a misspelt member.
+    A reader who may query only a view gets ``opaque_cut`` in place of ``collections``.
     """
 
     query_id: str
@@ -165,6 +166,7 @@ class ResultInfo:
     finish_s: float
     stale_s: float = 0.0
     warnings: tuple[str, ...] = ()
+    opaque_cut: str = ""
 
     @property
     def plan_class_name(self) -> str:
@@ -189,7 +191,8 @@ class ResultInfo:
         statement has an ``AS OF`` clause for that collection.
         """
         return Token(
-            {read.collection: read.positions for read in self.collections if not read.as_of}
+            {read.collection: read.positions for read in self.collections if not read.as_of},
+            (self.opaque_cut,) if self.opaque_cut else (),
         )
 
     @classmethod
@@ -206,6 +209,7 @@ class ResultInfo:
             finish_s=trailer.finish_us * _SECONDS_PER_US,
             stale_s=trailer.stale_us * _SECONDS_PER_US,
             warnings=tuple(trailer.warnings),
+            opaque_cut=trailer.opaque_cut,
         )
 
 

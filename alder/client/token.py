@@ -7,6 +7,7 @@ keeps the later position of each partition; the order of merging does not matter
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from typing import Any, Final
 
 import orjson
 
@@ -16,6 +17,9 @@ from alder.errors import AlderError
 from alder.errors import Reason as Reason  # Exported by 0.1.
 from alder.v1 import query_pb2
 
+_OPAQUE: Final = "opaque:"
+_OPAQUE_MAX: Final = 8
+
 
 @dataclass(frozen=True, slots=True)
 class Token:
@@ -23,9 +27,13 @@ class Token:
 
     A position is the offset of the next record, so the token covers all records before that offset.
     ``token | other`` merges two tokens.
+
+    A reader who may query only a view gets a result's positions encrypted, in ``opaque``. These
+    can't be compared, so a merged token keeps the last few.
     """
 
     positions: Mapping[str, PositionVector] = field(default_factory=dict)
+    opaque: tuple[str, ...] = ()
 
     def __or__(self, other: "Token") -> "Token":
         names = {**self.positions, **other.positions}
@@ -34,12 +42,13 @@ class Token:
             {
                 name: self.positions.get(name, empty).merged(other.positions.get(name, empty))
                 for name in names
-            }
+            },
+            tuple(dict.fromkeys((*self.opaque, *other.opaque)))[-_OPAQUE_MAX:],
         )
 
     def to_json(self) -> str:
         """Serializes the token as JSON: ``{collection: {source: {partition: next offset}}}``."""
-        tree: dict[str, dict[str, dict[str, int]]] = {}
+        tree: dict[str, Any] = {_OPAQUE: self.opaque} if self.opaque else {}
         for name, vector in sorted(self.positions.items()):
             sources = tree.setdefault(name, {})
             for (source, partition), offset in sorted(vector.offsets.items()):
@@ -50,6 +59,8 @@ class Token:
     def from_json(cls, text: str | bytes) -> "Token":
         """Parses a token from the output of :meth:`to_json`. Raises ProgrammingError if invalid."""
         try:
+            tree = orjson.loads(text)
+            opaque = tuple(map(_opaque, tree.pop(_OPAQUE, ())))
             return cls(
                 {
                     name: PositionVector(
@@ -59,8 +70,9 @@ class Token:
                             for partition, offset in partitions.items()
                         }
                     )
-                    for name, sources in orjson.loads(text).items()
-                }
+                    for name, sources in tree.items()
+                },
+                opaque,
             )
         except (ValueError, AttributeError, TypeError) as error:
             raise invalid_argument(
@@ -69,7 +81,7 @@ class Token:
 
     def __str__(self) -> str:
         """Formats the token for AS OF POSITION: ``ev=log/0:12, log/1:7; users=log/0:3``."""
-        return vectors_text(self.positions)
+        return "; ".join(filter(None, (vectors_text(self.positions), *self.opaque)))
 
     @classmethod
     def from_text(cls, text: str) -> "Token":
@@ -77,17 +89,21 @@ class Token:
 
         Positions without the name of a collection, such as ``log/0:12``, apply to every collection.
         """
+        parts = [part.strip() for part in text.split(";")]
+        opaque = tuple(part for part in parts if part.startswith(_OPAQUE))
+        plain = ";".join(part for part in parts if not part.startswith(_OPAQUE))
         try:
-            return cls(vectors_of_text(text))
+            return cls({} if opaque and not plain else vectors_of_text(plain), opaque)
         except AlderError as error:
             raise ProgrammingError(error.reason, error.message) from error
 
     def to_proto(self) -> list[query_pb2.MinPositions]:
         """Converts the token to protobuf messages for a query request, one per collection."""
-        return [
+        plain = [
             query_pb2.MinPositions(collection=name, positions=vector.to_proto())
             for name, vector in sorted(self.positions.items())
         ]
+        return plain + [query_pb2.MinPositions(opaque=text) for text in self.opaque]
 
 
 def merged(tokens: "Token | Iterable[Token] | None") -> Token:
@@ -102,6 +118,12 @@ def merged(tokens: "Token | Iterable[Token] | None") -> Token:
             )
         result |= token
     return result
+
+
+def _opaque(value: object) -> str:
+    if not isinstance(value, str) or not value.startswith(_OPAQUE):
+        raise ValueError(value)
+    return value
 
 
 def _offset(value: object) -> int:

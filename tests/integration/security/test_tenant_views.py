@@ -1,5 +1,6 @@
 """One view serves all tenants: it sees the reader's name and claims, and nobody else's."""
 
+import json
 from contextlib import suppress
 from unittest.mock import Mock
 
@@ -12,9 +13,11 @@ from http_client import Http
 from postgres_client import connected
 from waiting import eventually
 
+from aggregator.parts import opaque_cuts
 from aggregator.planning.planning_threads import PlanningThreads
 from alder.catalog.model import CollectionSettings
 from alder.client import Error
+from alder.client.token import Token
 from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
 from alder_server.gateways.postgres import startup
 from leaf.calls import fragment
@@ -200,6 +203,131 @@ def test_a_claim_without_a_matching_value_shows_no_rows(site, claim):
     token = jwt("ana", tenant=claim, groups=claim, org={"id": claim})
     sql = " UNION ".join(f"FROM {view}" for view in ("v_claim", "v_list", "v_number", "v_in"))
     assert rows(site, token, sql) == []
+
+
+UUID = "0a1b2c3d-0a1b-0a1b-0a1b-0a1b2c3d4e5f"
+SPELLINGS = {
+    "number": [42, 7, 1.5],
+    "mixed": [42, "042", "42.0", "word", True, "t"],
+    "text": ["42", "042", "2026-01-01", "2026-01-01 00:00", UUID, UUID.upper()],
+    "declared": [UUID],
+}
+CLAIMS = [
+    *["42", "042", "42.0", "+42", " 42", "4.2e1", "0x2a", "4_2", "1.5", "1.50", "word", "true"],
+    *["t", "TRUE", "yes", "2026-01-01", "2026-01-01 00:00", UUID, UUID.upper()],
+    UUID.replace("-", ""),
+]
+
+
+@pytest.fixture(scope="module")
+def spellings(site):
+    documents = [
+        {"field": field, "place": place, field: value}
+        for field, values in SPELLINGS.items()
+        for place, value in enumerate(values)
+    ]
+    with site.connect(callers.jwt_of("admin")) as admin:
+        admin.execute("CREATE TABLE spellings (declared uuid)")
+        admin.execute("FROM spellings", min_positions=admin.append("spellings", documents))
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [
+        "{} = current_claim('id')",
+        "current_claim('id') IS NOT DISTINCT FROM {}",
+        "NOT {} <> (SELECT current_claim('id'))",
+        "{} IN ('nobody', current_claim('id'))",
+        "{} = ANY(current_claim_list('ids'))",
+        "CASE {} WHEN current_claim('id') THEN true END",
+    ],
+)
+def test_two_different_claims_are_never_one_tenant(site, spellings, condition):
+    tests = " OR ".join(f"({condition.format(field)})" for field in SPELLINGS)
+    for claim in CLAIMS:
+        token = callers.jwt_of("admin", id=claim, ids=["nobody", claim])
+        expected = {
+            (field, place)
+            for field, values in SPELLINGS.items()
+            for place, value in enumerate(values)
+            if claim == (value if isinstance(value, str) else json.dumps(value))
+        }
+        found = rows(site, token, f"SELECT field, place FROM spellings WHERE {tests}")
+        assert set(found) == expected, claim
+
+
+def test_a_cast_or_a_subquery_does_not_make_two_claims_one_tenant(site, spellings):
+    usual, padded = (callers.jwt_of("admin", id=claim) for claim in ("42", "042"))
+    for condition in (
+        "number = current_claim('id')::INT",
+        "place = 0 AND field = 'number' AND current_claim('id') IN (SELECT 42)",
+    ):
+        sql = f"SELECT number FROM spellings WHERE {condition}"
+        assert (rows(site, usual, sql), rows(site, padded, sql)) == ([(42,)], [])
+    joined = "SELECT number FROM spellings JOIN (SELECT current_claim('id') AS id) ON number = id"
+    assert rows(site, usual, joined) == [(42,)]
+    with pytest.raises(Error, match="compare it directly"):
+        rows(site, padded, joined)
+    assert rows(site, padded, "SELECT current_claim('id')") == [("042",)]
+    assert rows(site, jwt("eve", org={"id": "01"}), "FROM v_number UNION FROM v_in") == []
+
+
+@pytest.fixture(scope="module")
+def pages(site):
+    with site.connect(callers.jwt_of("admin")) as admin:
+        admin.execute("CREATE TABLE paged (id bigint PRIMARY KEY, tenant text)")
+        own = "FROM paged WHERE tenant = current_claim('tenant')"
+        admin.execute(f"CREATE VIEW v_paged AS SELECT id, now() AS moment {own}")
+        admin.execute(f"CREATE VIEW v_other AS SELECT id {own}")
+        admin.execute(
+            f"CREATE QUERY v_ids(n) AS SELECT id {own} ORDER BY id DESC LIMIT 2 OFFSET $n"
+        )
+        yield admin
+
+
+@pytest.mark.parametrize(
+    "page", ["SELECT id FROM v_paged ORDER BY id DESC LIMIT 2 OFFSET {}", "EXECUTE v_ids({})"]
+)
+def test_a_tenant_pages_through_one_cut(site, pages, page):
+    pages.execute("TRUNCATE paged")
+    pages.execute("INSERT INTO paged VALUES (1, 'a'), (2, 'a'), (3, 'a'), (4, 'a'), (7, 'b')")
+    with site.connect(TOKENS[0]) as ana:
+        first = ana.execute(page.format(0))
+        assert first.fetchall() == [(4,), (3,)]
+        pages.execute("INSERT INTO paged VALUES (5, 'a'), (6, 'a')")
+        pages.execute("DELETE FROM paged WHERE id = 1")
+        token = first.positions
+        assert "paged" not in str(token) + token.to_json()
+        for as_of in token, str(token), Token.from_json(token.to_json()):
+            second = ana.execute(page.format(2), as_of=as_of)
+            assert second.fetchall() == [(2,), (1,)]
+        assert ana.execute(page.format(0), as_of=second.positions).fetchall() == [(4,), (3,)]
+        newest = ana.execute(page.format(0), min_positions=[token, second.positions])
+        assert newest.fetchall() == [(6,), (5,)]
+    body = {"sql": page.format(2), "as_of": str(token)}
+    assert Http(site.http_port, TOKENS[0]).rows(**body) == [(2,), (1,)]
+
+
+def test_an_opaque_cut_serves_only_its_user_views_claims_and_time(site, pages, monkeypatch):
+    pages.execute("INSERT INTO paged VALUES (1, 'a')")
+    with site.connect(TOKENS[0]) as ana:
+        first = ana.execute("SELECT max(moment) FROM v_paged")
+        moment, token = first.fetchall(), first.positions
+        assert ana.execute("SELECT max(moment) FROM v_paged", as_of=token).fetchall() == moment
+    for user, sql, as_of, problem in [
+        (TOKENS[1], "FROM v_paged", token, "not from one of your"),
+        (jwt("ana", tenant="b"), "FROM v_paged", token, "other views or claims"),
+        (TOKENS[0], "FROM v_other", token, "other views or claims"),
+        (TOKENS[0], "EXECUTE v_ids(0)", token, "other views or claims"),
+        (TOKENS[0], "FROM v_paged", token | Token.from_text("paged=log/0:1"), "can't combine"),
+        (TOKENS[0], "FROM v_paged", "paged=log/0:1", "not opaque"),
+        (TOKENS[0], "FROM v_paged", str(token)[:-8], "not from one of your"),
+    ]:
+        with site.connect(user) as reader, pytest.raises(Error, match=problem):
+            reader.execute(sql, as_of=as_of)
+    monkeypatch.setattr(opaque_cuts, "LENT_CUT_HOURS", 0)
+    with site.connect(TOKENS[0]) as ana, pytest.raises(Error, match="valid as as_of for"):
+        ana.execute("FROM v_paged", as_of=token)
 
 
 def test_a_view_over_an_empty_collection_is_bound_later_despite_authentication(site):
