@@ -4,6 +4,7 @@ import errno
 import fcntl
 import os
 import secrets
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -15,8 +16,15 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 from obstore.store import S3Store
 
 from alder.common_errors import invalid, unavailable
+from alder_common.backup.swapping import Conditions, locked, probe_conditions
 from alder_common.s3 import aws
-from alder_common.s3.access import as_unavailable, demands_checksum, lacks_conditions, open_s3
+from alder_common.s3.access import (
+    as_unavailable,
+    demands_checksum,
+    is_throttled,
+    lacks_conditions,
+    open_s3,
+)
 
 if TYPE_CHECKING:
     from obstore import PutMode
@@ -25,6 +33,8 @@ UNFINISHED: Final = ".unfinished"
 UPLOAD_BYTES_PER_S_MIN: Final = 32 << 10
 _TIMEOUT_S: Final = 30.0
 _PIECE_BYTES: Final = 32 << 10
+WRITE_INTERVAL_S: Final = 1.0
+"""Some stores, such as Cloudflare R2, allow one write of a key in this time."""
 Progress = Callable[[], None]
 
 
@@ -207,6 +217,7 @@ class S3Objects:
         self._open = partial(open_s3, bucket, prefix, retries)
         self._timeout_s = timeout_s or _TIMEOUT_S
         self._clients: dict[float, S3Store] = {}
+        self._conditions: Conditions | None = None
         self._keys_version = aws.files_version()
         self._client()
 
@@ -227,7 +238,7 @@ class S3Objects:
 
     def delete(self, key: str) -> None:
         with suppress(FileNotFoundError), self._errors():
-            obstore.delete(self._client(), key)
+            _paced(partial(obstore.delete, self._client(), key))
 
     def get(self, key: str) -> bytes:
         with self._errors():
@@ -272,13 +283,34 @@ class S3Objects:
         return None
 
     def swap(self, key: str, before: Versioned | None, data: bytes) -> bool:
+        if self._conditions is None:
+            self._conditions = probe_conditions(self, self._put_if)
+        if self._conditions is not Conditions.NONE:
+            etag = self._conditions.spelling(before.version) if before else None
+            return self._put_if(key, data, etag)
+        with locked(self, key) as until_s:
+            if may_write := self.versioned(key) == before and time.monotonic() < until_s:
+                self.put(key, data)
+        return may_write
+
+    def etag(self, key: str) -> str:
+        """The ETag of an object as the store returns it; empty if there is none."""
+        found = self.versioned(key)
+        return found.version if found else ""
+
+    def write_times(self, folder: str) -> dict[str, float]:
+        """When each object of a folder was written, by the store's clock."""
+        return {name: one.written_s for name, one in self.listing(folder).items()}
+
+    def _put_if(self, key: str, data: bytes, etag: str | None) -> bool:
+        mode: PutMode = "create" if etag is None else {"e_tag": etag}
         with self._errors(), suppress(AlreadyExistsError, PreconditionError):
             try:
-                self._put(key, data, {"e_tag": before.version} if before else "create")
+                _paced(partial(self._put, key, data, mode))
             except BaseError as error:
-                if not lacks_conditions(error):
-                    raise
-                self._put(key, data, "overwrite")
+                if lacks_conditions(error):
+                    return False
+                raise
             return True
         return False
 
@@ -313,6 +345,17 @@ class S3Objects:
                 yield
         except FileNotFoundError as error:
             raise FileNotFoundError(errno.ENOENT, "not found", self._url) from error
+
+
+def _paced(write: Callable[[], None]) -> None:
+    """Repeats a write that came too soon after the last one of its key."""
+    try:
+        write()
+    except BaseError as error:
+        if not is_throttled(error):
+            raise
+        time.sleep(WRITE_INTERVAL_S)
+        write()
 
 
 def make_directory(path: Path) -> None:

@@ -166,7 +166,7 @@ class Ownership:
             )
         if not record.sequence:
             raise unavailable(f"{url} lacks the record of {here}; is the store still mounted?")
-        # A lower sequence is a delayed write to a store that ignores conditions.
+        # A lower sequence is a write that outlasted its lock, in a store without conditions.
         if record.sequence >= note.sequence and record.token not in (note.token, note.proposed):
             raise NotOwner(
                 f"{here} is behind its store {url}, to which another copy of this directory has "

@@ -1,6 +1,7 @@
 """Implements ``SharedStore``, the key-value store that controllers share, on S3.
 
 The version of a value is its ETag, and compare-and-swap is a PUT with If-Match or If-None-Match.
+Ceph and DigitalOcean Spaces match an ETag only without its quotes.
 
 Some stores, such as Cloudflare R2, allow one write a second to each key. Once a store has rejected
 a write for its rate, all writes keep that pace. Other stores are not slowed down, because every
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 WRITE_INTERVAL_S: Final = 1.0
 _PACED_URLS: Final[set[str]] = set()
 """Shared by all instances, so that the leader knows what the check at startup has found."""
+_UNQUOTES: Final[dict[str, bool]] = {}
+"""Whether a store needs If-Match without quotes, by URL, once a write has shown it."""
 _Result = TypeVar("_Result")
 
 
@@ -49,8 +52,22 @@ class S3SharedStore:
         return None
 
     async def swap(self, key: str, version: str | None, value: bytes) -> str | None:
+        unquotes = _UNQUOTES.get(self.url)
+        etag = version and (version.strip('"') if unquotes else version)
+        written = await self._put_if(key, etag, value)
+        if version is None or unquotes is not None:
+            return written
+        # This is the check at startup, which goes on to test the form that is chosen here.
+        if written is not None:
+            _UNQUOTES.setdefault(self.url, False)
+        elif (found := await self.get(key)) and found.version == version:
+            _UNQUOTES.setdefault(self.url, True)
+            return await self.swap(key, version, value)
+        return written
+
+    async def _put_if(self, key: str, etag: str | None, value: bytes) -> str | None:
         with as_unavailable(self.url, OSError), suppress(AlreadyExistsError, PreconditionError):
-            mode: PutMode = "create" if version is None else {"e_tag": version}
+            mode: PutMode = "create" if etag is None else {"e_tag": etag}
             written = await self._write(key, partial(self._put, key, value, mode))
             return written["e_tag"] or ""
         return None

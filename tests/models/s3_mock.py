@@ -6,7 +6,9 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.parse import parse_qs, urlsplit
 
 
 class S3Mock(ThreadingHTTPServer):
@@ -14,10 +16,13 @@ class S3Mock(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.url = f"http://127.0.0.1:{self.server_port}"
         self.objects: dict[str, bytes] = {}
+        self.modified_s: dict[str, float] = {}
         self.has_object_lock = False
         """If True, uploads need a checksum. If False, they must have none."""
         self.write_interval_s = 0.0
         """A write of a key is rejected if it comes sooner than this after the previous one."""
+        self.conditions = "obeyed"
+        """Or "unquoted" as by Ceph, "ignored", "rejected" with 501, or "never met"."""
         self.throttled = 0
         self.version = ""
         """The version id of all objects, if the bucket has any."""
@@ -29,6 +34,8 @@ class S3Mock(ThreadingHTTPServer):
     def respond(self, method: str, key: str, headers, body: bytes) -> tuple[int, bytes]:
         with self._lock:
             self.requests.append(headers)
+            if "list-type=" in key:
+                return 200, self._listing(parse_qs(urlsplit(key).query)["prefix"][0])
             if method == "GET":
                 return (200, self.objects[key]) if key in self.objects else _error(404, "NoSuchKey")
             if method == "POST":
@@ -49,10 +56,24 @@ class S3Mock(ThreadingHTTPServer):
         if self.has_object_lock and checksum != _digest(body):
             return _error(400, "InvalidRequest", "Content-MD5 or x-amz-checksum- is required")
         tag = _digest(self.objects[key]) if key in self.objects else None
-        if (headers["If-None-Match"] and tag) or headers["If-Match"] not in (None, tag):
+        if self.conditions == "rejected" and (headers["If-None-Match"] or headers["If-Match"]):
+            return _error(501, "NotImplemented")
+        matches = {"obeyed": [f'"{tag}"'], "unquoted": [tag]}.get(self.conditions, [])
+        fails = (headers["If-None-Match"] and tag) or headers["If-Match"] not in (None, *matches)
+        if fails and self.conditions != "ignored":
             return _error(412, "PreconditionFailed")
-        self.objects[key] = body
+        self.objects[key], self.modified_s[key] = body, time.time()
         return 200, b""
+
+    def _listing(self, prefix: str) -> bytes:
+        entries = (
+            f"<Contents><Key>{key.removeprefix('/bucket/')}</Key><Size>{len(data)}</Size>"
+            f"<LastModified>{datetime.fromtimestamp(self.modified_s[key], UTC).isoformat()}"
+            "</LastModified></Contents>"
+            for key, data in self.objects.items()
+            if key.startswith(f"/bucket/{prefix}")
+        )
+        return f"<ListBucketResult>{''.join(entries)}</ListBucketResult>".encode()
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -61,7 +82,7 @@ class _Handler(BaseHTTPRequestHandler):
         status, body = self.server.respond(self.command, self.path, self.headers, sent)
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
-        self.send_header("ETag", _digest(sent or body))
+        self.send_header("ETag", f'"{_digest(sent or body)}"')
         self.send_header("Last-Modified", self.date_time_string())
         if self.server.version:
             self.send_header("x-amz-version-id", self.server.version)

@@ -1,12 +1,15 @@
 """What the S3 client sends to a store: checksums, and the credentials of a profile."""
 
 import os
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 from aws_profile import KEY_ID, SESSION_TOKEN, aws_profile
 from s3_mock import s3_mock
 
 from alder.errors import AlderError
+from alder_common.backup import swapping
 from alder_common.backup.objects import S3Objects
 
 
@@ -84,7 +87,12 @@ def test_a_bucket_with_earlier_versions_is_noticed(store, version):
     assert objects.keeps_versions == bool(version)
 
 
-def test_a_swap_fails_if_another_came_first(store):
+CONDITIONS = ["obeyed", "unquoted", "ignored", "rejected", "never met"]
+
+
+@pytest.mark.parametrize("conditions", CONDITIONS)
+def test_a_swap_fails_if_another_came_first(store, conditions):
+    store.conditions = conditions
     objects = S3Objects("bucket", "", retries=0)
     assert objects.swap("key", objects.versioned("key"), b"first")
     first = objects.versioned("key")
@@ -92,3 +100,38 @@ def test_a_swap_fails_if_another_came_first(store):
     assert objects.swap("key", first, b"second")
     assert not objects.swap("key", first, b"late")
     assert objects.get("key") == b"second"
+    assert list(store.objects) == ["/bucket/key"]
+
+
+@pytest.mark.parametrize("conditions", ["unquoted", "ignored"])
+def test_of_simultaneous_swaps_at_most_one_succeeds(store, conditions, monkeypatch):
+    def swap(number):
+        with suppress(AlderError):
+            return writers[number].swap("key", before, b"%d of %d" % (number, turn))
+
+    monkeypatch.setattr(swapping, "_BACKOFF_S", 0.03)
+    store.conditions, winners = conditions, []
+    writers = [S3Objects("bucket", "", retries=0) for _ in range(3)]
+    with ThreadPoolExecutor(3) as threads:
+        for turn in range(4):  # noqa: B007 - `swap` reads it
+            before = writers[0].versioned("key")
+            winners.append(list(threads.map(swap, range(3))).count(True))
+    assert max(winners) == 1
+
+
+def test_the_lock_of_a_killed_process_expires(store, monkeypatch):
+    monkeypatch.setattr(swapping, "_BACKOFF_S", 0)
+    store.conditions, objects = "ignored", S3Objects("bucket", "", retries=0)
+    objects.put("locks/key/dead", b"lock")
+    with pytest.raises(AlderError, match="try again in 60 s"):
+        objects.swap("key", None, b"data")
+    store.modified_s["/bucket/locks/key/dead"] -= swapping.LOCK_S + 1
+    assert objects.swap("key", None, b"data")
+    assert list(store.objects) == ["/bucket/key"]
+
+
+def test_a_store_that_limits_the_writes_of_a_key_can_be_probed(store, monkeypatch):
+    monkeypatch.setattr("alder_common.backup.objects.WRITE_INTERVAL_S", 0.05)
+    store.write_interval_s = 0.05
+    assert S3Objects("bucket", "", retries=0).swap("key", None, b"data")
+    assert list(store.objects) == ["/bucket/key"]

@@ -9,6 +9,7 @@ from aws_profile import aws_profile
 from s3_mock import s3_mock
 from s3_server import environment_for
 
+from alder.errors import AlderError
 from alder.v1.election_pb2 import LeaderRecord
 from controller.election import s3
 from controller.election.s3 import S3SharedStore
@@ -22,6 +23,7 @@ INTERVAL_S = 0.05
 def mock(tmp_path, monkeypatch):
     monkeypatch.setattr(s3, "WRITE_INTERVAL_S", INTERVAL_S)
     monkeypatch.setattr(s3, "_PACED_URLS", set())
+    monkeypatch.setattr(s3, "_UNQUOTES", {})
     with s3_mock() as mock, aws_profile(tmp_path):
         os.environ.update(environment_for(mock.url.removeprefix("http://")))
         yield mock
@@ -68,3 +70,22 @@ def test_waiting_for_the_rate_limit_does_not_shorten_the_new_lease(mock):
     asyncio.run(term.renew())
     store.now_s = 4.0
     assert term.holds()
+
+
+def test_a_store_that_needs_etags_without_quotes_elects_a_leader(mock):
+    async def scenario():
+        await check_conditions(opened())
+        term = Term(opened(), succeeding(LeaderRecord(), "a", 600), None, time.monotonic)
+        await term.renew()
+        await term.publish(["a"])
+        assert (await read_record(opened()))[0].parts == ["a"]
+
+    mock.conditions = "unquoted"
+    asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("conditions", ["ignored", "never met"])
+def test_a_store_without_conditional_writes_is_refused(mock, conditions):
+    mock.conditions = conditions
+    with pytest.raises(AlderError, match="does not obey conditional writes"):
+        asyncio.run(check_conditions(opened()))
