@@ -31,6 +31,7 @@ from alder_log.offline import from_archive, rewriting
 from alder_log.storage import LogStorage
 from alder_server.saving.composing import Composed, Composer
 from alder_server.saving.contents import shard_folders
+from alder_server.saving.forking import check_objects, needed_objects
 from controller.alerts.edits import restarted
 from controller.changes import CatalogState, Change, PutCollection, PutIdentity, PutJob, PutNode
 from controller.store import CatalogStore
@@ -110,8 +111,17 @@ def fork(store: BackupStore, data: Path) -> str:
         raise invalid(f"{data} must contain both {LOG} and {CATALOG_FILE}; is it the right one?")
     identity = ServerIdentity(new_server_name(), True, True)
     # The log's lock shows whether the server still runs.
-    with closing(LogStorage(data / LOG)), closing(CatalogStore(data / CATALOG_FILE)) as catalog:
+    with (
+        closing(LogStorage(data / LOG)) as log,
+        closing(CatalogStore(data / CATALOG_FILE)) as catalog,
+    ):
         state = catalog.load()
+        parts = list(needed_objects(data, log, state.snapshot))
+        check_objects(store, data, parts)
+        # Until the fork has started, only these pins keep the original from deleting its objects.
+        asyncio.run(
+            restore_objects(parts, store, store, data, lambda _: None, identity.name, False)
+        )
         renamed = (
             PutCollection(replace(one, restore_id=secrets.randbits(62)))
             for one in state.snapshot.collections.values()

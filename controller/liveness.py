@@ -1,6 +1,7 @@
 """Tracks the leases of nodes, and marks nodes as live or down in the catalog.
 
 A node renews its lease with each heartbeat. When its lease runs out, the node is no longer live.
+The nodes of ``alder serve`` keep their leases for as long as their processes are known to run.
 
 A tailer that reaches no leaf is not live either, so that the other tailers divide its partitions.
 That holds only while a tailer with a lease does reach a leaf. So the last tailers keep their work.
@@ -30,6 +31,8 @@ class Liveness:
         """Each lease lasts ``lease_s`` seconds, measured by the clock ``monotonic_s``."""
         self._lease_s = lease_s
         self._monotonic_s = monotonic_s
+        self.is_running: Callable[[str], bool] = lambda _: False
+        """True for a node that is known to run, even if its heartbeats are late."""
         self._ends_s: dict[str, float] = {}
         """When the lease of each node ends."""
         self._reaches_leaves: dict[str, bool] = {}
@@ -77,6 +80,7 @@ class Liveness:
 
     async def expire(self, catalog: Catalog) -> None:
         """Removes expired leases, and marks nodes as live or down in the catalog."""
+        self.renew(filter(self.is_running, self._ends_s))
         now_s = self._monotonic_s()
         for node_id in sorted(name for name, end_s in self._ends_s.items() if end_s <= now_s):
             del self._ends_s[node_id]

@@ -126,6 +126,10 @@ class Controller(CollectionRequests, AlertRequests):
         self._loops = Supervisor()
         self._loops.supervise("lease expiry", lambda: self._liveness.run_forever(self._catalog))
 
+    def vouch_for(self, is_running: Callable[[str], bool]) -> None:
+        """Keeps the leases of the nodes for which ``is_running`` is true, without heartbeats."""
+        self._liveness.is_running = is_running
+
     def renew_leases(self) -> None:
         """Renews the leases of all live nodes.
 

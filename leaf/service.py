@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from alder.common_errors import invalid, unavailable
+from alder.errors import AlderError
 from alder.v1 import common_pb2, erasure_pb2, leaf_pb2, quarantine_pb2
 from alder_common.backup.checkpoints import Checkpoints
 from alder_common.backup.ownership import forgotten_option
@@ -99,7 +100,8 @@ class Leaf:
         - ``peers`` finds the leaves from which replicas are copied.
         - ``checkpoints`` is the directory or bucket for regular checkpoints.
         - ``storage`` is the same, and also takes the old segments.
-        - ``fail`` ends the process, if another copy of the directory has taken the store.
+        - ``fail`` ends the process with an error: if another copy of the directory has taken the
+          store, or if a stop can't save everything.
         """
         settings, self._objects = settings or LeafSettings(), None
         if storage:
@@ -113,7 +115,7 @@ class Leaf:
             settings = replace(settings, disk_bytes=0)
         history = history or WholeHistory()
         self._store = ShardCheckpoints(checkpoints, node_id) if checkpoints else None
-        self._node_id = node_id
+        self._node_id, self._fail = node_id, fail
         self._directory = directory
         self._follower = follower
         self._settings = settings
@@ -336,10 +338,15 @@ class Leaf:
         return self._shards.generation
 
     async def close(self) -> None:
-        """Rejects new requests, waits for running ones, then syncs and closes every shard."""
+        """Saves to object storage, waits for running requests, and syncs and closes every shard."""
+        await self._loops.close()
+        if self._tier and self._uploads:
+            try:
+                await self._uploads.upload_last()
+            except AlderError as error:
+                self._fail(error)
         self._readiness.close()
         self.advances.end_streams()
-        await self._loops.close()
         await self._fragments.close()
         await self._copier.close()
         if self._store:

@@ -120,8 +120,20 @@ class LoopFailure(_message.Message):
     error: str
     def __init__(self, loop: _Optional[str] = ..., query_process: _Optional[int] = ..., count: _Optional[int] = ..., last_us: _Optional[int] = ..., error: _Optional[str] = ...) -> None: ...
 
+class Hang(_message.Message):
+    __slots__ = ("process", "silent_s", "last_us", "is_over")
+    PROCESS_FIELD_NUMBER: _ClassVar[int]
+    SILENT_S_FIELD_NUMBER: _ClassVar[int]
+    LAST_US_FIELD_NUMBER: _ClassVar[int]
+    IS_OVER_FIELD_NUMBER: _ClassVar[int]
+    process: str
+    silent_s: float
+    last_us: int
+    is_over: bool
+    def __init__(self, process: _Optional[str] = ..., silent_s: _Optional[float] = ..., last_us: _Optional[int] = ..., is_over: _Optional[bool] = ...) -> None: ...
+
 class Machine(_message.Message):
-    __slots__ = ("node", "version", "time_us", "clock_ahead_us", "disks", "memory_bytes", "memory_available_bytes", "open_files", "open_files_max", "certificates", "loop_failures")
+    __slots__ = ("node", "version", "time_us", "clock_ahead_us", "disks", "memory_bytes", "memory_available_bytes", "open_files", "open_files_max", "certificates", "loop_failures", "hangs")
     NODE_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
@@ -133,6 +145,7 @@ class Machine(_message.Message):
     OPEN_FILES_MAX_FIELD_NUMBER: _ClassVar[int]
     CERTIFICATES_FIELD_NUMBER: _ClassVar[int]
     LOOP_FAILURES_FIELD_NUMBER: _ClassVar[int]
+    HANGS_FIELD_NUMBER: _ClassVar[int]
     node: str
     version: str
     time_us: int
@@ -144,7 +157,8 @@ class Machine(_message.Message):
     open_files_max: int
     certificates: _containers.RepeatedCompositeFieldContainer[Certificate]
     loop_failures: _containers.RepeatedCompositeFieldContainer[LoopFailure]
-    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., loop_failures: _Optional[_Iterable[_Union[LoopFailure, _Mapping]]] = ...) -> None: ...
+    hangs: _containers.RepeatedCompositeFieldContainer[Hang]
+    def __init__(self, node: _Optional[str] = ..., version: _Optional[str] = ..., time_us: _Optional[int] = ..., clock_ahead_us: _Optional[int] = ..., disks: _Optional[_Iterable[_Union[Disk, _Mapping]]] = ..., memory_bytes: _Optional[int] = ..., memory_available_bytes: _Optional[int] = ..., open_files: _Optional[int] = ..., open_files_max: _Optional[int] = ..., certificates: _Optional[_Iterable[_Union[Certificate, _Mapping]]] = ..., loop_failures: _Optional[_Iterable[_Union[LoopFailure, _Mapping]]] = ..., hangs: _Optional[_Iterable[_Union[Hang, _Mapping]]] = ...) -> None: ...
 
 class SavedState(_message.Message):
     __slots__ = ("url", "server", "unsaved_records", "unsaved_s", "other_servers", "source_records", "positions")

@@ -32,7 +32,7 @@ class Lease:
         self.lease_s = 0.0
         """The duration of the lease, or 0 before the first renewal."""
         self._ends_s = self._awake_s = monotonic_s()
-        self._held = False
+        self._held = self._has_ended = False
 
     def observe(self) -> float:
         """Marks the process as running at this moment, and returns the monotonic time.
@@ -57,9 +57,19 @@ class Lease:
 
     def end(self) -> None:
         """Gives up the lease."""
-        self._held = False
+        self._held, self._has_ended = False, True
 
     def holds(self) -> bool:
         """True if the node may keep working: it has a lease, and did not lose it in a pause."""
         self.observe()
         return self._held
+
+
+class VouchedLease(Lease):
+    """The lease of a node of ``alder serve``, which a pause does not end.
+
+    The controller knows that the process runs, so it keeps the lease however late heartbeats are.
+    """
+
+    def holds(self) -> bool:
+        return self.lease_s > 0 and not self._has_ended

@@ -165,6 +165,8 @@ class CatalogFollower:
     async def _keep_lease(self, node: Node) -> None:
         request = catalog_pb2.HeartbeatRequest(node=node.to_proto())
         outage = _Outage(f"renewing the lease of {node.node_id}")
+        # A node without an address has no other controller to try, however slow its own is.
+        timeout_s = 2 if node.address else 60
         while True:
             delay_s = RECONNECT_DELAY_S
             asked_s = self._lease.observe()
@@ -172,7 +174,7 @@ class CatalogFollower:
             if self._revision_in_use is not None:
                 request.revision_in_use = self._revision_in_use()
             try:
-                response = await self._catalog.heartbeat(request, timeout_s=2)
+                response = await self._catalog.heartbeat(request, timeout_s=timeout_s)
                 self._lease.renewed(asked_s, response.lease_ms / 1_000)
                 delay_s = self._lease.lease_s / 3
                 outage.worked()

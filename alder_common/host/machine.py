@@ -10,6 +10,7 @@ from typing import Final
 from alder.system.machine import Host, measure_disks
 from alder.v1 import common_pb2
 from alder_common.host.disk_forecast import Sample, full_in_s, with_sample
+from alder_common.processes.hangs import recent_hangs
 from alder_common.tasks.supervisor import recent_failures
 
 DISK_SAMPLE_INTERVAL_S: Final = 10.0
@@ -17,7 +18,7 @@ DISK_SAMPLE_INTERVAL_S: Final = 10.0
 
 @dataclass
 class NodeHost(Host):
-    """Adds a forecast for each disk, and the failures of background loops, to the measurements."""
+    """Adds a forecast for each disk, failed background loops and hangs to the measurements."""
 
     _free_space: Mapping[str, Sequence[Sample]] = field(default_factory=dict, init=False)
 
@@ -43,6 +44,7 @@ class NodeHost(Host):
             if (left_s := full_in_s(self._free_space.get(disk.path, ()))) is not None:
                 disk.full_in_s = left_s
         machine.loop_failures.extend(recent_failures(machine.time_us))
+        machine.hangs.extend(recent_hangs(machine.time_us))
         return machine
 
 

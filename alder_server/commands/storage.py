@@ -80,7 +80,8 @@ def _print_servers(found: list[dict[str, Any]]) -> None:
 def fork(store: str, data: Path) -> None:
     """Make a copy of a data directory a server of its own in STORE.
 
-    It keeps the rows that the directory has, and never deletes what the original needs.
+    It keeps the rows that the directory has, and never deletes what the original needs. It is
+    refused if STORE no longer has all objects of the directory.
     """
     from alder_server import restoring  # It loads the server's code.
 

@@ -45,8 +45,9 @@ from alder_server.nodes.parts import (
     start,
     without_table,
 )
-from alder_server.nodes.process import FAIL
+from alder_server.nodes.process import FAIL, IS_STOPPING
 from alder_server.nodes.security import Security, Services, secure_node
+from alder_server.nodes.watched_process import restart_if_hung
 from alder_server.saving.contents import erased_until
 from alder_server.saving.saver import Saver
 from controller.catalog import Store
@@ -77,7 +78,7 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
         # The election has decided that this controller takes the store over.
         (data / NOTE_FILE).unlink(missing_ok=True)
-        await _start_saving(stack, data, controller, log, settings, lambda _: None)
+        await _start_saving(stack, data, controller, log, settings, _fail_if_stopping)
         return await _lead(stack, data, controller, log, security)
 
     if config.catalog:
@@ -93,7 +94,14 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         address = await serve(stack, config.listen, leading.services, security.server())
         stack.push_async_callback(controller.drain)
         stack.callback(log.reads.end_waits)
+    restart_if_hung(address)
     return f"alder controller {config.node_id} ready on {address}"
+
+
+def _fail_if_stopping(error: Exception) -> None:
+    """An elected controller that loses the store runs on, because another one is saving."""
+    if IS_STOPPING.get()():
+        FAIL.get()(error)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from alder_common.logs.setup import configure_logs, log_lost_exception, summariz
 from alder_common.processes.memory_allocator import share_memory
 from alder_common.tasks.supervisor import keep_running
 from alder_common.traces import exporting
+from alder_server.nodes.monitor import Monitor, Pulse
 
 logger = logging.getLogger(__name__)
 Build = Callable[[AsyncExitStack], Awaitable[str]]
@@ -46,6 +47,8 @@ RUN_UNTIL_EXIT: Final[ContextVar[Callable[[Coroutine[None, None, None]], None] |
     ContextVar("run_until_exit", default=None)
 )
 """Holds a function that runs a task until all components have stopped."""
+MONITOR: Final[ContextVar[Monitor | None]] = ContextVar("monitor", default=None)
+"""Holds the monitor of this process."""
 
 
 def run_until_signal(build: Build, warnings: Sequence[str] = ()) -> None:
@@ -89,14 +92,22 @@ def server_process(log_format: str, log_level: str, node: str) -> Iterator[None]
         sys.exit(1)
 
 
-def run_parts(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
+def run_parts(
+    build: Build, ready: Callable[[str], None], signals: Sequence[int], pulse: Pulse | None = None
+) -> None:
     """Starts a process's components with ``build``, and runs until one of ``signals`` arrives.
 
     Once the components have started, ``ready`` is called with the message that ``build`` returned.
+    A supervisor that watches the process for hangs passes a ``pulse``.
     """
     _grow_descriptor_table()
-    with exporting(), asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(_run(build, ready, signals))
+    monitor = Monitor(signals, pulse)
+    with (
+        monitor.running(),
+        exporting(),
+        asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner,
+    ):
+        runner.run(_run(build, ready, monitor))
 
 
 def allow_open_files() -> None:
@@ -121,7 +132,7 @@ def _grow_descriptor_table() -> None:
             os.close(fcntl.fcntl(file, fcntl.F_DUPFD, min(limit, DESCRIPTOR_TABLE_SIZE) - 1))
 
 
-async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int]) -> None:
+async def _run(build: Build, ready: Callable[[str], None], monitor: Monitor) -> None:
     stop = asyncio.Event()
     IS_STOPPING.set(stop.is_set)
     failures: list[Exception] = []
@@ -132,8 +143,8 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
 
     FAIL.set(fail)
     loop = asyncio.get_running_loop()
-    for number in signals:
-        loop.add_signal_handler(number, stop.set)
+    MONITOR.set(monitor)
+    monitor.receive_signals(loop, stop.set)
     loop.set_exception_handler(log_lost_exception)
     tasks = [
         asyncio.create_task(keep_running("log line summary", summarize_repeats)),
@@ -148,6 +159,7 @@ async def _run(build: Build, ready: Callable[[str], None], signals: Sequence[int
         gc.collect()
         gc.freeze()
         logger.info("started, version %s: %s", __version__, line.partition("\n")[0])
+        monitor.pulse.keep_beating(loop)
         ready(line)
         await stop.wait()
         logger.info("draining")

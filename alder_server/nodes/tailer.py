@@ -19,6 +19,7 @@ from alder_server.nodes.parts import (
     start,
 )
 from alder_server.nodes.security import secure_node
+from alder_server.nodes.watched_process import restart_if_hung
 from tailer.service import Tailer
 from tailer.settings import TailerSettings
 
@@ -54,4 +55,5 @@ async def tailer_node(stack: AsyncExitStack, config: NodeConfig, lease: Lease | 
     stack.push_async_callback(loops.close)
     role = catalog_pb2.NODE_ROLE_TAILER
     await announce(stack, catalog, config, role, address, lease, reaches_no_leaf=contact.is_lost)
+    restart_if_hung(address)
     return f"alder tailer {config.node_id} ready on {address}"

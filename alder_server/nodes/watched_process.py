@@ -17,7 +17,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Final
 
 import duckdb
@@ -26,7 +26,7 @@ from alder.sql import duckdb_engine
 from alder_common.processes.memory_allocator import give_back_memory, keep_reserve
 from alder_common.tasks.watchdog import WATCHDOG, Owner
 from alder_server.nodes.offenders import Offenders
-from alder_server.nodes.process import IS_STOPPING, RUN_UNTIL_EXIT
+from alder_server.nodes.process import IS_STOPPING, MONITOR, RUN_UNTIL_EXIT
 
 _OFFENCES_VARIABLE: Final = "ALDER_OFFENCES_FD"
 
@@ -59,7 +59,16 @@ def watch_process(
     """
     run = RUN_UNTIL_EXIT.get()
     if run is not None and sys.platform == "linux":
-        run(WATCHDOG.run_forever(_ThisProcess(limit_bytes, address, has_tailer, may_restart)))
+        process = _ThisProcess(limit_bytes, address, has_tailer, may_restart)
+        run(WATCHDOG.run_forever(process))
+        if monitor := MONITOR.get():
+            monitor.restart = process.restart
+
+
+def restart_if_hung(address: str) -> None:
+    """Lets a process that runs no queries, and so has no watchdog, restart itself after a hang."""
+    if (monitor := MONITOR.get()) and sys.platform == "linux":
+        monitor.restart = partial(_run_command_again, address)
 
 
 class _ThisProcess:
@@ -113,19 +122,21 @@ class _ThisProcess:
     def restart(self) -> None:
         try:
             if multiprocessing.parent_process() is None and not IS_STOPPING.get()():
-                self._run_command_again()
+                self.limit_growth(None)
+                _run_command_again(self._address)
         finally:
             os._exit(1)
 
-    def _run_command_again(self) -> None:
-        self.limit_growth(None)
-        for worker in multiprocessing.active_children():
-            worker.kill()
-            worker.join()
-        for descriptor in map(int, os.listdir("/proc/self/fd")):
-            with suppress(OSError):
-                os.set_inheritable(descriptor, descriptor in (0, 1, 2, offences_file()))
-        # Whoever waited for the ready line may have closed the pipe.
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
-        command = [sys.executable, "-P", "-m", "alder", *sys.argv[1:], "--listen", self._address]
-        os.execve(sys.executable, command, os.environ | {_OFFENCES_VARIABLE: str(offences_file())})
+
+def _run_command_again(address: str) -> None:
+    for worker in multiprocessing.active_children():
+        worker.kill()
+        worker.join()
+    offences = offences_file()
+    for descriptor in map(int, os.listdir("/proc/self/fd")):
+        with suppress(OSError):
+            os.set_inheritable(descriptor, descriptor in (0, 1, 2, offences))
+    # Whoever waited for the ready line may have closed the pipe.
+    os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+    command = [sys.executable, "-P", "-m", "alder", *sys.argv[1:], "--listen", address]
+    os.execve(sys.executable, command, os.environ | {_OFFENCES_VARIABLE: str(offences)})

@@ -43,7 +43,10 @@ logger = logging.getLogger(__name__)
 TRIMS_PER_ROUND: Final = 3
 """A round takes so many times ``trim_interval_s``."""
 PATIENCE_S: Final = 10.0
-"""How long a start, a stop or a DROP waits for the store."""
+"""How long a start or a DROP waits for the store, and a stop that has no records to save."""
+LAST_ROUND_S: Final = 60.0
+"""How long a stop may take to save records."""
+_LAST_ATTEMPTS: Final = 3
 _TICKS_PER_ROUND: Final = 30
 _CHECK_S: Final = 3_600.0
 _STORE: Final = ""
@@ -84,6 +87,8 @@ class Saver:
         self._seen = 0, -math.inf
         """The catalog's revision and the last drop, when definitions were last saved."""
         self._checked_s = -math.inf
+        self._has_lost_store = False
+        """Another copy of the directory has taken the store."""
 
     async def start(self) -> None:
         """Raises NotOwner if the store says at once that this directory must not use it."""
@@ -102,13 +107,16 @@ class Saver:
         self._loops.supervise("restore points", self._save_forever)
 
     async def close(self) -> None:
-        """Stops, after a last round."""
+        """Stops, after a last round. If that leaves anything unsaved, ends with an error."""
         await self._loops.close()
         self._pruner.stopping.set()
         self._owner.is_running = False
-        if _STORE not in self._failures:
-            await self._briefly(partial(self._round, is_last=True))
+        if not self._has_lost_store:
+            patience_s = LAST_ROUND_S if self._unsaved_records() else PATIENCE_S
+            await self._briefly(self._last_round, patience_s)
         await self._turns.close()
+        if not self._has_lost_store and (self._failures or self._unsaved_records()):
+            self._stop(self._incomplete())
 
     def problems(self) -> list[common_pb2.Problem]:
         """The current failures."""
@@ -117,12 +125,7 @@ class Saver:
 
     def describe(self) -> common_pb2.SavedState:
         """What the loss of all disks would cost now."""
-        records = 0
-        for topic in self._log.topics.by_name.values() if self._log.starts else ():
-            saved = self._points.saved.get(topic_id := str(topic.spec.topic_id))
-            earlier = topic.partitions if topic_id in self._points.stored else ()
-            ends = saved.ends if saved else [one.saved_end for one in earlier]
-            records += sum(one.bounds.end for one in topic.partitions) - sum(ends)
+        records = sum(self._unsaved_records().values())
         is_behind = records or self._failures or points.OF_CATALOG not in self._points.stored
         return common_pb2.SavedState(
             url=self._store.url,
@@ -186,9 +189,9 @@ class Saver:
                 await self._try(_STORE, self._save_definitions)
             await asyncio.sleep(self._round_s / _TICKS_PER_ROUND)
 
-    async def _briefly(self, work: Callable[[], Awaitable[None]]) -> None:
+    async def _briefly(self, work: Callable[[], Awaitable[None]], timeout_s: float = 0.0) -> None:
         try:
-            async with asyncio.timeout(PATIENCE_S):
+            async with asyncio.timeout(timeout_s or PATIENCE_S):
                 await self._try(_STORE, work)
         except TimeoutError:
             self._failures[_STORE] = unavailable(f"{self._store.location} is slow to respond")
@@ -198,6 +201,7 @@ class Saver:
             await work()
         except AlderError as error:
             if isinstance(error, NotOwner):
+                self._has_lost_store = True
                 self._stop(error)
             elif name not in self._failures:
                 logger.warning("%s is not saved: %s", name or "the server", error.message)
@@ -234,6 +238,45 @@ class Saver:
             self._complete_s = complete_s
         if not is_last:
             await self._tidy()
+
+    async def _last_round(self) -> None:
+        for _ in range(_LAST_ATTEMPTS - 1):
+            await self._try(_STORE, partial(self._round, is_last=True))
+            if not self._failures:
+                return
+            if isinstance(error := self._failures.get(_STORE), NotOwner):
+                raise error
+            await asyncio.sleep(self._round_s / _TICKS_PER_ROUND)
+        await self._round(is_last=True)
+
+    def _unsaved_records(self) -> dict[str, int]:
+        """How many records of each topic the store lacks, if any."""
+        unsaved = {}
+        for topic_id, topic in self._topics().items():
+            saved = self._points.saved.get(topic_id)
+            # Until the store has been listed, the log's own list of objects is all that is known.
+            may_be_stored = topic_id in self._points.stored or not self._owner.is_confirmed
+            earlier = topic.partitions if may_be_stored else ()
+            ends = saved.ends if saved else [one.saved_end for one in earlier]
+            records = sum(one.bounds.end for one in topic.partitions) - sum(ends)
+            if records and topic_id in self._points.entries:
+                unsaved[topic.spec.name] = records
+        return unsaved
+
+    def _incomplete(self) -> AlderError:
+        """The error of a stop that has not saved everything."""
+        records = self._unsaved_records()
+        missing = [f"{count:,} records of {name}" for name, count in sorted(records.items())]
+        missing += [
+            f"any recent changes of {name or 'the catalog'}"
+            for name in sorted(self._failures.keys() - records.keys())
+        ]
+        causes = (one.message for one in self._failures.values())
+        return unavailable(
+            f"the server has stopped, but {self._store.url} lacks {', '.join(missing)}: "
+            f"{next(causes, 'the log has not been compared with the shards yet')}. Everything is "
+            f"still in {self._data}; keep it, and start the server again to save the rest"
+        )
 
     def _start_saving(self, collection: Collection, topic: Topic | None, tidies: bool) -> None:
         save = partial(self._try, collection.name, partial(self._save, collection, topic, tidies))

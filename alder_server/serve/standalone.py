@@ -4,7 +4,7 @@ Separate processes and the nodes of a cluster run the same components, connected
 """
 
 import shutil
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from itertools import accumulate
@@ -20,7 +20,7 @@ from alder.errors import AlderError
 from alder.rpc.security import ChannelSecurity
 from alder.v1 import catalog_pb2, cluster_pb2
 from alder_common.backup.checkpoints import CheckpointRouter
-from alder_common.cluster.lease import Lease
+from alder_common.cluster.lease import VouchedLease
 from alder_common.cluster.membership import CatalogFollower, Directory
 from alder_common.interfaces.health import Keeper
 from alder_common.interfaces.tiers import CatalogClient, LogClient
@@ -92,6 +92,8 @@ class Standalone:
     """How many tailers run in processes of their own, in addition to the first."""
     append_port: int = 0
     """Where the log process takes the appends of remote clients; 0 for no such port."""
+    is_running: Callable[[str], bool] = lambda _: True
+    """True if the process of one of the server's own nodes runs, and does not hang."""
 
     @property
     def leaf_ids(self) -> list[str]:
@@ -133,6 +135,8 @@ class Standalone:
         started = await control_plane(
             stack, self.data, settings.controller, settings.log, storage=settings.storage
         )
+        own_nodes = {*self.leaf_ids, *self.tailer_ids}
+        started[0].vouch_for(lambda node: node in own_nodes and self.is_running(node))
         # Only now, so that a server that is refused its directory prints nothing but the reason.
         if self.budget is not None:
             self.budget.log()
@@ -181,7 +185,7 @@ class Standalone:
         directory: Directory,
     ) -> Tailer:
         """Starts a tailer, and registers it in ``directory`` and in the catalog."""
-        lease, settings = Lease(), self.settings.tailer
+        lease, settings = VouchedLease(), self.settings.tailer
         tailer = Tailer(name, catalog, follower, directory, log, settings, lease.holds, appends=log)
         directory.add_tailer(name, tailer)
         await start(stack, tailer.start, tailer.close)

@@ -8,10 +8,12 @@ One leaf of the cluster prunes the store. If two leaves upload or prune at the s
 wasted, but nothing breaks.
 """
 
+import asyncio
 import logging
 import math
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -31,6 +33,8 @@ from leaf.settings import LeafSettings
 
 logger = logging.getLogger(__name__)
 TICK_S: Final = 1.0
+LAST_UPLOADS_S: Final = 30.0
+"""How long a stop may take for its checkpoints."""
 TURNS_PER_RANK: Final = 3
 """How long a leaf leaves a shard's upload to the live leaves before it in the shard's list.
 
@@ -42,12 +46,14 @@ It waits this many checkpoint intervals for each of those leaves.
 class _Turn:
     """The state of one periodic task: uploading a shard's checkpoint, or pruning the store.
 
-    ``at_s`` is when the task last ran. ``stored_id`` identifies the stored checkpoint. The counter
-    ``missed`` says how many runs have found that checkpoint outdated. ``purged_until`` tells which
-    erasures no stored checkpoint predates.
+    ``at_s`` is when the task last ran, and ``stored_s`` when its last successful run began.
+    ``stored_id`` identifies the stored checkpoint. The counter ``missed`` says how many runs have
+    found that checkpoint outdated. ``purged_until`` tells which erasures no stored checkpoint
+    predates.
     """
 
     at_s: float = -math.inf
+    stored_s: float = -math.inf
     stored_id: str = ""
     missed: int = 0
     purged_until: int = 0
@@ -98,6 +104,33 @@ class Uploads:
         finally:
             self._pruner.stopping.set()
 
+    async def upload_last(self) -> None:
+        """Uploads what a restore could not replay from the log. Call it after the loop has ended.
+
+        Those are the rows of files and Kafka topics, and redrives. Raises AlderError(UNAVAILABLE),
+        which names the shards that are not saved.
+        """
+        unsaved, cause = {}, f"it took more than {LAST_UPLOADS_S:g} s"
+        for key, collection in self._shards.owned().items():
+            turn = self._turns.setdefault(key, _Turn())
+            is_redriven = 0 < self._calls.since_redrive_s < time.monotonic() - turn.stored_s
+            if (collection.has_external_sources or is_redriven) and self._is_worth_storing(key):
+                unsaved[key] = f"{collection.name}/{key[1]}"
+        with suppress(TimeoutError):
+            async with asyncio.timeout(LAST_UPLOADS_S):
+                for key, turn in [(key, self._turns[key]) for key in unsaved]:
+                    await self._take(turn, partial(self._upload, key, turn))
+                    if turn.failure:
+                        cause = turn.failure.message
+                    else:
+                        del unsaved[key]
+        if unsaved:
+            raise unavailable(
+                f"{self._node_id} has stopped, but {self._store.store.url} may lack rows "
+                f"of the shards {', '.join(unsaved.values())}: {cause}. Keep the leaf's directory, "
+                "and start it again to save them"
+            )
+
     def purged_until(self, key: ShardKey) -> int:
         """The offset after the last erasure record whose data no checkpoint of a shard has."""
         return self._turns[key].purged_until if key in self._turns else 0
@@ -132,7 +165,7 @@ class Uploads:
                 logger.warning("checkpoints: %s", error.message)
             turn.failure = error
         else:
-            turn.failure = None
+            turn.failure, turn.stored_s = None, turn.at_s
 
     async def _upload(self, key: ShardKey, turn: _Turn) -> ShardName:
         if not self._is_worth_storing(key):

@@ -10,8 +10,10 @@ from contextlib import closing
 from pathlib import Path
 
 from alder.catalog.positions import PositionVector
+from alder.v1.backup_pb2 import FileChunk
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
+from leaf.segment.blocks import stored_locations
 
 
 def wait_for_positions(path: Path, target: PositionVector) -> None:
@@ -41,6 +43,15 @@ def note_generation(path: Path, generation: int) -> None:
     """
     with closing(Store(path, keyspace.FAMILIES)) as store:
         _note(store, keyspace.GENERATION_KEY, b"%d" % generation)
+
+
+def objects_of(path: Path) -> list[FileChunk]:
+    """The segments that a closed replica has in object storage. Raises AlderError."""
+    store = Store(path, keyspace.FAMILIES, read_only=True)  # It closes with its last reference.
+    if (manifest := store.get(keyspace.META, keyspace.MANIFEST_KEY)) is None:
+        return []
+    locations = stored_locations(store, sorted(keyspace.decode_manifest(manifest).numbers))
+    return [FileChunk(sha256=one.name, size_bytes=one.size_bytes) for one in locations.values()]
 
 
 def _note(store: Store, key: bytes, value: bytes) -> None:

@@ -1,4 +1,4 @@
-"""Checks each node's disks, memory, open files, clock, version, certificates and loops."""
+"""Checks each node's disks, memory, open files, clock, version, certificates, loops and hangs."""
 
 import enum
 from collections.abc import Iterator, Sequence
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from alder.states.lag import US_PER_S
-from alder.v1.common_pb2 import Certificate, Disk, LoopFailure, Machine
+from alder.v1.common_pb2 import Certificate, Disk, Hang, LoopFailure, Machine
 
 DISK_SHARE_MIN: Final = 0.1
 DISK_BYTES_MIN: Final = 256 << 20
@@ -57,6 +57,7 @@ def of_machines(machines: Sequence[Machine]) -> Iterator[Finding]:
             yield _open_files(one)
         yield from (_certificate(one, certificate) for certificate in one.certificates)
         yield from (_loop_failure(one, failure) for failure in one.loop_failures)
+        yield from (_hang(one, hang) for hang in one.hangs)
     for one in machines[1:]:
         yield clock(one.node, one.clock_ahead_us, machines[0].node)
     if machines:
@@ -140,6 +141,21 @@ def _loop_failure(machine: Machine, failure: LoopFailure) -> Finding:
         f"({failure.error}) and was restarted; see the node's log for the cause"
     )
     return Finding("background loops", Level.WARNING, machine.node, message)
+
+
+def _hang(machine: Machine, hang: Hang) -> Finding:
+    if hang.is_over:
+        ago_s = max(machine.time_us - hang.last_us, 0) / US_PER_S
+        message = (
+            f"the process {hang.process} hung for {hang.silent_s:,.0f} s until {ago_s:,.0f} s ago, "
+            "and runs again; see the node's log"
+        )
+        return Finding("processes", Level.WARNING, machine.node, message)
+    message = (
+        f"the process {hang.process} has hung for {hang.silent_s:,.0f} s; it is restarted "
+        "automatically if that lasts"
+    )
+    return Finding("processes", Level.FAILED, machine.node, message)
 
 
 def _versions(machines: Sequence[Machine]) -> Finding:

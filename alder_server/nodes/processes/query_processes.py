@@ -21,11 +21,12 @@ from alder.common_errors import invalid
 from alder.config import NodeConfig
 from alder_common.telemetry.latency import LATENCIES
 from alder_server.nodes.budget import memory_budget
+from alder_server.nodes.processes.child import Child
 from alder_server.nodes.processes.demand import Demand
 from alder_server.nodes.processes.shares import query_processes_for, starts_on_demand
 from alder_server.nodes.processes.siblings import Siblings
 from alder_server.nodes.processes.socket_directory import SocketDirectory
-from alder_server.nodes.processes.supervisor import Child, Supervisor
+from alder_server.nodes.processes.supervisor import Supervisor
 from alder_server.nodes.watched_process import offences_file
 from leaf.following.watermark import Watermark
 

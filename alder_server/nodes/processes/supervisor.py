@@ -1,4 +1,4 @@
-"""Forks the processes of a server, restarts those that exit, and stops them in order.
+"""Forks the processes of a server, restarts those that exit or hang, and stops them in order.
 
 The processes are forked after all modules are imported, so they share the modules' memory and start
 quickly. The supervisor itself never starts gRPC or a thread, because gRPC and threads don't work in
@@ -7,109 +7,75 @@ a forked child.
 
 import gc
 import logging
+import mmap
 import multiprocessing
 import signal
 import socket
-import sys
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
-from multiprocessing.connection import Connection, wait
-from typing import Final
+from multiprocessing.connection import wait
+from typing import Any, Final
 
 from alder.common_errors import unavailable
-from alder.errors import AlderError
 from alder_common.logs.repeats import ALWAYS
-from alder_common.processes.child_process import end_with_parent
-from alder_common.telemetry.latency import LATENCIES
-from alder_server.nodes.process import Build, run_parts
+from alder_common.processes import hangs
+from alder_common.telemetry.latency import PROCESSES_MAX
+from alder_server.nodes import monitor
+from alder_server.nodes.processes.child import STOP_SIGNALS, Child
 
 logger = logging.getLogger(__name__)
 RESTART_S: Final = 1.0
 """The minimum time between two starts of a process, which prevents a tight crash loop."""
-CHECK_S: Final = 2.0
-_FORK: Final = multiprocessing.get_context("fork")
-_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
+_EARLY_STOP_SHARE: Final = 0.4
+"""The share of the time for a stop after which only the last group may still take its time."""
+_GROUP_STOP_SHARE_MIN: Final = 0.05
 
 
-class Child:
-    """A supervised server process. The same object is reused across restarts."""
+class Vouchers:
+    """Which processes run and respond, in memory that the supervisor shares with all of them."""
 
-    def __init__(self, number: int, name: str, build: Build) -> None:
-        self.name = name
-        self._number = number
-        self._build = build
+    def __init__(self) -> None:
+        self._is_failing = mmap.mmap(-1, PROCESSES_MAX)
 
-    def start(self) -> None:
-        """Forks the process, without waiting until it is ready."""
-        self._report, reporting = _FORK.Pipe(duplex=False)
-        self.process = _FORK.Process(target=self._run, args=(reporting,), name=self.name)
-        # Block signals until the child has replaced the handlers that it inherits.
-        signal.pthread_sigmask(signal.SIG_BLOCK, _SIGNALS)
-        self.process.start()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
-        self.started_s = time.monotonic()
-        reporting.close()
+    def set(self, number: int, runs: bool) -> None:
+        """Only the supervisor calls this."""
+        self._is_failing[number] = not runs
 
-    def log_process_id(self) -> None:
-        """Logs the id, by which an operator can find the process."""
-        logger.info("%s is process %d", self.name, self.process.pid, extra=ALWAYS)
+    def runs(self, number: int) -> bool:
+        """False from the exit or hang of a process until it is ready or responds again."""
+        return not self._is_failing[number]
 
-    def wait_until_ready(self) -> None:
-        """Waits until the process is ready. If its startup failed, raises the startup error."""
-        try:
-            reported = self._report.recv()
-        except EOFError:
-            reported = unavailable(f"{self.name} exited before it was ready")
-        if isinstance(reported, Exception):
-            raise reported
 
-    def ending(self) -> str:
-        """Waits for the process to exit, and returns a message that says why it exited."""
-        self.process.join()
-        with suppress(EOFError):
-            while self._report.poll():
-                if isinstance(reported := self._report.recv(), Exception):
-                    return f"{self.name} failed: {reported}"
-        return f"{self.name} exited with code {self.process.exitcode}"
-
-    def _run(self, reporting: Connection) -> None:
-        signal.set_wakeup_fd(-1)
-        signal.signal(signal.SIGTERM, signal.SIG_DFL)
-        end_with_parent()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
-        LATENCIES.process = self._number
-        try:
-            run_parts(self._build, reporting.send, [signal.SIGTERM])
-        except (AlderError, OSError) as error:
-            reporting.send(error)
-            sys.exit(1)
-        except Exception:
-            logger.exception("%s failed", self.name)
-            sys.exit(1)
+class Signalled(Exception):
+    """SIGTERM or SIGINT has arrived while processes were starting."""
 
 
 class Supervisor:
     """Runs groups of server processes. Groups start in order and stop in reverse order."""
 
     def __init__(self) -> None:
+        self.vouchers = Vouchers()
         self._groups: list[Sequence[Child]] = []
+        self._checked_s = 0.0
         self._later: dict[socket.socket, Sequence[Child]] = {}
         self._signalled, self._signalling = socket.socketpair()
         self._signalling.setblocking(False)
         signal.set_wakeup_fd(self._signalling.fileno())
-        for number in _SIGNALS:
+        for number in STOP_SIGNALS:
             signal.signal(number, lambda *_: None)
         # The garbage collector writes to the objects it visits, which would unshare their pages.
         gc.freeze()
 
     def start(self, group: Sequence[Child]) -> None:
-        """Starts a group and waits until all its processes are ready. Raises any startup error."""
+        """Starts a group and waits until it is ready. Raises Signalled, and any startup error."""
         for child in group:
             child.start()
         self._groups.append(group)
         for child in group:
-            child.wait_until_ready()
+            while child.report not in (ready := self._wait([child.report, self._signalled])):
+                if ready:
+                    raise Signalled
+            child.check_ready()
             child.log_process_id()
 
     def start_later(self, children: Sequence[Child], requested: socket.socket) -> None:
@@ -121,7 +87,7 @@ class Supervisor:
         may_continue: Callable[[], bool] = lambda: True,
         on_orphaned: Callable[[], None] | None = None,
     ) -> bool:
-        """Restarts any child process that exits, until SIGTERM or SIGINT arrives.
+        """Restarts any child process that exits or hangs, until SIGTERM or SIGINT arrives.
 
         Returns False as soon as ``may_continue`` does, which is asked regularly. With
         ``on_orphaned``, the end of this process's parent calls it and kills all children.
@@ -131,7 +97,7 @@ class Supervisor:
         while True:
             children = [child for group in self._groups for child in group]
             sentinels = [one.process.sentinel for one in children]
-            ended = wait([self._signalled, *self._later, *sentinels, *watched], CHECK_S)
+            ended = self._wait([self._signalled, *self._later, *sentinels, *watched])
             if on_orphaned and any(one in ended for one in watched):
                 for child in children:
                     child.process.kill()
@@ -153,6 +119,7 @@ class Supervisor:
                 (one for one in children if one.process.sentinel in ended),
                 key=lambda one: one.started_s,
             )
+            self.vouchers.set(child.number, runs=False)
             logger.error("%s; restarting it", child.ending(), extra=ALWAYS)
             if wait([self._signalled], child.started_s + RESTART_S - time.monotonic()):
                 return True
@@ -160,17 +127,58 @@ class Supervisor:
             child.log_process_id()
 
     def restart_all(self, meanwhile: Callable[[], None]) -> None:
-        """Stops all processes, calls ``meanwhile``, and starts them. Raises any startup error."""
-        self.close()
+        """Stops all processes, calls ``meanwhile``, and starts them. Raises as :meth:`start`."""
+        self._stop_all()
         groups, self._groups = self._groups, []
         meanwhile()
         for group in groups:
             self.start(group)
 
+    def stop(self) -> None:
+        """Like :meth:`close`, and raises an error if a process may not have saved its data."""
+        savers = [child for group in self._groups for child in group if child.saves]
+        self.close()
+        if failed := [child for child in savers if child.process.exitcode != 0]:
+            raise unavailable(
+                "; ".join(
+                    str(one.failure() or f"{one.ending()}; {monitor.UNSAVED}") for one in failed
+                )
+            )
+
     def close(self) -> None:
-        """Stops all processes gracefully, the last group first."""
+        """Stops all processes, the last group first. Kills those that hang or take too long."""
+        self._stop_all()
+        self._groups = []
+
+    def _stop_all(self) -> None:
+        begun_s, limit_s = time.monotonic(), monitor.STOP_S_MAX
         for group in reversed(self._groups):
-            for child in group:
-                child.process.terminate()
-            for child in group:
-                child.process.join()
+            share = 1.0 if group is self._groups[0] else _EARLY_STOP_SHARE
+            least_s = time.monotonic() + _GROUP_STOP_SHARE_MIN * limit_s
+            self._stop_group(group, max(begun_s + share * limit_s, least_s))
+
+    def _stop_group(self, group: Sequence[Child], until_s: float) -> None:
+        for child in group:
+            child.terminate()
+        for child in group:
+            while child.process.is_alive() and time.monotonic() < until_s:
+                self._wait([child.process.sentinel])
+            if child.process.is_alive():
+                child.kill("did not stop in time")
+            if child.process.exitcode in (None, -signal.SIGKILL):
+                logger.error("%s", child.ending(), extra=ALWAYS)
+
+    def _wait(self, objects: Sequence[Any]) -> list[Any]:
+        """Waits briefly until any of the objects is readable, and returns those that are."""
+        ready = wait(objects, hangs.CHECK_S)
+        self._check_pulses()
+        return ready
+
+    def _check_pulses(self) -> None:
+        if time.monotonic() - self._checked_s < hangs.CHECK_S / 2:
+            return
+        self._checked_s = time.monotonic()
+        for child in (child for group in self._groups for child in group):
+            child.check_pulse()
+            if child.has_been_ready or child.is_hung:
+                self.vouchers.set(child.number, child.process.is_alive() and not child.is_hung)

@@ -19,6 +19,7 @@ from waiting import WAIT_S_MAX, eventually
 import alder
 from alder_common.backup.pins import listed_pins, read_pin
 from alder_common.backup.store import BackupStore
+from alder_server.saving.composing import Composer
 
 SETTINGS = {
     "disk_bytes": 1,
@@ -340,6 +341,63 @@ def test_only_the_newest_copy_of_a_directory_starts(tmp_path):
         )
         assert numbers(connection) == list(range(2 * ROWS))
         assert connection.deployment.alder("verify", "t").returncode == 0
+
+
+def test_a_copy_whose_objects_were_erased_is_not_forked(tmp_path):
+    store, original, old = tmp_path / "store", tmp_path / "original", tmp_path / "old"
+    with serving(original, store) as connection:
+        fill(connection)
+    shutil.copytree(original, old)
+    with serving(original, store) as connection:
+        connection.execute("ERASE FROM t WHERE n = 7")
+    in_store, in_copy = files(store), files(old)
+    said = run("storage", "fork", store, "--data", old / "data", check=False)
+    assert "so it was not forked" in said
+    assert "alder backup restore" in said
+    assert files(store) == in_store
+    assert all(
+        path.read_bytes() == in_copy[path] for path in old.glob("data/[Sc]*") if path in in_copy
+    )
+
+
+@pytest.mark.parametrize("store_returns", [True, False])
+def test_a_stop_saves_everything_or_says_what_is_missing(tmp_path, store_returns):
+    store, away = tmp_path / "store", tmp_path / "away"
+    deployment = standalone(tmp_path, {}, query_processes=1, storage=str(store))
+    server, config = deployment.processes["serve"], tmp_path / "serve.toml"
+    # After a failure, the next regular round is then seconds away.
+    config.write_text(config.read_text().replace("trim_interval_s = 0.2", "trim_interval_s = 2"))
+    (source := tmp_path / "files").mkdir()
+    (source / "first.jsonl").write_text('{"n": 1}\n')
+    try:
+        deployment.start()
+        with deployment.connect() as connection:
+            connection.create_collection("t", log_partitions=1)
+            connection.create_collection("f", source_urls=[f"file://{source}/*.jsonl"])
+            eventually(lambda: any(store.glob("shards/*/*.json")), "the first checkpoint")
+            saved(connection)
+            store.rename(away)
+            store.touch()
+            connection.append("t", documents(0, 1_000))
+            (source / "second.jsonl").write_text('{"n": 2}\n')
+            eventually(lambda: rows(connection, "SELECT sum(n) FROM f") == [(3,)], "the file")
+            eventually(lambda: "is not saved" in server.log_path.read_text(), "a failed round")
+        if store_returns:
+            store.unlink()
+            away.rename(store)
+    finally:
+        code = server.stop()
+    if store_returns:
+        assert code == 0
+        said = json.loads(run("backup", "restore", store, "--data", away, "--format", "json"))
+        assert said["positions"]["t"] == {"log/0": 1_000}
+        parts = Composer(BackupStore(str(store))).compose(None, "").manifest.parts
+        assert [len(one.positions.positions) for one in parts if one.topic == "f"] == [2]
+    else:
+        assert code == 1
+        error = server.log_path.read_text().splitlines()[-1]
+        assert "lacks 1,000 records of t" in error
+        assert "may lack rows of the shards f/0" in error
 
 
 def test_a_running_server_stops_when_a_clone_has_taken_the_store(tmp_path):

@@ -184,6 +184,8 @@ def _unshare_metrics() -> None:
             metric.cells = latency.shared_cells(len(metric.cells))
     supervisor = import_module("alder_common.tasks.supervisor")
     supervisor._FAILURES = mmap.mmap(-1, len(supervisor._FAILURES))
+    hangs = import_module("alder_common.processes.hangs")
+    hangs._HANGS = mmap.mmap(-1, len(hangs._HANGS))
 
 
 def _run(arguments: list[str], server: str) -> None:
