@@ -30,8 +30,6 @@ from alder_server.gateways.http.protocol import HEAD_BYTES_MAX
 from alder_server.gateways.http.routes import API, public_routes
 
 logger = logging.getLogger(__name__)
-SEND_S: Final = 60.0
-"""A client that reads nothing for this long is disconnected, which frees its result."""
 _HEADERS: Final = {
     "content-security-policy": (
         "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; "
@@ -73,14 +71,7 @@ class App:
                 own = dict(message["headers"])
                 usual = (one for one in _RAW_HEADERS if one[0] not in own)
                 message["headers"] = [*message["headers"], *usual]
-            if connection.is_writable.is_set():  # Sending won't wait, so a timer would be wasted.
-                await send(message)
-                return
-            timer = asyncio.get_running_loop().call_later(SEND_S, connection.task.cancel)
-            try:
-                await send(message)
-            finally:
-                timer.cancel()
+            await send(message)
 
         # With this key set, the router raises its errors instead of sending plain text.
         scope["app"] = self
@@ -201,6 +192,9 @@ def _headers_of(scope: Scope) -> dict[str, str]:
     # The HTTP parser enforces the header size limit only roughly.
     if sum(map(len, chain.from_iterable(raw))) > HEAD_BYTES_MAX:
         raise invalid(f"request headers are too large; the limit is {HEAD_BYTES_MAX >> 10} KiB")
+    codings = [value.lower() for name, value in raw if name == b"transfer-encoding"]
+    if codings not in ([], [b"chunked"]):
+        raise invalid("Transfer-Encoding can only be chunked; compress with Content-Encoding")
     return {name.decode("latin-1"): value.decode("latin-1") for name, value in reversed(raw)}
 
 

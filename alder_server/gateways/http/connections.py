@@ -1,7 +1,7 @@
 """Accepts HTTP connections, and closes idle ones.
 
-A ready-made server such as uvicorn would never reload the TLS certificate, would not expose client
-certificates, and would wait forever for a request.
+aiohttp serves each connection (see ``protocol``). Its own listener is not used, because that would
+never reload the TLS certificate, and would not limit the number of connections.
 """
 
 import asyncio
@@ -25,7 +25,10 @@ from alder_server.gateways.http.protocol import HEAD_BYTES_MAX, HttpProtocol
 from alder_server.gateways.silence import Silence, to_evict
 
 logger = logging.getLogger(__name__)
-IDLE_S: Final = 30
+IDLE_S: Final = 75
+"""Longer than the 60 s of usual load balancers, which may otherwise send to a closed connection."""
+SEND_S: Final = 60.0
+"""A client that reads nothing for this long is disconnected, which frees its result."""
 IDLE_MAX: Final = 256
 """The maximum number of idle connections.
 
@@ -172,7 +175,7 @@ class Connections:
         try:
             await protocol.lost.wait()
         except asyncio.CancelledError:
-            if protocol.serving and protocol.serving.has_responded:
+            if protocol.serving and protocol.serving.response is not None:
                 # Reset the connection, because in HTTP/1.0 a normal close marks a complete
                 # response.
                 with suppress(OSError):
@@ -194,8 +197,7 @@ class Connection:
     task: asyncio.Task[None]
     certificate: str = ""
     transport: asyncio.Transport = field(init=False)
-    is_writable: asyncio.Event = field(init=False)
-    """Not set while the client is behind in reading the response."""
+    protocol: HttpProtocol = field(init=False)
 
     async def abort(self) -> None:
         """Closes the connection at once, so the client can see that the response is incomplete."""
@@ -209,11 +211,22 @@ class _Protocol(HttpProtocol):
     ) -> None:
         super().__init__(app, {"connection": connection}, tasks)
         self._connection = connection
+        self._send_timer: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         self._connection.certificate = common_name(transport)
-        self._connection.transport, self._connection.is_writable = transport, self.is_writable
+        self._connection.transport, self._connection.protocol = transport, self
+
+    def pause_writing(self) -> None:
+        super().pause_writing()
+        task = self._connection.task
+        self._send_timer = task.get_loop().call_later(SEND_S, task.cancel)
+
+    def resume_writing(self) -> None:
+        super().resume_writing()
+        if self._send_timer:
+            self._send_timer.cancel()
 
 
 async def _readable(source: socket.socket) -> None:

@@ -1,209 +1,184 @@
-"""Serves the HTTP/1.1 requests of one connection, one at a time, with an ASGI application.
+"""Serves the requests of one connection with aiohttp's server and an ASGI application.
 
-llhttp parses them. uvicorn's protocol for that parser is not used, because it limits neither the
-size of a head nor the number of pipelined requests, drops the body of a request that offers an
-upgrade, and sends chunks to HTTP/1.0 clients. Its other parser costs as much as a whole append.
+aiohttp parses, frames and queues the requests, and reads a refused body to its end. This module
+adds what it lacks: a limit on the whole head, errors in Alder's format, and responses to a client
+that has closed its sending side.
 """
 
 import asyncio
 import logging
-from collections import deque
+import socket
 from collections.abc import Mapping
-from contextvars import Context
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
-from urllib.parse import unquote
 
-import httptools
+from aiohttp import EMPTY_PAYLOAD, StreamReader, web
+from aiohttp.http import RawRequestMessage
 from starlette.types import ASGIApp
 
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
-from alder_server.gateways.http.errors import error_response, raw_response
-from alder_server.gateways.http.exchange import Exchange
+from alder_server.gateways.http.errors import JSON, error_response
+from alder_server.gateways.http.exchange import CONTINUE, Exchange
 
 logger = logging.getLogger(__name__)
 HEAD_BYTES_MAX: Final = 32 << 10
-_PIECE_BYTES: Final = 8 << 10
-"""The parser can't pause, so it gets small pieces. That bounds the requests that wait."""
+LINGER_S: Final = 30.0
+"""How long input is discarded after an early error. Closing at once would reset the connection,
+and the client would lose the response."""
+PROBE_S: Final = 1.0
+"""How often a client that has stopped sending is checked for whether it still reads."""
+_UNREAD_BYTES: Final = 32 << 10
+"""aiohttp buffers up to twice this much of a body that the application has not begun to read."""
+_LAST_CHUNK: Final = b"\n0\r\n\r\n"
+_INVALID: Final = (
+    f"invalid request; send HTTP/1.1, with at most {HEAD_BYTES_MAX >> 10} KiB of headers"
+)
 
 
-class HttpProtocol(asyncio.Protocol):
+class HttpProtocol(web.RequestHandler):
     """``state`` is given to each request. ``tasks`` collects the tasks of running requests."""
 
     def __init__(
-        self, app: ASGIApp, state: Mapping[str, object], tasks: set[asyncio.Task[None]]
+        self, app: ASGIApp, state: Mapping[str, object], tasks: set[asyncio.Task[Any]]
     ) -> None:
+        super().__init__(
+            web.Server(self._serve),
+            loop=asyncio.get_running_loop(),
+            access_log=None,  # type: ignore[arg-type]
+            auto_decompress=False,
+            lingering_time=LINGER_S,
+            max_line_size=HEAD_BYTES_MAX,
+            max_field_size=HEAD_BYTES_MAX,
+            read_bufsize=_UNREAD_BYTES,
+        )
         self.lost = asyncio.Event()
-        self.is_writable = asyncio.Event()
-        self.is_writable.set()
         self.serving: Exchange | None = None
+        self.is_endless = False
+        """Set while the response is a subscription, which a client ends by closing."""
         self._app = app
         self._state = state
         self._tasks = tasks
-        self._parser = self._new_parser()
-        self._unparsed = memoryview(b"")
-        self._overhead_bytes = 0
+        self._answered = 0
+        self._newest_body: StreamReader = EMPTY_PAYLOAD
+        self._last_bytes = b""
+        self._head_bytes = 0
         """The bytes since the last head or piece of a body, which the parser may be buffering."""
-        self._url = b""
-        self._headers: list[tuple[bytes, bytes]] = []
-        self._arriving: Exchange | None = None
-        self._waiting: deque[Exchange] = deque()
-        self._is_paused = self._is_invalid = False
+        self._discards_input = self._has_input_ended = False
 
-    def connection_made(self, transport: Any) -> None:
-        self.transport: asyncio.Transport = transport
-        self._scope = {
-            "type": "http",
-            "asgi": {"version": "3.0", "spec_version": "2.3"},
-            "scheme": "https" if transport.get_extra_info("sslcontext") else "http",
-            "server": _address(transport, "sockname"),
-            "client": _address(transport, "peername"),
-            "root_path": "",
-        }
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        self.transport.close()
+    def connection_lost(self, exc: BaseException | None) -> None:
+        super().connection_lost(exc)
         self.lost.set()
-        self.is_writable.set()
-        if self.serving:
-            self.serving.note_disconnect()
-
-    def pause_writing(self) -> None:
-        self.is_writable.clear()
-
-    def resume_writing(self) -> None:
-        self.is_writable.set()
 
     def data_received(self, data: bytes) -> None:
-        self._unparsed = memoryview(bytes(self._unparsed) + data if self._unparsed else data)
-        self.advance()
-
-    def advance(self) -> None:
-        """Continues to read and to serve requests, as far as the exchanges allow."""
-        if self.serving and self.serving.is_complete:
-            if not self.serving.keep_alive:
-                self.transport.close()
-            self.serving = None
-        while not self.transport.is_closing():
-            if self._waiting and not self.serving:
-                self._serve(self._waiting.popleft())
-            if self._is_invalid:
-                self._refuse()
-            elif self._unparsed and not self._waiting:
-                self._parse_piece()
-                continue
-            is_full = bool(self._is_invalid or self._waiting)
-            is_full |= self._arriving is not None and self._arriving.is_full
-            if is_full != self._is_paused and not self.transport.is_closing():
-                self._is_paused = is_full
-                (self.transport.pause_reading if is_full else self.transport.resume_reading)()
+        if self._discards_input:
             return
+        self._last_bytes = (self._last_bytes + data[-len(_LAST_CHUNK) :])[-len(_LAST_CHUNK) :]
+        before = self._request_count, self._newest_body.total_bytes
+        super().data_received(data)
+        if self._request_count > before[0]:
+            message, body = self._messages[-1]
+            if isinstance(message, RawRequestMessage):
+                self._newest_body = body
+            else:
+                self._stop_parsing(_INVALID)
+        is_stalled = before == (self._request_count, self._newest_body.total_bytes)
+        self._head_bytes = self._head_bytes + len(data) if is_stalled else 0
+        if self._head_bytes > HEAD_BYTES_MAX and not self._discards_input:
+            super().data_received(b"\0")  # No head may contain this byte, so the parser refuses it.
+            self._stop_parsing(_INVALID)
 
-    def on_message_begin(self) -> None:
-        self._url, self._headers = b"", []
+    def eof_received(self) -> bool:  # type: ignore[override]
+        """Returns true to keep the connection open for the responses that are still due."""
+        is_subscribed = self.is_endless and self.serving and self.serving.response is not None
+        # asyncio can't write to a TLS connection whose input has ended.
+        if self._answered == self._request_count or is_subscribed or self.ssl_context:
+            return False
+        self._has_input_ended = True
+        self._stop_parsing("the request ended before its body was complete; send it again")
+        self._loop.call_later(PROBE_S, self._probe, None)
+        return True
 
-    def on_url(self, part: bytes) -> None:
-        self._url += part
+    def handle_error(
+        self,
+        request: web.BaseRequest,
+        status: int = 500,
+        exc: BaseException | None = None,
+        message: str | None = None,
+    ) -> web.StreamResponse:
+        """Responds to input that is no request. The log omits it, since it may contain a token."""
+        body = bytes(error_response(invalid(_INVALID)).body)
+        response = web.Response(status=400, body=body, content_type=JSON)
+        response.force_close()
+        return response
 
-    def on_header(self, name: bytes, value: bytes) -> None:
-        if self._arriving is None:  # Otherwise it is a trailer, which must not pass for a header.
-            self._headers.append((name.lower(), value.rstrip(b" \t")))
+    async def finish_response(
+        self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
+    ) -> tuple[web.StreamResponse, bool]:
+        result = await super().finish_response(request, resp, start_time)
+        self._answered += 1
+        has_more = self._answered < self._request_count
+        is_over = not resp.keep_alive if has_more else self._discards_input
+        if is_over or request.content.exception():
+            await self._close_after_input()
+        return result
 
-    def on_headers_complete(self) -> None:
-        self._overhead_bytes, parser = 0, self._parser
-        if parser.should_upgrade():
+    def _may_have_trailers(self, request: web.BaseRequest) -> bool:
+        """aiohttp's parser would add the last trailer to the headers of the next request."""
+        if "transfer-encoding" not in request.headers:
+            return False
+        is_newest = self._request_count == self._answered + 1
+        return not (is_newest and request.content.is_eof() and self._last_bytes == _LAST_CHUNK)
+
+    def _stop_parsing(self, problem: str) -> None:
+        """Discards further input, and fails a body that is incomplete."""
+        self._discards_input = True
+        if not self._newest_body.is_eof():
+            self._newest_body.set_exception(invalid(problem))
+
+    async def _close_after_input(self) -> None:
+        if self.transport is not None and not self._has_input_ended:
+            self._discards_input, self._answered = True, self._request_count
+            self.transport.resume_reading()
+            if self.transport.can_write_eof():
+                self.transport.write_eof()
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self.lost.wait(), LINGER_S)
+        self.force_close()
+
+    def _probe(self, probed: Exchange | None) -> None:
+        """Ends the connection if the client has closed it entirely, which cancels its query.
+
+        That looks like closing only the sending side, until the client's system rejects a write.
+        """
+        transport, exchange = self.transport, self.serving
+        if transport is None or transport.is_closing():
             return
-        version, named = parser.get_http_version(), dict(self._headers)
-        hosts = sum(name == b"host" for name, _ in self._headers)
-        codings = [value.lower() for name, value in self._headers if name == b"transfer-encoding"]
-        is_valid = hosts == 1 if version == "1.1" else version == "1.0" and hosts <= 1
-        if not (is_valid and self._url.isascii() and codings in ([], [b"chunked"])):
-            raise ValueError("invalid request")
-        path, _, query = self._url.partition(b"?")
-        scope = self._scope | {
-            "http_version": version,
-            "method": parser.get_method().decode(),
-            "path": unquote(path.decode()),
-            "raw_path": path,
-            "query_string": query,
-            "headers": self._headers,
-            "state": dict(self._state),
-        }
-        keep_alive = version == "1.1" and parser.should_keep_alive()
-        expects_continue = version == "1.1" and named.get(b"expect", b"").lower() == b"100-continue"
-        self._arriving = Exchange(self, scope, keep_alive, expects_continue)
-        self._waiting.append(self._arriving)
-
-    def on_body(self, data: bytes) -> None:
-        self._overhead_bytes = 0
-        if self._arriving:
-            self._arriving.add_body(data)
-
-    def on_message_complete(self) -> None:
-        if self._arriving:
-            self._arriving.end_body()
-        self._arriving = None
-
-    def _new_parser(self) -> httptools.HttpRequestParser:
-        parser = httptools.HttpRequestParser(self)
-        parser.set_dangerous_leniencies(
-            lenient_data_after_close=True, lenient_optional_cr_before_lf=True
-        )
-        return parser
-
-    def _parse_piece(self) -> None:
-        unparsed = self._unparsed
-        piece, self._unparsed = unparsed[:_PIECE_BYTES], unparsed[_PIECE_BYTES:]
-        self._overhead_bytes += len(piece)
-        try:
-            self._parser.feed_data(piece)
-        except httptools.HttpParserUpgrade as upgrade:
-            self._decline_upgrade(bytes(unparsed[upgrade.args[0] :]))
-        except httptools.HttpParserError:
-            self._is_invalid = True
-        self._is_invalid |= self._overhead_bytes > HEAD_BYTES_MAX
-
-    def _decline_upgrade(self, rest: bytes) -> None:
-        """Parses the request again without its offer, which Java's client makes by default."""
-        method, version = self._parser.get_method(), self._parser.get_http_version().encode()
-        if method == b"CONNECT":
-            self._is_invalid = True
+        if transport.get_extra_info("socket").getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
+            transport.abort()
             return
-        lines = [b"%b: %b" % one for one in self._headers if one[0] != b"upgrade"]
-        request_line = b"%b %b HTTP/%b" % (method, self._url, version)
-        self._unparsed = memoryview(b"\r\n".join([request_line, *lines, b"", rest]))
-        self._parser = self._new_parser()
+        is_silent = exchange is not None and exchange.response is None
+        if exchange and is_silent and exchange is not probed and exchange.takes_interim_responses:
+            transport.write(CONTINUE)
+        self._loop.call_later(PROBE_S, self._probe, exchange)
 
-    def _refuse(self) -> None:
-        """Ends the connection after invalid input, once the requests before it are answered."""
-        if self.serving and self.serving is not self._arriving:
-            return
-        if not (self._arriving and self._arriving.has_responded):
-            limit = f"{HEAD_BYTES_MAX >> 10} KiB"
-            self.transport.write(
-                raw_response(f"invalid request; send HTTP/1.1, with headers of at most {limit}")
-            )
-        self.transport.close()
-
-    def _serve(self, exchange: Exchange) -> None:
-        self.serving = exchange
-        # A request must not inherit the caller of an earlier one.
-        task = asyncio.create_task(self._run(exchange), context=Context())
+    async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
+        task = asyncio.current_task()
+        assert task is not None
         self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-
-    async def _run(self, exchange: Exchange) -> None:
+        self.serving = exchange = Exchange(request, partial(self._may_have_trailers, request))
+        scope = exchange.scope(dict(self._state))
         try:
-            await self._app(exchange.scope, exchange.receive, exchange.send)
+            await self._app(scope, exchange.receive, exchange.send)
         except Exception:
             logger.exception("an HTTP request failed")
-            if not exchange.has_responded:
+            if exchange.response is None:
                 error = AlderError(Reason.INTERNAL, "the request failed; see the server log")
-                await error_response(error)(exchange.scope, exchange.receive, exchange.send)
+                await error_response(error)(scope, exchange.receive, exchange.send)
         finally:
+            self._tasks.discard(task)
+            self.serving, self.is_endless = None, False
             if not exchange.is_complete:
-                self.transport.close()
-
-
-def _address(transport: asyncio.BaseTransport, name: str) -> tuple[str, int] | None:
-    address = transport.get_extra_info(name)
-    return (address[0], address[1]) if address else None
+                self.force_close()  # Otherwise aiohttp would end the response as if it were whole.
+        return exchange.response if exchange.response is not None else web.Response(status=500)

@@ -53,9 +53,10 @@ async def answer(call: Call) -> None:
     request = await sized_work(len(text), _request, call, text)
     connection: Connection = call.request.state.connection
     connection.owner.begin_stream(connection.task)
+    connection.protocol.is_endless = True
     with small_send_buffers(connection.transport):
         parts = backend.batches.encoded(backend.query.subscribe(request, None), _encoded)
-        async with aclosing(parts), aclosing(_events(parts, connection)) as events:
+        async with aclosing(parts), aclosing(_events(parts)) as events:
             await call.stream(events, "text/event-stream", _NO_PROXY_BUFFER)
 
 
@@ -73,7 +74,7 @@ def _encoded(table: pa.Table) -> _Rows:
 
 
 async def _events(
-    parts: AsyncGenerator[tuple[_Rows, SubscribeResponse], None], connection: Connection
+    parts: AsyncGenerator[tuple[_Rows, SubscribeResponse], None],
 ) -> AsyncGenerator[bytes, None]:
     has_begun = in_event = has_removed = has_added = False
     try:
@@ -94,8 +95,6 @@ async def _events(
                 )
                 in_event = has_removed = has_added = False
             yield b"".join(text)
-            if not connection.is_writable.is_set():
-                yield b""  # uvicorn waits before a write, by when the next batch would be old.
     except AlderError as error:
         if in_event or not has_begun:
             raise

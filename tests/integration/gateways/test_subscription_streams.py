@@ -184,7 +184,7 @@ def test_slow_readers_get_one_difference_instead_of_a_queue(server, http, db, ta
 
 def test_open_streams_do_not_delay_a_shutdown(tmp_path, monkeypatch):
     monkeypatch.setattr(connections, "GRACE_S", 2 * WAIT_S_MAX)
-    monkeypatch.setattr("alder_server.gateways.http.app.SEND_S", 2 * WAIT_S_MAX)
+    monkeypatch.setattr("alder_server.gateways.http.connections.SEND_S", 2 * WAIT_S_MAX)
     unread = "SELECT repeat('x', 1000) FROM range(5000)"
     with ExitStack() as stack:
         with listening(tmp_path) as server:

@@ -20,7 +20,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.auth.settings import AuthSettings
 from alder.errors import Reason
 from alder_server.gateways import held_bodies
-from alder_server.gateways.http import app, call, connections, query, resources
+from alder_server.gateways.http import call, connections, query, resources
 from alder_server.gateways.http.routes import API
 from alder_server.serve.standalone import StandaloneSettings
 
@@ -201,7 +201,7 @@ def test_a_failed_result_does_not_look_complete_without_chunked_encoding(http) -
 
 
 def test_a_client_that_does_not_read_loses_its_result(http, monkeypatch) -> None:
-    monkeypatch.setattr(app, "SEND_S", 0.1)
+    monkeypatch.setattr(connections, "SEND_S", 0.1)
     with closing(http.connection()) as connection:
         connection.request("POST", "/v1/query?format=arrow", LARGE)
         assert connection.getresponse().status == 200
@@ -304,7 +304,7 @@ def test_incomplete_requests_are_refused(http, monkeypatch, sent, status) -> Non
     with connected(http) as client:
         with suppress(ConnectionError):
             client.sendall(sent)
-        assert client.recv(12) == b"HTTP/1.1 " + status
+        assert client.recv(12).split()[1] == status
 
 
 def test_idle_connections_are_evicted_and_harm_no_other_client(http, monkeypatch) -> None:
