@@ -46,6 +46,7 @@ from alder_log.reading import Reads
 from alder_log.registry import Topics
 from alder_log.repeats import Repeats
 from alder_log.reservations import Reservations
+from alder_log.runs import find_runs
 from alder_log.settings import LogSettings
 from alder_log.statements import StatementCall
 from alder_log.storage import LogDirectory
@@ -304,6 +305,17 @@ class EmbeddedLog:
             # TRUNCATE itself does not reset the producer, because its load may still be running.
             await self.exclusively(self._writes.forget_own, key, ownerless)
             found = producers.get(key)
+        ranges = []
+        if request.with_ranges and found.next_sequence:
+            owner = key if key in producers else ownerless
+            runs, _ = find_runs(owner, 0, found.next_sequence, producers.get)
+            if sum(run.end - run.begin for run in runs) == found.next_sequence:
+                ranges = [
+                    log_pb2.ProducedRange(
+                        partition=partition, begin=offset, end=offset + end - begin
+                    )
+                    for begin, end, partition, offset in runs
+                ]
         if request.forget and found.next_sequence:
             await self.exclusively(self._writes.forget_own, key, ownerless)
         return log_pb2.ProducerResponse(
@@ -311,6 +323,7 @@ class EmbeddedLog:
             token=token_of(found.ends),
             topic_id=str(spec.topic_id),
             connector_state=found.state,
+            ranges=ranges,
         )
 
     async def checkpoint(self, target: Path) -> tuple[dict[str, list[Bounds]], list[LogObject]]:

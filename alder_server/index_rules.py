@@ -51,6 +51,10 @@ class IndexRules:
         """The name of the collection that gets the documents of an index."""
         return self._matching(index_name).collection or default_collection(index_name)
 
+    def is_shared(self, index_name: str) -> bool:
+        """True if a rule sends the index to a collection, which other indexes may use too."""
+        return bool(self._matching(index_name).collection)
+
     def rule_of(self, collection: str, index_name: str = "") -> IndexRule:
         """The rule that defines a new collection, which may be created for an index."""
         rule = self._matching(index_name or collection)

@@ -79,6 +79,8 @@ class DeclaredColumn:
     name: str
     sql_type: str = ""
     required: bool = False
+    length_max: int = 0
+    """The most characters of a string, as in ``varchar(9)``; 0 for no limit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,7 @@ class CollectionSettings:
       record; 0 if a record yields at most one document. The server sets it.
     - ``columns``: the columns of CREATE TABLE, which apply to INSERT, UPDATE and COPY.
     - ``time_zone``: the zone of event times that have none, such as Europe/Berlin; empty for UTC.
+    - ``index_name``: the shipper's index for which the collection was created, if any.
 
     ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
     log. The following settings need a collection with a key:
@@ -120,6 +123,7 @@ class CollectionSettings:
     ordinal_bits: int = 0
     columns: tuple[DeclaredColumn, ...] = ()
     time_zone: str = ""
+    index_name: str = ""
 
     @property
     def effective_history_us(self) -> int:

@@ -202,7 +202,7 @@ class IndexSetting(_message.Message):
     def __init__(self, path: _Optional[str] = ..., kind: _Optional[str] = ...) -> None: ...
 
 class CollectionSettings(_message.Message):
-    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone")
+    __slots__ = ("cluster_by_paths", "retain_us", "history_us", "indexes", "version_path", "deleted_path", "merge", "envelope", "transform_sql", "ordinal_bits", "columns", "time_zone", "index_name")
     CLUSTER_BY_PATHS_FIELD_NUMBER: _ClassVar[int]
     RETAIN_US_FIELD_NUMBER: _ClassVar[int]
     HISTORY_US_FIELD_NUMBER: _ClassVar[int]
@@ -215,6 +215,7 @@ class CollectionSettings(_message.Message):
     ORDINAL_BITS_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
+    INDEX_NAME_FIELD_NUMBER: _ClassVar[int]
     cluster_by_paths: _containers.RepeatedScalarFieldContainer[str]
     retain_us: int
     history_us: int
@@ -227,17 +228,20 @@ class CollectionSettings(_message.Message):
     ordinal_bits: int
     columns: _containers.RepeatedCompositeFieldContainer[DeclaredColumn]
     time_zone: str
-    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ...) -> None: ...
+    index_name: str
+    def __init__(self, cluster_by_paths: _Optional[_Iterable[str]] = ..., retain_us: _Optional[int] = ..., history_us: _Optional[int] = ..., indexes: _Optional[_Iterable[_Union[IndexSetting, _Mapping]]] = ..., version_path: _Optional[str] = ..., deleted_path: _Optional[str] = ..., merge: _Optional[bool] = ..., envelope: _Optional[str] = ..., transform_sql: _Optional[str] = ..., ordinal_bits: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., time_zone: _Optional[str] = ..., index_name: _Optional[str] = ...) -> None: ...
 
 class DeclaredColumn(_message.Message):
-    __slots__ = ("name", "sql_type", "required")
+    __slots__ = ("name", "sql_type", "required", "length_max")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
     REQUIRED_FIELD_NUMBER: _ClassVar[int]
+    LENGTH_MAX_FIELD_NUMBER: _ClassVar[int]
     name: str
     sql_type: str
     required: bool
-    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ...) -> None: ...
+    length_max: int
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ..., length_max: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
     __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "group", "log_moved")

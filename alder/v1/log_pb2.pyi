@@ -228,27 +228,41 @@ class OffsetsResponse(_message.Message):
     def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., statement_number: _Optional[int] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
-    __slots__ = ("topic", "producer", "forget", "connector")
+    __slots__ = ("topic", "producer", "forget", "connector", "with_ranges")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_FIELD_NUMBER: _ClassVar[int]
     FORGET_FIELD_NUMBER: _ClassVar[int]
     CONNECTOR_FIELD_NUMBER: _ClassVar[int]
+    WITH_RANGES_FIELD_NUMBER: _ClassVar[int]
     topic: str
     producer: str
     forget: bool
     connector: bool
-    def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ..., connector: _Optional[bool] = ...) -> None: ...
+    with_ranges: bool
+    def __init__(self, topic: _Optional[str] = ..., producer: _Optional[str] = ..., forget: _Optional[bool] = ..., connector: _Optional[bool] = ..., with_ranges: _Optional[bool] = ...) -> None: ...
 
 class ProducerResponse(_message.Message):
-    __slots__ = ("next_sequence", "token", "topic_id", "connector_state", "route")
+    __slots__ = ("next_sequence", "token", "topic_id", "connector_state", "route", "ranges")
     NEXT_SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
     next_sequence: int
     token: _common_pb2.PositionVector
     topic_id: str
     connector_state: bytes
     route: AppendRoute
-    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ..., connector_state: _Optional[bytes] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ...) -> None: ...
+    ranges: _containers.RepeatedCompositeFieldContainer[ProducedRange]
+    def __init__(self, next_sequence: _Optional[int] = ..., token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., topic_id: _Optional[str] = ..., connector_state: _Optional[bytes] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[ProducedRange, _Mapping]]] = ...) -> None: ...
+
+class ProducedRange(_message.Message):
+    __slots__ = ("partition", "begin", "end")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    begin: int
+    end: int
+    def __init__(self, partition: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...

@@ -174,7 +174,9 @@ def _bulk(client: OpenSearch, body: bytes) -> None:
 
 
 def _post(pool: urllib3.HTTPConnectionPool, path: str, kind: str, body: bytes) -> None:
-    headers = {"content-type": f"application/{kind}", "alder-collection": _NAME}
+    headers = {"content-type": f"application/{kind}"}
+    if path == "/v1/logs":
+        headers["alder-collection"] = _NAME
     response = pool.request("POST", path, body=body, headers=headers)
     if response.status != 200:
         raise RuntimeError(f"{path}: {response.status} {response.data[:300]!r}")

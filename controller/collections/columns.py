@@ -39,12 +39,15 @@ def added(
                 "name, or write ADD COLUMN IF NOT EXISTS",
             )
         names.add(column.name.lower())
-        columns.append(DeclaredColumn(column.name, column.sql_type))
-    altered = {one.name.lower(): one.sql_type for one in request.altered}
+        columns.append(DeclaredColumn(column.name, column.sql_type, length_max=column.length_max))
+    altered = {one.name.lower(): one for one in request.altered}
     if unknown := altered.keys() - names:
         raise invalid(f"{serving.name} has no declared column {min(unknown)}; use ADD COLUMN")
     columns = [
-        replace(one, sql_type=altered.get(one.name.lower(), one.sql_type)) for one in columns
+        replace(one, sql_type=new.sql_type, length_max=new.length_max)
+        if (new := altered.get(one.name.lower()))
+        else one
+        for one in columns
     ]
     return [
         PutCollection(replace(one, settings=replace(one.settings, columns=tuple(columns))))

@@ -10,7 +10,13 @@ from typing import ClassVar, Final, NamedTuple
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
-from aggregator.commands.writes.create import CONSTRAINTS, declared_types, read_type, select_types
+from aggregator.commands.writes.create import (
+    CONSTRAINTS,
+    declared_types,
+    length_of,
+    read_type,
+    select_types,
+)
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
@@ -36,6 +42,7 @@ class Change(NamedTuple):
     if_not_exists: bool
     is_altered: bool
     takes_any: bool = False
+    length_max: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +94,11 @@ class AddColumns:
             declared.add(name.lower())
             # The controller refuses to add a column twice.
             listed = request.altered if is_declared and change.is_altered else request.columns
-            listed.add(name=name, sql_type="" if change.takes_any else sql_type)
+            listed.add(
+                name=name,
+                sql_type="" if change.takes_any else sql_type,
+                length_max=change.length_max,
+            )
         if request.columns or request.altered:
             added = await server.catalog.add_columns(request, timeout_s=server.queries.left_s(run))
             if request.altered and not added.has_altered:
@@ -116,6 +127,7 @@ def parse(sql: str, first: Sequence[Token]) -> AddColumns | None:
                 reader.accept_all("SET", "DATA")
                 reader.expect("TYPE")
             types.append(read_type(reader))
+            columns[-1] = columns[-1]._replace(length_max=length_of(types[-1]))
             if verb == "ALTER" and types[-1].strip().upper() == "VARIANT":
                 columns[-1] = columns[-1]._replace(takes_any=True)
             reader.accept("NULL")

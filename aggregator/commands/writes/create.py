@@ -1,6 +1,7 @@
 """``CREATE COLLECTION``, also written ``CREATE TABLE``."""
 
 import asyncio
+import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from copy import deepcopy
@@ -55,6 +56,9 @@ _REFUSED: Final = (
 )  # fmt: skip
 CONSTRAINTS: Final = ("NOT", "PRIMARY", "CONSTRAINT", *_REFUSED)
 _AFTER_TYPE: Final = frozenset({",", ")", ";", "NULL", *CONSTRAINTS})
+_LENGTH: Final = re.compile(r"[a-z ]*char[a-z ]*\(\s*(\d{1,9})\s*\)", re.IGNORECASE)
+_INEXACT_PRECISION: Final = re.compile(r"(timestamp|datetime) \(\s*[124578]\s*\)", re.IGNORECASE)
+"""DuckDB would keep more digits than such a type says."""
 _DROP_S_MAX: Final = 10.0
 
 
@@ -74,6 +78,7 @@ class CreateCollection:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and their position; none if the name exists."""
+        self.request.owner_proof = run.request.owner_proof
         name, snapshot = self.request.name, server.follower.snapshot
         if self.request.or_replace and (known := resolved(name, snapshot)) != name:
             raise invalid(f"{known} exists; to replace it, write its name in the exact letter case")
@@ -255,9 +260,9 @@ def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | 
     while more not in {"", ")"}:
         types += _column_or_key(reader, request)
         more = reader.expect(",", ")")
-    more = reader.accept("WITH") and reader.expect("(")
+    more, given = reader.accept("WITH") and reader.expect("("), set[str]()
     while more not in {"", ")"}:
-        _option(reader, request)
+        _option(reader, request, given)
         more = reader.expect(",", ")")
     if not types and reader.accept("AS"):
         return CreateCollection(request, if_not_exists, blanked(sql, reader.take().begin), True)
@@ -275,6 +280,7 @@ def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> lis
         return []
     column = request.settings.columns.add(name=reader.name())
     sql_type = read_type(reader)
+    column.length_max = length_of(sql_type)
     while word := reader.accept("NOT", "NULL", "PRIMARY"):
         column.required |= word != "NULL"
         if word != "NULL" and reader.expect("NULL" if word == "NOT" else "KEY") == "KEY":
@@ -290,7 +296,16 @@ def read_type(reader: TokenReader) -> str:
     words = []
     while reader.next is not None and reader.next.text.upper() not in _AFTER_TYPE:
         words.append(f"({reader.enclosed()})" if reader.next.text == "(" else reader.take().text)
-    return " ".join(words)
+    sql_type = " ".join(words)
+    if _INEXACT_PRECISION.match(sql_type):
+        raise unsupported(f"a timestamp has 0, 3, 6 or 9 digits; use one of them for {sql_type}")
+    return sql_type
+
+
+def length_of(sql_type: str) -> int:
+    """The length in a type from :func:`read_type`, such as ``varchar (9)``; 0 if it has none."""
+    found = _LENGTH.match(sql_type)
+    return int(found[1]) if found else 0
 
 
 def _refuse_constraint(reader: TokenReader) -> None:
@@ -304,8 +319,12 @@ def _set_key(request: CreateCollectionRequest, names: Sequence[str]) -> None:
     request.key_path = paths.join([names[0]])
 
 
-def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
-    option = reader.expect(*_OPTIONS)
+def _option(reader: TokenReader, request: CreateCollectionRequest, given: set[str]) -> None:
+    """Adds an option to the request, and its name to those ``given``."""
+    option, primary_key = reader.expect(*_OPTIONS), request.key_path
+    if option in given and option not in {"SOURCE", "CLUSTER_BY"}:
+        raise invalid(f"the option {option.lower()} is given twice; give it once")
+    given.add(option)
     reader.expect("=")
     name = _OPTIONS[option]
     owner = request if hasattr(request, name) else request.settings
@@ -327,3 +346,5 @@ def _option(reader: TokenReader, request: CreateCollectionRequest) -> None:
                 several.append(reader.text())
     except ValueError as error:
         raise invalid(f"the option {option.lower()} is invalid: {error}") from None
+    if primary_key not in ("", request.key_path):
+        raise invalid("the option key differs from the PRIMARY KEY; give only one of them")

@@ -20,6 +20,7 @@ from alder.conversion.times import innermost
 from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
 from alder_common.engine.spill_files import batches_of, note_read
+from alder_common.records.lengths import check_lengths
 
 _LONG_FRACTION: Final = r"^-?[0-9.]{17,}$"
 _FLOAT_DIGITS: Final = 15
@@ -139,9 +140,10 @@ def whole(batch: documents.Batch) -> documents.Batch:
 
 
 def check_required(collection: Collection, rows: pa.Table, are_whole: bool = True) -> None:
-    """Refuses rows that break a NOT NULL, or lack their key or version."""
+    """Refuses rows that break a NOT NULL or a length, or lack their key or version."""
     if _are_documents(rows):
         return
+    check_lengths(collection.settings.columns, rows)
     required = [one.name for one in collection.settings.columns if one.required]
     required += collection.required_fields
     for name in required if rows.num_rows else ():

@@ -62,6 +62,8 @@ class RowFormat:
             raise NotPlain
         self._collection = collection
         self._required = [self._paths.index(path) for path in required]
+        lengths = {one.name: one.length_max for one in settings.columns}
+        self._lengths = [(at, lengths[key]) for at, key in enumerate(keys) if lengths.get(key)]
         self._targets = fields.of_keys(keys)
         self._members = [orjson.dumps(key).decode() + ":" for key in keys]
         self._undeclared = {
@@ -113,6 +115,10 @@ class RowFormat:
                 or (path in collection.key_paths and tag not in {"int", "string"})
                 or (path == collection.settings.version_path and tag != "int")
             ):
+                raise NotPlain
+        for at, length_max in self._lengths:
+            # Escapes overestimate the length, which the general path then counts exactly.
+            if len(row[at].text) > length_max + len('""') and row[at].tag != NULL.tag:
                 raise NotPlain
         text = ",".join([key + one.text for key, one in zip(self._members, row, strict=True)])
         document = f"{{{text}}}".encode()

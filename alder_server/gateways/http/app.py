@@ -21,6 +21,7 @@ from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc.caller import CALLER, CREDENTIALS
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.http import otlp
+from alder_server.gateways.http.accepted import check_headers, checked_parameters
 from alder_server.gateways.http.call import Body, Call, Endpoint
 from alder_server.gateways.http.connections import Connection
 from alder_server.gateways.http.elasticsearch import routes as elasticsearch
@@ -131,14 +132,8 @@ class _Guarded:
         connection: Connection = state["connection"]
         headers: Mapping[str, str] = state["headers"]
         identity = await self._log_in(request, connection)
-        parameters = dict(request.query_params) if request.scope["query_string"] else {}
-        if not parameters.keys() <= set(self._endpoint.parameters):
-            # The error omits the unknown parameter, because it may be an access token.
-            known = ", ".join(self._endpoint.parameters) or "no parameters"
-            raise invalid(
-                f"unknown URL parameter: this URL takes {known}; send an access token only in the "
-                "header Authorization"
-            )
+        parameters = checked_parameters(self._endpoint, request)
+        check_headers(self._endpoint, headers)
         call = Call(self._backend, identity, request, Body(receive), send, headers, parameters)
         working = connection.owner.working(connection.task, identity.user, call.body.silence)
         with working, _until_done(connection.task):

@@ -184,6 +184,7 @@ class Endpoint(NamedTuple):
     """A route that requires authentication. ``parameters`` lists its allowed URL parameters.
 
     ``error_response`` is for the routes of a protocol that has its own format for errors.
+    ``headers`` lists the allowed headers that begin with ``alder-``.
     """
 
     method: str
@@ -191,6 +192,7 @@ class Endpoint(NamedTuple):
     answer: Answer
     parameters: tuple[str, ...] = ()
     error_response: Callable[[AlderError, Request], Response] | None = None
+    headers: tuple[str, ...] = ()
 
 
 def media_type(headers: Mapping[str, str]) -> str:

@@ -1,7 +1,6 @@
 """Appends the documents in a request body to the log while the body is still arriving."""
 
 import asyncio
-import hashlib
 import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
@@ -10,19 +9,18 @@ from typing import Final
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.client.token import Token
-from alder.common_errors import conflict, invalid, unsupported
+from alder.common_errors import invalid, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX, Target, batches, small_message
 from alder.errors import AlderError
 from alder.v1 import log_pb2
-from alder_server.gateways.backend import TIMEOUT_S, sized_work
+from alder_server.gateways.backend import sized_work
 from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.layouts import AnyLayout, Record, json_documents
-from alder_server.gateways.intake import collections
+from alder_server.gateways.intake import collections, idempotency
 from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks
 from alder_server.ingest.event_times import choose_time_path, describe_time
 
-KEY_CHARACTERS_MAX: Final = 255
 _FORM: Final = "application/x-www-form-urlencoded"
 _MEDIA_TYPES: Final = re.compile(rf"|text/plain|.*json.*|application/octet-stream|{_FORM}")
 """Includes the defaults of curl and of HTTP libraries."""
@@ -60,7 +58,8 @@ async def append(call: Call) -> None:
     Each batch is a separate call to the log, and each call is authenticated again. Revoking the
     access token therefore also stops an upload that is in progress.
     """
-    backend, producer, target = call.backend, _producer(call), _target(call)
+    backend, target = call.backend, _target(call)
+    producer = idempotency.producer_of(call.identity, call.headers)
     body = _Body(call)
     if not _MEDIA_TYPES.fullmatch(body.kind):
         raise unsupported(
@@ -68,16 +67,11 @@ async def append(call: Call) -> None:
             "`alder ingest` for other formats"
         )
     creates = call.option("create", "true", "false") == "true"
-    time = call.time
     collection = await collections.opened(
-        backend, call.identity, call.name, time, body.find_time_path, creates=creates
+        backend, call.identity, call.name, call.time, body.find_time_path, creates=creates
     )
-    time.check(collection)
     packer = _Packer(collection, target)
-    before = count = 0
-    if producer:
-        asked = log_pb2.ProducerRequest(topic=call.name, producer=producer)
-        before = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
+    before, count = await idempotency.count_stored(backend, call.name, producer), 0
     ends = PositionVector()
     try:
         async for messages in body.messages(packer):
@@ -90,11 +84,7 @@ async def append(call: Call) -> None:
         raise AlderError(error.reason, error.message, error.retry_s, **details) from error
     if count == 0:
         raise invalid("the body has no documents; send a JSON object on each line")
-    if count < before:
-        raise conflict(
-            "nothing was stored, because this Idempotency-Key was already used for a different "
-            "request, which had more documents; use a new key"
-        )
+    idempotency.check_not_shorter(count, before)
     positions = str(Token({call.name: ends}))
     result = {"documents": count, "repeated": before, "positions": positions}
     if packer.quarantined:
@@ -102,20 +92,6 @@ async def append(call: Call) -> None:
     if body.is_sampled:
         result["event_time"] = describe_time(collection)
     await call.reply(result)
-
-
-def _producer(call: Call) -> str:
-    """Derives a producer name from the Idempotency-Key header; "" if the header is absent.
-
-    The log tracks how many documents each named producer has appended, so a retried request does
-    not store its documents twice.
-    """
-    key = call.headers.get("idempotency-key")
-    if key is None:
-        return ""
-    if not 0 < len(key) <= KEY_CHARACTERS_MAX:
-        raise invalid(f"an Idempotency-Key must have 1 to {KEY_CHARACTERS_MAX} characters")
-    return "http-" + hashlib.sha256(f"{call.identity.user}\n{key}".encode()).hexdigest()
 
 
 def _target(call: Call) -> Target:

@@ -25,12 +25,10 @@ from alder.client.token import Token
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import Target
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2
 from alder_common.processes.limited_process import LimitedProcess, LimitExceeded, Limits
-from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import error_response
-from alder_server.gateways.intake import collections
+from alder_server.gateways.intake import collections, earlier_load, idempotency
 from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.intake.file_reader import FileReader
 from alder_server.ingest.event_times import describe_time
@@ -93,9 +91,10 @@ async def _load(call: Call) -> AsyncGenerator[object]:
         producer = _producer(call, digest)
         find = partial(reader, "choose_time_path")
         collection = await collections.opened(backend, call.identity, name, call.time, find)
-        call.time.check(collection)
-        asked = log_pb2.ProducerRequest(topic=name, producer=producer)
-        repeated = (await backend.log.producer(asked, TIMEOUT_S)).next_sequence
+        # With a key, the caller says that this is a retry, which must not undo later changes.
+        has_key = call.headers.get(idempotency.HEADER)
+        count_repeated = idempotency.count_stored if has_key else earlier_load.count_kept
+        repeated = await count_repeated(backend, name, producer)
         # The changes of a key are ordered only within one partition.
         target = Target(name, 0 if collection.key_path else None)
         checks, ends = Checks(collection), PositionVector()
@@ -111,7 +110,7 @@ async def _load(call: Call) -> AsyncGenerator[object]:
 
 def _producer(call: Call, digest: str) -> str:
     """The log skips the records that a producer has already appended, which makes a retry safe."""
-    key = call.request.headers.get("idempotency-key", "")
+    key = call.headers.get(idempotency.HEADER, "")
     return "file-" + hashlib.sha256(f"{call.identity.user}\n{key}\n{digest}".encode()).hexdigest()
 
 

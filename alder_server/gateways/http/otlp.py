@@ -15,8 +15,9 @@ from alder_server.gateways.http.call import Call, Endpoint, media_type
 from alder_server.gateways.http.errors import JSON, OUTCOMES, error_headers, json_response
 from alder_server.gateways.intake.collections import check_may_append, for_shippers
 from alder_server.gateways.intake.first_use import TIME_PARAMETERS
+from alder_server.gateways.intake.idempotency import producer_of
 from alder_server.gateways.otlp.encoding import Encoding
-from alder_server.gateways.otlp.export import COLLECTION_HEADER, export
+from alder_server.gateways.otlp.export import COLLECTION_HEADER, HEADERS, export
 from alder_server.gateways.otlp.json_encoding import JsonEncoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import REQUEST_BYTES_MAX
@@ -31,9 +32,10 @@ async def _answer(signal: Signal, call: Call) -> None:
     await check_may_append(call.backend, call.identity, name)
     if (encoding := _ENCODINGS.get(media_type(call.headers))) is None:
         raise unsupported(f"unsupported Content-Type; send {PROTOBUF} or {JSON}")
+    producer = producer_of(call.identity, call.headers)
     data = await call.data(REQUEST_BYTES_MAX)
     response = await export(
-        call.backend, call.identity, signal, encoding, name, call.time, data, call.hold
+        call.backend, call.identity, signal, encoding, name, call.time, data, call.hold, producer
     )
     await call.respond(_encoded(response, call.request, 200, {}))
 
@@ -51,7 +53,7 @@ def _encoded(
     return json_response(MessageToDict(message), status, headers)
 
 
-ROUTES: Final = (
-    Endpoint("POST", "/v1/logs", partial(_answer, LOGS), TIME_PARAMETERS, _error_response),
-    Endpoint("POST", "/v1/traces", partial(_answer, TRACES), TIME_PARAMETERS, _error_response),
+ROUTES: Final = tuple(
+    Endpoint("POST", path, partial(_answer, signal), TIME_PARAMETERS, _error_response, HEADERS)
+    for path, signal in (("/v1/logs", LOGS), ("/v1/traces", TRACES))
 )

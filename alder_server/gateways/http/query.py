@@ -6,12 +6,14 @@ from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
 from typing import Any, Final, cast
 
-from alder.common_errors import invalid
+from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError, Reason
+from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 from alder_server.gateways.http.call import Call, media_type, members
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.formats import MEDIA_TYPES, TextWriter
+from alder_server.gateways.intake import idempotency
 from alder_server.gateways.query_request import request_from
 
 MEMBERS: Final = {
@@ -49,6 +51,11 @@ async def answer(call: Call) -> None:
         raise invalid(
             "this format can't be used with rows_max or with a policy that allows missing shards; "
             "use format=json, the only format that can mark a result as incomplete"
+        )
+    if idempotency.HEADER in call.headers and (verb := verb_of(request.sql)) in CHANGING_VERBS:
+        raise unsupported(
+            f"nothing was changed, because an Idempotency-Key can't make {verb} safe to repeat; "
+            "leave the header out, or send rows with it to /v1/collections/NAME/documents"
         )
     request.traceparent = call.request.headers.get("traceparent", "")
     writer = None if form == "arrow" else TextWriter(form, rows_max)

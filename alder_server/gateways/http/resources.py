@@ -11,7 +11,7 @@ from alder.catalog.model import Snapshot
 from alder.client.calls import checked_count
 from alder.client.cluster.model import ClusterDescription
 from alder.client.model import ClusterStatus, QuarantinedRecord, RecordPosition
-from alder.common_errors import unavailable
+from alder.common_errors import invalid, unavailable
 from alder.sql import vocabulary
 from alder.states.jobs import Job
 from alder.v1 import catalog_pb2, cluster_pb2, quarantine_pb2, query_pb2
@@ -174,6 +174,8 @@ async def quarantine(call: Call) -> None:
 
 async def redrive(call: Call) -> None:
     """Decodes one page of quarantined records again, and responds with each record's outcome."""
+    if (await call.text()).strip() not in ("", "{}"):
+        raise invalid("this request takes no body; choose records with the URL parameter only")
     response = await call.backend.query.redrive_quarantine(_page(call), TIMEOUT_S)
     records = [
         {"position": str(RecordPosition.from_proto(one.position)), "reason": one.reason or None}

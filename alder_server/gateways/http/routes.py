@@ -11,7 +11,7 @@ from starlette.routing import Route
 from alder_server.gateways.http import documents, files, query, resources, subscription
 from alder_server.gateways.http.call import Endpoint
 from alder_server.gateways.http.errors import JSON
-from alder_server.gateways.intake.first_use import TIME_PARAMETERS
+from alder_server.gateways.intake.first_use import TIME_HEADERS, TIME_PARAMETERS
 
 _COLLECTION: Final = "/v1/collections/{name}"
 API: Final = (
@@ -21,11 +21,18 @@ API: Final = (
         f"{_COLLECTION}/documents",
         documents.append,
         ("partition", *TIME_PARAMETERS, "create"),
+        headers=TIME_HEADERS,
     ),
     Endpoint("POST", "/v1/query", query.answer, ("format",)),
     Endpoint("POST", "/v1/subscribe", subscription.answer),
     Endpoint("PUT", _COLLECTION, resources.create_collection),
-    Endpoint("POST", f"{_COLLECTION}/files", files.load, (*files.PARAMETERS, *TIME_PARAMETERS)),
+    Endpoint(
+        "POST",
+        f"{_COLLECTION}/files",
+        files.load,
+        (*files.PARAMETERS, *TIME_PARAMETERS),
+        headers=TIME_HEADERS,
+    ),
     Endpoint("POST", f"{_COLLECTION}/files/preview", files.preview, files.PARAMETERS),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
     Endpoint("POST", f"{_COLLECTION}/quarantine/redrive", resources.redrive, ("after", "only")),

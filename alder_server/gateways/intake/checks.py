@@ -110,6 +110,17 @@ class Checks:
         return unusual
 
 
+def version_numbers(collection: Collection, values: Sequence[object]) -> list[int | None]:
+    """The numbers by which the collection orders these versions; None for what is no version."""
+    numbers = [one if type(one) is int else None for one in values]
+    if texts := {at: one for at, one in enumerate(values) if type(one) is str}:
+        strings = pa.array(texts.values(), pa.string())
+        found = rules_of(collection.rules).text_versions(strings, _ENGINES.own).to_pylist()
+        for at, number in zip(texts, found, strict=True):
+            numbers[at] = number
+    return numbers
+
+
 def _are_usual_versions(values: list[Any]) -> bool:
     kinds = set(map(type, values))
     if kinds == {int}:

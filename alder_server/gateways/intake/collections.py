@@ -38,6 +38,7 @@ _PERMANENT: Final = frozenset(
         Reason.UNSUPPORTED,
         Reason.LIMIT,
         Reason.INTERNAL,
+        Reason.CONFLICT,
     }
 )
 
@@ -48,7 +49,12 @@ def is_temporary(error: AlderError) -> bool:
 
 
 def for_shippers(error: AlderError) -> AlderError:
-    """Shippers retry only a few statuses, so every temporary error gets one of those."""
+    """Shippers retry only a few statuses, so every temporary error gets one of those.
+
+    They take 409 to mean that the document is already stored, so no refusal may have it.
+    """
+    if error.reason in (Reason.CONFLICT, Reason.ALREADY_EXISTS):
+        return AlderError(Reason.INVALID_ARGUMENT, error.message)
     if is_temporary(error) and error.reason is not Reason.OVERLOADED:
         return AlderError(Reason.UNAVAILABLE, error.message, error.retry_s)
     return error
@@ -90,6 +96,8 @@ async def create(
     wanted = new_collection(
         name, backend.index_rules.rule_of(name, index_name), time, found_path, has_ids
     )
+    if index_name and not backend.index_rules.is_shared(index_name):
+        wanted.settings.index_name = index_name
     created = await backend.catalog.create_collection(wanted, TIMEOUT_S)
     description = describe_time(Collection.from_proto(created.collection))
     logger.info("created %s on first use: %s", name, one_line(description))
@@ -109,6 +117,7 @@ async def opened(
     """Returns the collection to append to, and creates it if it is missing.
 
     ``find_time_path`` is the time path of the request's documents, or a function that finds it.
+    Raises AlderError(CONFLICT) if ``time`` differs from that of the collection.
     """
     follower = backend.follower
     if await must_create(backend, caller, name, creates):
@@ -120,7 +129,9 @@ async def opened(
                 raise
     if not await follower.wait_until(lambda known: name in known.collections, TIMEOUT_S):
         raise unavailable(f"the collection {name!r} is not ready yet; retry shortly")
-    return follower.snapshot.collections[name]
+    collection = follower.snapshot.collections[name]
+    time.check(collection)
+    return collection
 
 
 def messages(
@@ -153,9 +164,13 @@ async def append(backend: Backend, message: log_pb2.AppendRequest) -> PositionVe
     return PositionVector.from_proto(response.token)
 
 
-async def wait_until_visible(backend: Backend, name: str, positions: PositionVector) -> None:
+async def wait_until_visible(
+    backend: Backend, name: str, positions: PositionVector, timeout_s: float | None = None
+) -> None:
     """Waits until queries include ``positions``. It reveals no data, so it needs no privilege."""
     request = query_pb2.ExecuteRequest(sql=f"SELECT 1 FROM {quote(name)} LIMIT 1")
     request.min_positions.add(collection=name, positions=positions.to_proto())
-    async for _ in (backend.unguarded_query or backend.query).execute(request, TIMEOUT_S):
+    async for _ in (backend.unguarded_query or backend.query).execute(
+        request, timeout_s or TIMEOUT_S
+    ):
         pass

@@ -1,16 +1,28 @@
 """Defines a collection that is created by the first request that writes to it."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from alder.catalog import paths
 from alder.catalog.time_paths import AUTO
+from alder.common_errors import invalid
 from alder.v1.catalog_pb2 import CreateCollectionRequest
 from alder_server.index_rules import IndexRule
 from alder_server.ingest.event_times import TimeOptions
 
 ID_PATH: Final = paths.join(["_id"])
 TIME_PARAMETERS: Final = ("time_path", "time_zone")
+TIME_HEADERS: Final = ("alder-time-path", "alder-time-zone")
+
+
+def check_own_headers(names: Iterable[str], known: Sequence[str]) -> None:
+    """Refuses a header that begins with ``alder-`` and is not among the ``known`` ones."""
+    for name in names:
+        if name.startswith("alder-") and name not in known:
+            others = f"; it takes {', '.join(known)}" if known else ""
+            raise invalid(
+                f"this request can't have the header {name[:40]}, so leave it out{others}"
+            )
 
 
 def requested_time(headers: Mapping[str, str], parameters: Mapping[str, str]) -> TimeOptions:

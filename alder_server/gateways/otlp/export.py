@@ -13,8 +13,8 @@ from alder.errors import AlderError, Reason
 from alder_common.rpc.server import Server
 from alder_server.gateways.backend import Backend, sized_work
 from alder_server.gateways.held_bodies import HeldBodies
-from alder_server.gateways.intake import collections
-from alder_server.gateways.intake.first_use import requested_time
+from alder_server.gateways.intake import collections, idempotency
+from alder_server.gateways.intake.first_use import TIME_HEADERS, check_own_headers, requested_time
 from alder_server.gateways.otlp.encoding import Encoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
@@ -22,6 +22,7 @@ from alder_server.gateways.otlp.signals import LOGS, TIME_PATH, TRACES, Signal
 from alder_server.ingest.event_times import TimeOptions
 
 COLLECTION_HEADER: Final = "alder-collection"
+HEADERS: Final = (COLLECTION_HEADER, *TIME_HEADERS)
 
 
 async def export(
@@ -33,18 +34,23 @@ async def export(
     time: TimeOptions,
     data: bytes,
     hold: Callable[[int], None],
+    producer: str,
 ) -> Message:
     """Appends the records of a request to the collection ``name``, and returns the response.
 
     ``hold`` counts the request's bytes against the memory limit of its transport.
+    ``producer`` stands for its Idempotency-Key, if it has one.
     """
     hold(len(data))
     found = await asyncio.to_thread(converted, signal, encoding, data)
     hold(len(data) + found.size_bytes)
     if found.documents:
         collection = await collections.opened(backend, caller, name, time, TIME_PATH)
-        packing = sized_work(found.size_bytes, collections.messages, collection, found.documents)
-        for message, _ in await packing:
+        messages = await sized_work(
+            found.size_bytes, collections.messages, collection, found.documents
+        )
+        await idempotency.number_messages(backend, producer, messages)
+        for message, _ in messages:
             await collections.append(backend, message)
     rejected = {signal.rejected: found.rejected, "error_message": found.problem}
     return signal.response(**({"partial_success": rejected} if found.rejected else {}))
@@ -64,13 +70,16 @@ async def _answer(
     name, hold = headers.get(COLLECTION_HEADER, signal.collection), partial(held.hold, object())
     try:
         await collections.check_may_append(backend, caller, name)
-        time = requested_time(headers, {})
-        return await export(backend, caller, signal, ProtobufEncoding(), name, time, data, hold)
+        check_own_headers(headers, HEADERS)
+        time, producer = requested_time(headers, {}), idempotency.producer_of(caller, headers)
+        return await export(
+            backend, caller, signal, ProtobufEncoding(), name, time, data, hold, producer
+        )
     except AlderError as error:
         # Exporters disagree on whether to retry RESOURCE_EXHAUSTED, so it is never sent.
         if collections.is_temporary(error):
             raise AlderError(Reason.UNAVAILABLE, error.message, error.retry_s) from error
-        if error.reason is Reason.LIMIT:
+        if error.reason in (Reason.LIMIT, Reason.CONFLICT):
             raise invalid(error.message) from error
         raise
     finally:

@@ -10,6 +10,7 @@ from contextlib import suppress
 from decimal import Decimal
 
 import asyncpg
+import psycopg
 import pyarrow as pa
 import pytest
 from listening_server import listening
@@ -163,9 +164,9 @@ def test_a_parameter_has_the_same_type_in_every_zone(server):
     assert asyncio.run(described()) == ("timestamp", "timestamptz")
 
 
-def test_only_an_explicit_set_changes_the_time_zone(server):
+def test_set_changes_the_time_zone(server):
     sql = "SELECT hour(to_timestamp(%s)), date_trunc('day', to_timestamp(0))::VARCHAR, now()"
-    with connected(server.pg_port, options="-c TimeZone=Asia/Tokyo") as pg:
+    with connected(server.pg_port) as pg:
         assert pg.execute(sql, [0]).fetchone()[0] == 0
         pg.execute("SET TIME ZONE 'asia/tokyo'")
         assert pg.info.parameter_status("TimeZone") == "Asia/Tokyo"
@@ -180,12 +181,117 @@ def test_only_an_explicit_set_changes_the_time_zone(server):
             assert pg.info.parameter_status("TimeZone") == "UTC"
 
 
+@pytest.mark.parametrize("dbname", ["alder", "alder_pg"])
+def test_every_way_to_name_a_time_zone_takes_effect(server, monkeypatch, dbname):
+    def hour(pg):
+        return pg.execute("SELECT extract(hour FROM to_timestamp(0))").fetchone()[0]
+
+    with connected(server.pg_port, dbname=dbname, options="-c TimeZone=Asia/Tokyo") as pg:
+        assert hour(pg) == 9
+        pg.execute("SET TIME ZONE 3")
+        assert hour(pg) == 3
+        pg.execute("SELECT set_config('TimeZone', %s, false)", ["Asia/Dubai"])
+        assert (hour(pg), pg.info.parameter_status("TimeZone")) == (4, "Asia/Dubai")
+        with pg.transaction():
+            pg.execute("SELECT pg_catalog.set_config('timezone', 'UTC', true)")
+            assert hour(pg) == 0
+        pg.execute("SELECT set_config('TimeZone', 'UTC', false) WHERE false")
+        with fails_with("22023"):
+            pg.execute("SELECT set_config('TimeZone', 'Mars', false)")
+        assert hour(pg) == 4
+    monkeypatch.setenv("PGTZ", "Europe/Berlin")
+    with connected(server.pg_port, dbname=dbname) as pg:
+        assert hour(pg) == 1
+
+
+@pytest.mark.parametrize("dbname", ["alder", "alder_pg"])
+def test_copy_reads_times_and_checks_columns_as_insert_does(server, dbname):
+    texts = ["2026-03-01 10:00", "2026-03-01", "2026-03-01T10:00:00-05:00", "2026-03-01 10:00:00Z"]
+    texts += ["2026-03-29 02:30:00.5", "2026-10-25 02:30"]  # Skipped and repeated by the clocks.
+    with connected(server.pg_port, dbname=dbname, options="-c TimeZone=Europe/Berlin") as pg:
+        pg.execute("CREATE OR REPLACE TABLE zoned (n int NOT NULL, ts timestamptz, l timestamp[])")
+        rows = [(n, text, f'{{"{text}",NULL}}') for n, text in enumerate(texts)] + [(9, None, None)]
+        for row in rows:
+            pg.execute("INSERT INTO zoned VALUES (%s, %s, %s)", row)
+        with pg.cursor().copy("COPY zoned FROM STDIN") as copy:
+            for row in rows:
+                copy.write_row(row)
+        with fails_with("22023"), pg.cursor().copy("COPY zoned (ts) FROM STDIN") as copy:
+            copy.write_row(texts[:1])
+        stored = pg.execute("SELECT n, ts, l FROM zoned ORDER BY n").fetchall()
+        assert (len(stored), stored[::2]) == (2 * len(rows), stored[1::2])
+        pg.execute("DROP TABLE zoned")
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "state"),
+    [
+        ("client_encoding", "LATIN1", "0A000"),
+        ("DateStyle", "German", "0A000"),
+        ("standard_conforming_strings", "off", "0A000"),
+        ("bytea_output", "escape", "0A000"),
+        ("extra_float_digits", "-3", "0A000"),
+        ("lc_time", "de_DE", "0A000"),
+        ("search_path", "tenant_1", "0A000"),
+        ("session_authorization", "other", "0A000"),
+        ("alder.as_of", "x", "42704"),
+        ("missing", "x", "42704"),
+    ],
+)
+def test_a_setting_that_would_be_ignored_is_refused_in_every_form(server, pg, name, value, state):
+    for sql in f"SET {name} = '{value}'", f"SELECT set_config('{name}', '{value}', false)":
+        with fails_with(state):
+            pg.execute(sql)
+    with pytest.raises(psycopg.OperationalError, match=name.lower()):
+        connected(server.pg_port, options=f"-c {name}={value}").close()
+
+
+def test_the_length_of_a_column_is_checked_by_every_statement(pg):
+    pg.execute("CREATE TABLE short (s varchar(3), l character varying(2)[])")
+    pg.execute("ALTER TABLE short ADD t varchar(1)")
+    pg.execute("INSERT INTO short VALUES ('é\"\"', ['ab'], NULL), ('abc', NULL, 'x')")
+    for sql in (
+        "INSERT INTO short (s) VALUES ('abcd')",
+        "INSERT INTO short (s) SELECT 1234",
+        "INSERT INTO short (l) VALUES (['a', 'abc'])",
+        "UPDATE short SET t = 'xy'",
+    ):
+        with fails_with("22023", "its type allows"):
+            pg.execute(sql)
+    with fails_with("22023"), pg.cursor().copy("COPY short (s) FROM STDIN") as copy:
+        copy.write_row(["abcd"])
+    pg.execute("ALTER TABLE short ALTER s TYPE text; INSERT INTO short (s) VALUES ('abcd')")
+    assert pg.execute("SELECT count(*) FROM short").fetchone() == (3,)
+
+
+def test_other_options_that_would_be_ignored_are_refused(server):
+    for more in {"options": "-e"}, {"options": "-c role=other"}, {"replication": "database"}:
+        with pytest.raises(psycopg.OperationalError, match=r"Alder (does not|has no)"):
+            connected(server.pg_port, **more).close()
+    with connected(server.pg_port) as pg:
+        pg.execute("SET intervalstyle = iso_8601; SET search_path = app, public; SELECT 1")
+        for sql, state in {
+            "SELECT INTERVAL 1 DAY": "0A000",
+            "COPY numbers TO STDOUT (QUOTE '|')": "22023",
+            "COPY numbers TO STDOUT (FORMAT binary, NULL 'x')": "22023",
+            "COPY numbers TO STDOUT CSV BINARY": "42601",
+            "CREATE TABLE no (a int PRIMARY KEY, b int) WITH (key = 'b')": "22023",
+            "CREATE TABLE no (a timestamp(2))": "0A000",
+            "CREATE TABLE no (a int) WITH (shards = 1, shards = 2)": "22023",
+        }.items():
+            with fails_with(state):
+                pg.execute(sql)
+
+
 def test_settings_and_transactions(server):
     with connected(server.pg_port, options="-c consistency=latest") as pg:
         said = warnings_of(pg)
-        pg.execute("SET application_name TO 'it''s'; SET TIME ZONE '+09:00'; SET NAMES 'utf-8'")
+        pg.execute(
+            "SET application_name TO 'it''s'; SET transaction_isolation = 'serializable'; "
+            "SET NAMES 'utf-8'"
+        )
         assert pg.info.parameter_status("application_name") == "it's"
-        assert said == ["timezone can't be changed and stays UTC"]
+        assert said == ["transaction_isolation can't be changed and stays read committed"]
         with pg.transaction(), pg.transaction():
             pg.execute("SET LOCAL plan_class = gather")
             assert pg.info.transaction_status == TransactionStatus.INTRANS

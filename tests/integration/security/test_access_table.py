@@ -151,7 +151,8 @@ def by_http(site: Site, route: str, caller: Caller) -> str:
     bodies = {name: {"sql": table.SELECT} for name in ("query", "subscribe")}
     bodies["documents"] = {"n": 3}
     body = (bodies | {"events": {}, "logs": {}, "traces": {}}).get(path.split("/")[-1])
-    headers = {"Content-Type": "application/json", "Alder-Collection": "events"}
+    headers = {"Content-Type": "application/json"}
+    headers |= {"Alder-Collection": "events"} if path in ("/v1/logs", "/v1/traces") else {}
     headers |= {"Authorization": f"Bearer {caller.token}"} if caller.token else {}
     with closing(http.client.HTTPConnection("127.0.0.1", site.http_port, WAIT_S_MAX)) as client:
         client.request(method, path, None if body is None else json.dumps(body).encode(), headers)

@@ -14,10 +14,11 @@ ID_BYTES_MAX: Final = 512
 INDEX_CHARACTERS_MAX: Final = 255
 ACTION_BYTES_MAX: Final = 64 << 10
 _KINDS: Final = ("index", "create", "update", "delete")
-_KNOWN: Final = frozenset(
-    ("_index", "_id", "_type", "routing", "_routing", "retry_on_conflict", "dynamic_templates")
-) | {"require_alias", "require_data_stream"}
-"""All but the first two are ignored: they don't change which documents are stored."""
+IGNORED: Final = (
+    "_routing", "_type", "dynamic_templates", "require_data_stream", "retry_on_conflict", "routing",
+)  # fmt: skip
+"""The members of an action that don't change which documents are stored."""
+_KNOWN: Final = frozenset(("_index", "_id", *IGNORED))
 
 
 class Action(msgspec.Struct, frozen=True, gc=False):
@@ -86,6 +87,7 @@ def _parsed(line: bytes, index_name: str, number: int) -> Action:
         kind = members.pop("op_type")
     problem = ""
     for name in members:
-        if name not in _KNOWN and members[name] is not None:
+        is_default = members[name] is None or (name, members[name]) == ("require_alias", False)
+        if name not in _KNOWN and not is_default:
             problem = f"Alder does not support {name[:40]} in an action; leave it out"
     return action_of(kind, members.get("_index") or index_name, members.get("_id"), problem)

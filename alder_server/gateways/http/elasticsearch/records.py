@@ -1,7 +1,9 @@
 """Converts actions to the log records that have the same effect on a collection."""
 
+import hashlib
 import json
 import secrets
+from base64 import urlsafe_b64encode
 from collections.abc import Sequence
 from itertools import compress, islice
 from typing import Final
@@ -18,9 +20,11 @@ from alder.errors import AlderError
 from alder_common.records import patch_modes
 from alder_server.gateways.http.elasticsearch.actions import Action
 from alder_server.gateways.http.elasticsearch.outcomes import Change
-from alder_server.gateways.intake.checks import Checks, parsed, value_at
+from alder_server.gateways.intake.checks import Checks, parsed, value_at, version_numbers
 
-_UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", "detect_noop"})
+IGNORED_IN_UPDATE: Final = ("detect_noop",)
+_UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", *IGNORED_IN_UPDATE})
+_ID_BYTES: Final = 15
 _PATCH: Final = "{"
 _DELETED: Final = (True, "true", "1")
 """The values at the path of ``--deleted`` that make a document a deletion. True also equals 1."""
@@ -33,10 +37,12 @@ _EXACT: Final = json.JSONDecoder(
 class Records:
     """The records for one collection. ``items`` has the number of each record's item.
 
-    ``conditional`` has the items whose effect depends on whether their id has a document.
+    ``conditional`` has the items whose effect depends on their id's document. ``producer`` stands
+    for the request's Idempotency-Key, if it has one.
     """
 
-    def __init__(self, collection: Collection) -> None:
+    def __init__(self, collection: Collection, producer: str = "") -> None:
+        self._producer = producer
         self._collection = collection
         self._checks = Checks(collection)
         self._key = self._checks.required.get(collection.key_path, [])
@@ -54,11 +60,12 @@ class Records:
         owners, values = [], []
         generates_ids = self._key == ["_id"]
         has_modes = self._key and self._collection.settings.merge
+        has_versions = self._key and self._collection.settings.version_path
         for item, is_plain in zip(items, self._are_plain(items, sources), strict=True):
             action = actions[item]
             if action.id is None and generates_ids:
-                action = actions[item] = replace(action, id=secrets.token_urlsafe(15))
-            elif has_modes and action.kind == "create":
+                action = actions[item] = replace(action, id=self._new_id(item, sources[item]))
+            elif has_versions or (has_modes and action.kind == "create"):
                 self.conditional.add(item)
             try:
                 is_keyed, source = self._key or action.id is not None, sources[item]
@@ -82,17 +89,45 @@ class Records:
         made = {problem: invalid(problem) for problem in set(errors.values())}
         return {item: made[problem] for item, problem in errors.items()}
 
-    def changes(self, actions: Sequence[Action], first: int, count: int) -> list[Change]:
-        """These records with their ids. A key that is no string or integer is left out."""
-        changes, deleted_path = [], self._collection.settings.deleted_path
-        for item, value in islice(zip(self.items, self.values, strict=True), first, first + count):
+    def changes(self, actions: Sequence[Action], first: int, offsets: range) -> list[Change]:
+        """The records from number ``first`` on, which have these offsets, with their ids.
+
+        A record whose key is no string or integer is left out.
+        """
+        collection, settings = self._collection, self._collection.settings
+        key_paths = {path: paths.split(path) for path in collection.key_paths}
+        needs_fields = settings.deleted_path or settings.version_path or len(key_paths) > 1
+        changes, versions = [], []
+        own = islice(zip(self.items, self.values, strict=True), first, first + len(offsets))
+        for (item, value), offset in zip(own, offsets, strict=True):
             id_ = actions[item].id
-            if id_ is None:
-                id_ = value_at(parsed(value), self._key)
-            flag = value and deleted_path and value_at(parsed(value), paths.split(deleted_path))
-            if type(id_) in (str, int):
-                changes.append(Change(item, str(id_), b"" if flag in _DELETED else value))
-        return changes
+            document = parsed(value) if value and (needs_fields or id_ is None) else {}
+            keys = [value_at(document, one) for one in key_paths.values()] if document else [id_]
+            if not all(type(one) in (str, int) for one in keys):
+                continue
+            texts = dict(zip(key_paths, map(str, keys), strict=True))
+            id_ = (
+                orjson.dumps(texts, option=orjson.OPT_SORT_KEYS).decode()
+                if len(texts) > 1
+                else str(keys[0])
+            )
+            is_deleted = _field(document, settings.deleted_path) in _DELETED
+            changes.append(Change(item, id_, b"" if is_deleted else value, offset))
+            versions.append(_field(document, settings.version_path))
+        if not settings.version_path:
+            return changes
+        numbers = zip(changes, version_numbers(collection, versions), strict=True)
+        return [change._replace(version=number) for change, number in numbers]
+
+    def _new_id(self, item: int, source: bytes) -> str:
+        """A retry with the same Idempotency-Key must make the same record.
+
+        The id also depends on the document, because a key is free again after some days.
+        """
+        if not self._producer:
+            return secrets.token_urlsafe(_ID_BYTES)
+        digest = hashlib.sha256(f"{self._producer}\n{item}\n".encode() + source).digest()
+        return urlsafe_b64encode(digest[:_ID_BYTES]).decode()
 
     def _are_plain(self, items: Sequence[int], sources: Sequence[bytes]) -> list[bool]:
         """True for the documents that surely have neither key nor mode, and so need no parsing."""
@@ -149,6 +184,10 @@ class Records:
             if type(own) not in (str, int) or str(own) != str(id_):
                 raise ValueError(f"the document's key, {self._collection.key_path}, must equal _id")
         return head + source[1:]
+
+
+def _field(document: dict[str, object], path: str) -> object:
+    return value_at(document, paths.split(path)) if path else None
 
 
 def _around_id(key: list[str]) -> tuple[bytes, bytes]:

@@ -61,7 +61,6 @@ def _failure(error: AlderError) -> dict[str, Any]:
     if isinstance(error, NoEffectError):
         return {"status": error.status, "error": {"type": error.kind, "reason": error.message}}
     reason = for_shippers(error).reason
-    # Shippers take 409 to mean that the document is already stored.
-    status = 400 if reason is Reason.ALREADY_EXISTS else OUTCOMES[reason][0]
-    kind = _TYPES.get(reason, "illegal_argument_exception")
+    status = OUTCOMES[reason][0]
+    kind = _TYPES.get(error.reason) or _TYPES.get(reason, "illegal_argument_exception")
     return {"status": status, "error": {"type": kind, "reason": error.message}}

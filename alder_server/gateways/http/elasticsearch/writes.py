@@ -11,7 +11,7 @@ import orjson
 from alder.auth.model import Right
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
-from alder.common_errors import invalid, over_limit
+from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
 from alder.errors import AlderError
 from alder_server.gateways.backend import sized_work
@@ -21,21 +21,18 @@ from alder_server.gateways.http.elasticsearch.actions import (
     action_of,
     split,
 )
-from alder_server.gateways.http.elasticsearch.outcomes import Change, read_digests, replay
+from alder_server.gateways.http.elasticsearch.lookups import read_quarantined, read_rows
+from alder_server.gateways.http.elasticsearch.outcomes import replay
 from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
-from alder_server.gateways.intake import collections
+from alder_server.gateways.intake import collections, idempotency
 from alder_server.gateways.intake.broken_text import repaired_json
 from alder_server.ingest.event_times import SAMPLE_ROWS, choose_time_path
 
 INDEXES_MAX: Final = 256
 _NOT_VISIBLE: Final = '299 Alder "the documents are stored, but queries may not see them yet"'
-_OUTDATED: Final = (
-    '299 Alder "a create or update met an expired document or a higher version, so its result is '
-    'wrong; replace the document by index"'
-)
 _NOT_CHECKED: Final = (
-    '299 Alder "the actions are stored, but a create or update may have no effect"'
+    '299 Alder "the actions are stored, but a create, update or lower version may have no effect"'
 )
 
 
@@ -77,6 +74,7 @@ class _Write:
         self, call: Call, size_bytes: int, actions: list[Action], sources: list[bytes]
     ) -> None:
         self._call = call
+        self._producer = idempotency.producer_of(call.identity, call.headers)
         self._size_bytes = size_bytes
         self._sources = sources
         self._positions: dict[str, PositionVector] = {}
@@ -87,6 +85,8 @@ class _Write:
 
     async def run(self) -> dict[str, str]:
         """Stores the items, and returns the headers of the response."""
+        if self._call.option("require_alias", "false", "true", "") != "false":
+            raise unsupported("Alder has no aliases; leave require_alias out")
         waits = self._call.option("refresh", "false", "wait_for", "true", "") != "false"
         for name, items in (await sized_work(self._size_bytes, self._by_collection)).items():
             await self._store(name, items)
@@ -141,18 +141,25 @@ class _Write:
                 creates=creates,
                 index_name=actions[items[0]].index_name,
             )
-            records, size_bytes = Records(collection), self._size_bytes
+            items = self._without_other_indexes(collection, items)
+            records, size_bytes = Records(collection, self._producer), self._size_bytes
             self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)
             unstored = records.items
-            for message, count in await sized_work(
+            messages = await sized_work(
                 size_bytes, collections.messages, collection, records.values, records.keys
-            ):
+            )
+            repeated = await idempotency.number_messages(backend, self._producer, messages)
+            has_patches = any(actions[item].kind == "update" for item in unstored)
+            for message, count in messages:
                 end = await collections.append(backend, message)
                 self._positions[name] = end.merged(self._positions.get(name, end))
-                if records.conditional and self._warning != _NOT_CHECKED:
-                    first, last = len(records.items) - len(unstored), end[LOG_SOURCE, 0]
-                    changes = await sized_work(size_bytes, records.changes, actions, first, count)
-                    await self._check(collection, records, changes, range(last - count, last))
+                first = len(records.items) - len(unstored)
+                if (records.conditional or has_patches) and self._warning != _NOT_CHECKED:
+                    if first + count < repeated:
+                        self._warning = _NOT_CHECKED  # The log tells only where the last one is.
+                    else:
+                        offsets = range(end[LOG_SOURCE, 0] - count, end[LOG_SOURCE, 0])
+                        await self._check(collection, records, first, offsets)
                 unstored = unstored[count:]
         except AlderError as error:
             # More clients retry a request than an item, and nothing is stored twice yet.
@@ -160,26 +167,47 @@ class _Write:
                 raise
             self.errors |= dict.fromkeys(unstored, error)
 
+    def _without_other_indexes(self, collection: Collection, items: list[int]) -> list[int]:
+        """Fails the items of an index that only has the same collection name as the first one."""
+        owner, rules = collection.settings.index_name, self._call.backend.index_rules
+        names = {self.actions[item].index_name for item in items} - {owner} if owner else set()
+        errors = {
+            name: invalid(
+                f"the index {name} would share the collection {collection.name} with the index "
+                f"{owner}; rename it, or give it a collection in the setting index_rules"
+            )
+            for name in names
+            if not rules.is_shared(name)
+        }
+        if not errors:
+            return items
+        for item in items:
+            if error := errors.get(self.actions[item].index_name):
+                self.errors[item] = error
+        return [item for item in items if item not in self.errors]
+
     async def _check(
-        self, collection: Collection, records: Records, changes: list[Change], offsets: range
+        self, collection: Collection, records: Records, first: int, offsets: range
     ) -> None:
-        """Reports the changes without effect. ``offsets`` are those of their records."""
+        """Reports the records without effect, among those from number ``first`` on."""
+        backend, settings, size_bytes = self._call.backend, collection.settings, self._size_bytes
+        changes = await sized_work(size_bytes, records.changes, self.actions, first, offsets)
         ids = {one.id for one in changes if one.item in records.conditional}
         # Otherwise a caller who may only append could test guesses of a document's content.
         compares = self._call.identity.may(Right.QUERY, collection.name) and any(
             self.actions[one].kind == "create" for one in records.conditional
         )
-        read = partial(read_digests, self._call.backend, collection.name, ids)
+        after, quarantined = None, set[int]()
         try:
-            stored = await read(offsets.start, compares)
-            outcome = await sized_work(self._size_bytes, replay, changes, stored)
-            self.errors |= outcome.errors
-            self.repeats |= outcome.repeats
-            # Queries don't see the version of a deleted document, nor an expired document.
-            has_hidden_state = collection.settings.version_path or collection.settings.retain_us
-            if has_hidden_state and set(await read(offsets.stop, False)) != ids.intersection(
-                outcome.ids
-            ):
-                self._warning = _OUTDATED
+            before = await read_rows(backend, collection, ids, offsets.start, compares)
+            if settings.version_path or settings.retain_us:
+                after = await read_rows(backend, collection, ids, offsets.stop, False)
+            if any(self.actions[one.item].kind == "update" for one in changes):
+                quarantined = await read_quarantined(backend, collection.name, offsets)
         except AlderError:
             self._warning = _NOT_CHECKED  # The records are in the log, so they must not be retried.
+            return
+        changes = [one for one in changes if one.id in ids or one.offset in quarantined]
+        outcome = await sized_work(size_bytes, replay, changes, before, after, quarantined)
+        self.errors |= outcome.errors
+        self.repeats |= outcome.repeats

@@ -1,5 +1,6 @@
 """The private DuckDB instance that runs system catalog queries."""
 
+import json
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -18,6 +19,7 @@ from alder_common.telemetry.metrics import Cache
 from alder_server.gateways.postgres.catalog.functions import BARE, Context
 from alder_server.gateways.postgres.catalog.model import (
     CANCELLED_KEY,
+    SETTINGS_KEY,
     Column,
     Relation,
     SessionInfo,
@@ -127,7 +129,11 @@ class Engine:
                 for name in query.inputs & inputs.keys():
                     self._fill(name, inputs[name])
                 result = self._result(query, parameters)
-                return result.replace_schema_metadata({CANCELLED_KEY: " ".join(context.cancelled)})
+                effects = {
+                    CANCELLED_KEY: " ".join(context.cancelled),
+                    SETTINGS_KEY: json.dumps(context.changed_settings),
+                }
+                return result.replace_schema_metadata(effects)
             finally:
                 self._context = None
                 self._database.rollback()

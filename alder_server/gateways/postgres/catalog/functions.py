@@ -28,6 +28,7 @@ _SETTINGS: Final = {
     "search_path": "public",
 }
 """Settings that are offered in addition to the session's, because some drivers require them."""
+_CHANGES_MAX: Final = 100
 
 
 class Context:
@@ -42,6 +43,7 @@ class Context:
         self.session = session
         self.settings = _SETTINGS | {key.lower(): text for key, text in session.settings.items()}
         self.cancelled: set[str] = set()
+        self.changed_settings: list[tuple[str, str | None, bool]] = []
         self._keywords = keywords
         self._oids = _SYSTEM_OIDS | {one.name: one.oid for one in relations}
         self._names = {oid: name for name, oid in self._oids.items()}
@@ -63,6 +65,14 @@ class Context:
         if name.lower() not in self.settings and missing_ok != "true":
             raise invalid(f"there is no setting {name!r}")
         return self.settings.get(name.lower())
+
+    def set_config(self, name: str, value: str | None, is_local: str | None) -> str:
+        if len(self.changed_settings) >= _CHANGES_MAX:
+            raise invalid(f"a statement may call set_config {_CHANGES_MAX} times; split it")
+        local = (is_local or "").lower() in ("true", "t", "on", "yes", "1")
+        self.changed_settings.append((name.lower(), value, local))
+        self.settings[name.lower()] = value or ""
+        return value or ""
 
     def pg_cancel_backend(self, pid: str, _timeout: str = "") -> bool:
         is_running = any(one[0] == int(pid) for one in self.session.activity)
@@ -154,6 +164,7 @@ class Function:
     compute: Callable[..., object]
     result: str = "text"
     reads: str = ""
+    has_effect: bool = False
 
 
 def _each(names: str, function: Function) -> dict[str, Function]:
@@ -163,7 +174,7 @@ def _each(names: str, function: Function) -> dict[str, Function]:
 FUNCTIONS: Final[Mapping[str, Function]] = {
     "version": Function(Context.version),
     "current_setting": Function(Context.current_setting),
-    "set_config": Function(lambda _, name, value, local: value),
+    "set_config": Function(Context.set_config, has_effect=True),
     "current_schema": Function(lambda _: "public"),
     "current_schemas": Function(
         lambda _, implicit: ["pg_catalog", "public"] if implicit == "true" else ["public"], "text[]"
@@ -173,7 +184,7 @@ FUNCTIONS: Final[Mapping[str, Function]] = {
     "pg_partition_ancestors": Function(lambda *_: None, "uint32"),
     **_each(
         "pg_cancel_backend pg_terminate_backend",
-        Function(Context.pg_cancel_backend, "bool", reads="activity"),
+        Function(Context.pg_cancel_backend, "bool", reads="activity", has_effect=True),
     ),
     "pg_get_viewdef": Function(Context.pg_get_viewdef, reads="relations"),
     "format_type": Function(lambda _, oid, modifier: format_type(int(oid), int(modifier or -1))),

@@ -6,6 +6,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+SETTINGS_KEY: Final = b"settings"
+"""The metadata of a result that has the arguments of its calls of ``set_config``, as JSON."""
 CANCELLED_KEY: Final = b"cancelled"
 """The metadata of a result that lists the pids for which it called ``pg_cancel_backend``."""
 _OIDS: Final = range(16_384, 1 << 31)

@@ -193,7 +193,7 @@ class Translator:
         function = FUNCTIONS[name]
         if function.reads:
             self._made.inputs.add(function.reads)
-        runner = "postgres_action" if function.reads == "activity" else "postgres"
+        runner = "postgres_action" if function.has_effect else "postgres"
         texts = (tree.cast(self._translate_expression(value), "text") for value in call.arguments)
         result = tree.function(runner, tree.string(name), tree.function("list_value", *texts))
         return tree.cast(result, function.result)

@@ -15,10 +15,13 @@ import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
 from alder.catalog import field_types, paths, sql_types
+from alder.catalog.model import Collection
 from alder.catalog.sql_types import SqlType
 from alder.conversion import documents, tables
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
+from alder_common.records.lengths import check_lengths
+from alder_server.gateways.postgres.copying.local_times import in_zone
 from alder_server.gateways.postgres.copying.options import Options
 from alder_server.gateways.postgres.copying.splitting import Splitter
 from alder_server.gateways.postgres.errors import PgError, State
@@ -60,19 +63,23 @@ class Reader:
         options: Options,
         names: Sequence[str],
         columns: Iterable[query_pb2.Column],
-        required: Sequence[str] = (),
+        collection: Collection | None = None,
+        zone: str = "",
     ) -> None:
         """The argument ``names`` is the column list in the COPY statement, which may be empty.
 
-        ``columns`` describes the columns that the collection already has. A row without a value
-        for one of the fields ``required`` would go to quarantine.
+        ``columns`` describes the columns that the collection already has. Rows must fit the
+        constraints of ``collection``. A time without an offset is in ``zone``.
         """
         self._rows = 0
         self.binary = options.format == "binary"
         columns = list(columns)
         self._types = _top_level(columns)
         self._undeclared = {paths.split(one.path)[0] for one in columns if one.types}
-        self._required = required
+        self._declared = collection.settings.columns if collection else ()
+        self._required = [one.name for one in self._declared if one.required]
+        self._required += collection.required_fields if collection else ()
+        self._zone = zone
         self.names = self._known(names) or list(() if options.header else self._types)
         self._splitter = Splitter(options, self.names)
         if not self.names and not options.header:
@@ -105,6 +112,7 @@ class Reader:
                 if name not in names or columns[names.index(name)].null_count:
                     raise PgError(State.INVALID_VALUE, f"every row needs a value for {name}")
             table = pa.table(list(map(self._typed, names, columns)), names=names)
+            check_lengths(self._declared, table)
             # A document includes the column names, so it may be far longer than its row.
             rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)
             converted = tables.documents_of(tables.batches_of(rows) or ())
@@ -141,6 +149,14 @@ class Reader:
                 State.INVALID_TEXT,
                 f"column {name!r} has NaN or an infinity, which JSON can't represent",
             )
+        is_list = pa.types.is_list(kind)
+        if (
+            self._zone
+            and not self.binary
+            and pa.types.is_timestamp(kind.value_type if is_list else kind)
+        ):
+            texts = self._converted(name, column, pa.list_(pa.string()) if is_list else pa.string())
+            return in_zone(values, texts, self._zone)
         return values
 
     def _converted(self, name: str, column: pa.Array, kind: pa.DataType, oid: int = 0) -> pa.Array:

@@ -32,6 +32,8 @@ def parse_options(reader: TokenReader) -> Options:
     enclosed = reader.accept("(")
     while reader.next is not None and reader.next.text != ")":
         name = reader.expect(*_WITH_VALUES, "HEADER", "CSV", "BINARY")
+        if ("FORMAT" if name in ("CSV", "BINARY") else name) in given:
+            raise PgError(State.SYNTAX, f"COPY: the option {name} repeats another; give only one")
         if name in _WITH_VALUES:
             reader.accept("AS")
             given[name] = value(reader)
@@ -62,7 +64,9 @@ def _checked(given: dict[str, str]) -> Options:
         and not set(null) & {delimiter, "\r", "\n"},
         "ESCAPE can only be the same as QUOTE": given.get("ESCAPE", quote) == quote,
         "ENCODING can only be UTF8": given.get("ENCODING", "utf8").lower() in ("utf8", "utf-8"),
-        "HEADER can't be used with FORMAT binary": kind != "binary" or "HEADER" not in given,
+        "HEADER, DELIMITER and NULL can't be used with FORMAT binary": kind != "binary"
+        or not given.keys() & {"HEADER", "DELIMITER", "NULL"},
+        "QUOTE and ESCAPE need FORMAT csv": kind == "csv" or not given.keys() & {"QUOTE", "ESCAPE"},
     }
     for rule, holds in rules.items():
         if not holds:

@@ -108,6 +108,7 @@ class Executor:
         statement = portal.prepared.statement
         end: messages.PGMessage
         if portal.result is not None:
+            self._settings.check_output(portal.result.schema, portal.formats)
             count = await self._send(portal.result, rows_max, partial(data_rows, portal.formats))
             tag = "SHOW" if isinstance(statement, Show) else f"SELECT {count}"
             end = messages.PortalSuspended() if count == rows_max else messages.CommandComplete(tag)
@@ -165,15 +166,13 @@ class Executor:
             case Control():
                 return await self._control(statement)
             case Set(name, value, local, tag):
-                if not self._settings.change(name, value, local):
-                    self._wire.send(
-                        warning(f"{name} can't be changed and stays {self._settings.show(name)}")
-                    )
+                self._queries.change_setting(name, value, local)
                 return tag
             case Declare():
                 await self._declare(statement, portal)
                 return "DECLARE CURSOR"
             case Fetch(tag, name, count):
+                self._settings.check_output(self._cursor(name).schema, portal.formats)
                 encode = partial(data_rows, portal.formats) if tag == "FETCH" else None
                 return f"{tag} {await self._send(self._cursor(name), count, encode)}"
             case CopyOut() if statement.subscription:
@@ -293,6 +292,7 @@ class Executor:
         writer = Writer(statement.options)
         result = await self._queries.run(statement.query, portal.values)
         try:
+            self._settings.check_output(result.schema, [statement.options.format == "binary"])
             await self._wire.send_encoded(writer.begin(result.schema.names))
             count = await self._send(result, None, writer.rows)
         finally:
@@ -303,9 +303,9 @@ class Executor:
     async def _copy_in(self, statement: CopyIn) -> int:
         if self._settings.is_postgres:
             self._transaction.check_writable()
-        columns, required = await self._queries.columns_to_append(statement.collection)
+        columns, known = await self._queries.columns_to_append(statement.collection)
         options = replace(statement.options, quotes_anywhere=self._settings.is_postgres)
-        reader = Reader(options, statement.columns, columns, required)
+        reader = Reader(options, statement.columns, columns, known, self._settings.zone)
         self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
         await self._wire.flush()
         target, stored, last = Target(statement.collection, None), 0, False

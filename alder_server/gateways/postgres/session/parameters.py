@@ -2,7 +2,7 @@
 
 import datetime
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import pairwise
 from typing import Final
@@ -12,8 +12,8 @@ from pygwire import messages
 from alder.conversion.parameters import Value
 from alder.sql.tokens import tokens
 from alder_server.gateways.postgres.errors import PgError, State
-from alder_server.gateways.postgres.types import ELEMENTS, Oid
-from alder_server.gateways.postgres.values.reading import read
+from alder_server.gateways.postgres.types import ARRAYS, ELEMENTS, Oid
+from alder_server.gateways.postgres.values.reading import HAS_OFFSET, read
 from alder_server.gateways.postgres.values.rows import each_format
 
 PARAMETERS_MAX: Final = 65_535
@@ -107,6 +107,24 @@ def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
         oid == UNTYPED and data is not None and (code or _UNLIKE_SQL.match(data))
         for data, oid, code in zip(bind.param_values, oids, formats, strict=False)
     )
+
+
+def with_local_texts(
+    bind: messages.Bind, oids: Sequence[int], inferred: Container[int]
+) -> list[int]:
+    """Gives the type text to the times that lack an offset, so that they get the session's zone.
+
+    A declared ``timestamp`` keeps its type, because its meaning depends on the dialect.
+    """
+    types, formats = list(oids), each_format(bind.param_formats, len(bind.param_values))
+    for at, (data, oid, code) in enumerate(zip(bind.param_values, oids, formats, strict=False)):
+        element = ELEMENTS.get(oid, oid)
+        is_time = element == Oid.TIMESTAMPTZ or (element == Oid.TIMESTAMP and at in inferred)
+        if is_time and data and not code:
+            texts = data.decode(errors="replace").split(",")
+            if not all(HAS_OFFSET.search(one) or "NULL" in one for one in texts):
+                types[at] = ARRAYS[Oid.TEXT] if oid in ELEMENTS else Oid.TEXT
+    return types
 
 
 def values_of(bind: messages.Bind, oids: Sequence[int]) -> list[Value]:

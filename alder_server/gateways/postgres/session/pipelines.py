@@ -114,7 +114,10 @@ class Pipeline:
         is_same = not bind.portal and bound.statement == prepared.statement
         if not is_same or parameters.needs_types(bind, bound.oids):
             return None
-        values = parameters.values_of(bind, bound.oids)
+        oids = bound.oids
+        if self._settings.zone:
+            oids = parameters.with_local_texts(bind, oids, bound.inferred)
+        values = parameters.values_of(bind, oids)
         if self._settings.is_postgres:
             return parameters.with_local_times(values, bound.oids)
         return values

@@ -33,6 +33,8 @@ class Prepared:
     size_bytes: int = 0
     described: pa.Schema | None = None
     request: bytes = b""
+    inferred: frozenset[int] = frozenset()
+    """The indexes of the parameters whose types the server has chosen."""
 
 
 @dataclass(slots=True)

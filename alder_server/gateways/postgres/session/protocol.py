@@ -172,10 +172,13 @@ class Session:
         prepared = self._executor.statements.get(message.statement)
         if parameters.needs_types(message, prepared.oids):
             await self._infer(prepared)
+        oids = prepared.oids
+        if self._queries.settings.zone:
+            oids = parameters.with_local_texts(message, oids, prepared.inferred)
         if len(payload) > _SHORT_BYTES:
-            values = await asyncio.to_thread(parameters.values_of, message, prepared.oids)
+            values = await asyncio.to_thread(parameters.values_of, message, oids)
         else:
-            values = parameters.values_of(message, prepared.oids)
+            values = parameters.values_of(message, oids)
         if self._queries.settings.is_postgres:
             values = parameters.with_local_times(values, prepared.oids)
         await self._open(
@@ -217,6 +220,7 @@ class Session:
             return self._executor.columns(statement)
         found, columns = await self._queries.describe(query, parameters.examples(declared))
         prepared.request = b""  # Parsing it again would forget the inferred types.
+        prepared.inferred |= {at for at, oid in enumerate(declared) if not oid}
         prepared.oids = [
             oid or found.get(str(number)) or Oid.TEXT for number, oid in enumerate(declared, 1)
         ]

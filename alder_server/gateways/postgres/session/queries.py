@@ -1,6 +1,7 @@
 """A session's calls to the server: running queries, describing them, and appending documents."""
 
 import itertools
+import json
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -25,7 +26,7 @@ from alder_common.rpc.uploads import as_stream
 from alder_common.sql.postgres_dialect import PREFIX
 from alder_server.gateways.backend import Backend
 from alder_server.gateways.pieces import Pieces
-from alder_server.gateways.postgres.catalog.model import pid_of
+from alder_server.gateways.postgres.catalog.model import SETTINGS_KEY, pid_of
 from alder_server.gateways.postgres.catalog.service import SessionInfo, SystemCatalog
 from alder_server.gateways.postgres.copying.subscription import send_changes
 from alder_server.gateways.postgres.dialects import postgres_schema
@@ -80,9 +81,10 @@ class Queries:
         """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
             await self.await_own_writes()
-            return Result(
-                await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
-            )
+            table = await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
+            for name, value, is_local in json.loads(table.schema.metadata[SETTINGS_KEY]):
+                self.change_setting(name, value, is_local)
+            return Result(table)
         request = self._request(query, values)
         if self._unread:
             request.min_positions.extend((await self._own_writes()).to_proto())
@@ -93,6 +95,11 @@ class Queries:
             return Result(await anext(tables), tables, rechecks)
         finally:
             RECHECKS.reset(outer)
+
+    def change_setting(self, name: str, value: str | None, is_local: bool) -> None:
+        """Carries out SET or ``set_config``."""
+        if not self.settings.change(name, value, is_local):
+            self.warnings.append(f"{name} can't be changed and stays {self.settings.show(name)}")
 
     async def subscribe(self, wire: Wire, statement: CopyOut, values: Sequence[Value]) -> None:
         """Sends the changes of a query to the client, until it is cancelled or fails."""
@@ -181,8 +188,8 @@ class Queries:
             return table
         return pa.Table.from_arrays(table.columns, schema=postgres_schema(table.schema))
 
-    async def columns_to_append(self, collection: str) -> tuple[list[query_pb2.Column], list[str]]:
-        """For COPY FROM STDIN: the columns of a collection, and the fields that each row needs.
+    async def columns_to_append(self, collection: str) -> tuple[list[query_pb2.Column], Collection]:
+        """For COPY FROM STDIN: the columns of a collection, and its definition.
 
         Raises AlderError if the user may not append to the collection.
         """
@@ -202,7 +209,7 @@ class Queries:
                 for path, sql_type in declared.items()
             ),
             *(one for one in described.columns if one.path not in declared),
-        ], Collection.from_proto(described.collection).required_fields
+        ], Collection.from_proto(described.collection)
 
     async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
         """Appends a batch of documents to a collection's log.

@@ -3,45 +3,28 @@
 import dataclasses
 import difflib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final
+
+import pyarrow as pa
 
 from alder.client import settings as own
 from alder.client.cursor import request_of
 from alder_common.sql.postgres_dialect import DATABASE
 from alder_common.sql.zone_names import checked_zone
 from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.session import standard_settings as standard
+from alder_server.gateways.postgres.values.rows import each_format
 
 SETTINGS_MAX: Final = 100
 SETTING_CHARACTERS_MAX: Final = 16_000
-_FIXED: Final = {
-    "client_encoding": "UTF8", "datestyle": "ISO, MDY", "integer_datetimes": "on",
-    "intervalstyle": "postgres", "is_superuser": "off", "server_encoding": "UTF8",
-    "server_version": "15.0", "server_version_num": "150000", "standard_conforming_strings": "on",
-    "bytea_output": "hex", "max_identifier_length": "63", "max_index_keys": "32",
-    "transaction_isolation": "read committed", "default_transaction_isolation": "read committed",
-    "transaction_read_only": "off", "default_transaction_read_only": "off", "in_hot_standby": "off",
-    "lc_collate": "C", "lc_ctype": "C", "role": "none", "session_authorization": "",
-}  # fmt: skip
-_FREE: Final = {
-    "application_name": "", "statement_timeout": "0", "search_path": '"$user", public',
-    "extra_float_digits": "1", "client_min_messages": "notice", "lock_timeout": "0",
-    "idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0", "jit": "off",
-    "transaction_timeout": "0", "row_security": "on", "synchronous_commit": "on", "work_mem": "4MB",
-    "lc_messages": "C", "lc_monetary": "C", "lc_numeric": "C", "lc_time": "C",
-}  # fmt: skip
-"""Settings that clients may change. Only ``statement_timeout`` has an effect."""
 _OWN: Final = frozenset(field.name for field in dataclasses.fields(own.Settings))
+_CONSTANT: Final = standard.FIXED | standard.OF_TRANSACTIONS
 _REPORTED: Final = (
     "application_name", "client_encoding", "DateStyle", "default_transaction_read_only",
     "in_hot_standby", "integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding",
     "server_version", "session_authorization", "standard_conforming_strings", "TimeZone",
 )  # fmt: skip
-_SAME: Final = {
-    "utf-8": "utf8",
-    "unicode": "utf8",
-    "iso": "iso, mdy",
-}
 _UNITS_S: Final = {"us": 1e-6, "ms": 1e-3, "": 1e-3, "s": 1, "min": 60, "h": 3_600, "d": 86_400}
 _OPTION: Final = re.compile(r"(?:^|\s)(?:-c\s*|--)([\w.-]+)=((?:\\.|\S)*)")
 _OFFSET: Final = re.compile(r"(?:interval|utc|gmt|<.*>)?[+-]?([\d:.]+)[a-z ]*", re.IGNORECASE)
@@ -51,7 +34,33 @@ _CUSTOM: Final = re.compile(r"\w+(\.\w+)+")
 
 def _is_setting(name: str) -> bool:
     """True if a lowercase name is a known setting, or a custom setting such as ``app.user``."""
-    return name in _FIXED or name in _FREE or name in _OWN or bool(_CUSTOM.fullmatch(name))
+    is_custom = _CUSTOM.fullmatch(name) and not name.startswith("alder.")
+    return name in standard.DEFAULTS or name in _OWN or bool(is_custom)
+
+
+def _startup_settings(parameters: Mapping[str, str]) -> dict[str, str]:
+    """The settings of a startup message, by their lowercase names. Those in ``options`` win."""
+    given = {name.lower(): value for name, value in parameters.items()}
+    options = given.pop("options", "")
+    if rest := _OPTION.sub("", options).strip():
+        raise PgError(
+            State.NOT_SUPPORTED,
+            f"Alder does not support the option {rest[:80]!r}; use -c name=value",
+        )
+    if given.pop("replication", "false").lower() not in ("false", "off", "no", "0"):
+        raise PgError(
+            State.NOT_SUPPORTED, "Alder has no replication protocol; use COPY (SUBSCRIBE ...)"
+        )
+    # On Windows, psql names the code page of its console, and then adopts the server's encoding.
+    if given.get("application_name") == "psql" and given.get("client_encoding", "")[:3] == "WIN":
+        del given["client_encoding"]
+    for name, value in _OPTION.findall(options):
+        given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+    return {
+        name: value
+        for name, value in given.items()
+        if name not in ("user", "database") and not name.startswith("_pq_.")
+    }
 
 
 def _named_zone(zone: str) -> str:
@@ -75,19 +84,15 @@ class Settings:
 
     ``values`` maps each setting's name to its value. ``request`` is a query request with these
     settings filled in, which serves as a template. ``timeout_s`` is the timeout for each query.
+    ``zone`` is the time zone, or empty for UTC.
     """
 
     def __init__(self, parameters: Mapping[str, str]) -> None:
-        """Initializes the settings from the startup message. Unknown parameters are ignored."""
-        given = {name.lower(): value for name, value in parameters.items()}
-        for name, value in _OPTION.findall(given.get("options", "")):
-            given[name.lower().replace("-", "_")] = re.sub(r"\\(.)", r"\1", value)
+        """Initializes the settings from the startup message. Raises PgError, as SET does."""
         self.is_postgres = parameters.get("database") == DATABASE
-        # Drivers such as JDBC send the zone of their machine without being asked.
-        if (zone := given.pop("timezone", None)) and self.is_postgres:
-            given["timezone"] = _named_zone(zone)
         self._user = parameters["user"]
-        self._initial = {name: value for name, value in given.items() if _is_setting(name)}
+        given = _startup_settings(parameters)
+        self._initial = {name: self._checked(name, value) for name, value in given.items()}
         self._reported: dict[str, str] = {}
         self._apply({}, {})
 
@@ -100,33 +105,44 @@ class Settings:
     def change(self, name: str, value: str | None, local: bool = False) -> bool:
         """Changes a setting. A ``value`` of None resets the setting to its default.
 
-        Returns false if the setting is read-only and ``value`` differs from its fixed value, or
-        if a time zone is an offset other than zero.
+        Returns false if the setting is one of transactions, and keeps another value. Raises PgError
+        for any other value that would not take effect.
         """
-        if name == "timezone" and value and self.is_postgres:
-            value = _named_zone(value)
-        elif name == "timezone" and (offset := _OFFSET.fullmatch(value or "")):
-            # Some drivers, such as Sequelize, set an offset by themselves. That must not fail.
-            if offset[1].strip("0:."):
-                return False
-            value = "UTC"
         if name == "all" and value is None:
             self._apply({}, {})
+            return True
+        if value is not None:
+            value = self._checked(name, value)
         elif not _is_setting(name):
             raise self._unknown(name)
-        elif name in _FIXED:
-            return value is None or _SAME.get(value.lower(), value.lower()) == _FIXED[name].lower()
-        elif local:
+        if name in standard.OF_TRANSACTIONS:
+            return value is None or value.lower() == standard.OF_TRANSACTIONS[name]
+        if local:
             self._apply(self._session, self._local | {name: value})
         else:
             others = {key: text for key, text in self._local.items() if key != name}
             self._apply(self._session | {name: value}, others)
         return True
 
+    def check_output(self, schema: pa.Schema, formats: Sequence[int] = ()) -> None:
+        """Refuses a result whose intervals would not have the style that the session has set.
+
+        Ruby on Rails sets another style on every connection, so SET itself must not fail.
+        """
+        if self.values["intervalstyle"].lower() == "postgres":
+            return
+        for field, is_binary in zip(schema, each_format(formats, len(schema)), strict=True):
+            if "interval" in str(field.type) and not is_binary:
+                raise PgError(
+                    State.NOT_SUPPORTED,
+                    f"the intervals of {field.name} can only be sent in the style postgres; run "
+                    "SET intervalstyle = postgres, or select extract(epoch FROM ...)",
+                )
+
     def report_position(self, position: str) -> None:
         """Sets ``alder.position``. Every write does, so this avoids rebuilding all settings."""
-        if _POSITION in self._local or _POSITION not in self._session:
-            self.change(_POSITION, position)
+        if _POSITION not in self._session:
+            self._apply(self._session | {_POSITION: position}, self._local)
         elif len(_POSITION) + len(position) <= SETTING_CHARACTERS_MAX:
             self._session[_POSITION] = self.values[_POSITION] = position
 
@@ -145,6 +161,13 @@ class Settings:
             return []
         pairs = ((name, self.values[name.lower()]) for name in _REPORTED)
         return [(name, value) for name, value in pairs if before.get(name.lower()) != value]
+
+    def _checked(self, name: str, value: str) -> str:
+        if not _is_setting(name):
+            raise self._unknown(name)
+        if (name, value) != ("session_authorization", self._user):
+            standard.check_value(name, value)
+        return _named_zone(value) if name == "timezone" else value
 
     def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
         """Applies the values from SET (``session``) and from SET LOCAL (``local``).
@@ -165,16 +188,19 @@ class Settings:
         for name in given.keys() & _OWN:
             literal = given[name].replace("'", "''")
             settings = own.leading(f"SET {name} = '{literal}'").changed(settings)
-        settings = dataclasses.replace(settings, timezone=checked_zone(settings.timezone) or "UTC")
+        zone = checked_zone(settings.timezone)
+        settings = dataclasses.replace(settings, timezone=zone or "UTC")
         self.timeout_s = _seconds(given.get("statement_timeout", "0")) or settings.timeout_s
         self.request = request_of(settings, None)
         shown = {name: _shown(getattr(settings, name)) for name in _OWN}
-        self.values: dict[str, str] = _FREE | given | shown | _FIXED
+        self.values: dict[str, str] = standard.DEFAULTS | given | shown | _CONSTANT
         self.values["session_authorization"] = self._user
-        self._session, self._local = session, local
+        self._session, self._local, self.zone = session, local, zone
 
     def _unknown(self, name: str) -> PgError:
-        close = difflib.get_close_matches(name[:80], self.values, n=1)
+        close = difflib.get_close_matches(
+            name[:80].removeprefix("alder."), [*standard.DEFAULTS, *_OWN], n=1
+        )
         hint = f"did you mean {close[0]}?" if close else "SHOW ALL lists them"
         return PgError(State.UNKNOWN_SETTING, f"there is no setting {name[:80]}; {hint}")
 

@@ -26,6 +26,8 @@ _TRUTHS: Final = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), True) | dic
 _NOT_FINITE: Final = {0xC000: "nan", 0xD000: "inf", 0xF000: "-inf"}
 _OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2}|\\)")
 _ZONE_OF_DATE: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d) [+-][\d:]+$")
+HAS_OFFSET: Final = re.compile(r"\d[T ]\d[\d:.,]* ?[-+Zz]")
+"""Occurs in the text of a timestamp that is an instant, and not a local time."""
 _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
 
 

@@ -374,17 +374,20 @@ def test_the_page_refuses_a_large_file_and_a_folder_itself(sign_in, tmp_path):
 
 
 @pytest.mark.parametrize("options", ["partitions = 3", "key = 'n', merge = true"])
-def test_files_load_again_after_a_truncate(server, http, options):
-    def reload_after(sql):
+def test_files_load_again_once_their_rows_are_gone(server, http, options):
+    def reload_after(sql, statuses=(200, 200)):
         db.execute(sql)
-        for data in (b'{"n":1}', b'{"n":2}\n{"n":3}') * 2:
-            load(http, "reloaded", data)
+        for data, status in zip((b'{"n":1}', b'{"n":2}\n{"n":3}') * 2, statuses * 2, strict=True):
+            assert load(http, "reloaded", data).status == status
         sql = "SELECT list(n ORDER BY n) FROM reloaded"
         return db.execute(sql, min_positions=db.log_end("reloaded")).fetchone()[0]
 
     with server.connect() as db:
         db.execute("DROP TABLE IF EXISTS reloaded")
         assert reload_after(f"CREATE COLLECTION reloaded WITH ({options})") == [1, 2, 3]
-        assert reload_after("DELETE FROM reloaded r where n = 3") == [1, 2]
+        assert reload_after("DELETE FROM reloaded r where n = 3", (200, 409)) == [1, 2]
+        assert reload_after("DELETE FROM reloaded WHERE n = 2") == [1, 2, 3]
+        assert reload_after("DELETE FROM reloaded WHERE n = 1") == [1, 2, 3]
+        assert reload_after("DELETE FROM reloaded WHERE n = 9") == [1, 2, 3]
         assert reload_after("TRUNCATE reloaded") == [1, 2, 3]
         assert reload_after("DELETE FROM reloaded;") == [1, 2, 3]

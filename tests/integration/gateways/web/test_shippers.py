@@ -37,7 +37,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder.auth.settings import AuthSettings
 from alder.errors import AlderError, Reason
 from alder_server.gateways.http import otlp
-from alder_server.gateways.http.elasticsearch import outcomes
+from alder_server.gateways.http.elasticsearch import lookups
 from alder_server.gateways.http.elasticsearch.routes import HANDSHAKE, ROUTES
 from alder_server.gateways.intake import collections
 from alder_server.gateways.otlp.signals import LOGS
@@ -283,7 +283,7 @@ def test_many_long_ids_are_all_looked_up(http) -> None:
     assert statuses(http("POST", "/long/_bulk", body)) == [404] * 2_500
 
 
-def test_results_follow_deletion_flags_and_warn_of_hidden_documents(http, admin, rows) -> None:
+def test_results_follow_deletion_flags_and_hidden_documents(http, admin, rows) -> None:
     options = "key = 'id', merge = true, deleted = 'gone', version = 'v', time = 'at'"
     admin.execute(f"CREATE COLLECTION hidden WITH ({options}, retain = '1 day')")
 
@@ -297,8 +297,8 @@ def test_results_follow_deletion_flags_and_warn_of_hidden_documents(http, admin,
         [201, 200, 201],
         False,
     )
-    assert send(deletion, ("index", 2, {"v": 1, "at": "2020-01-01"})) == ([200, 201], False)
-    assert send(("create", 1, {"v": 2})) == send(("create", 2, {"v": 2})) == ([201], True)
+    assert send(deletion, ("index", 2, {"v": 1, "at": "2020-01-01"})) == ([200, 409], False)
+    assert send(("create", 1, {"v": 2})) == send(("create", 2, {"v": 2})) == ([409], False)
     assert rows("hidden") == [(0,)]
 
 
@@ -313,7 +313,7 @@ def test_one_of_several_concurrent_creates_succeeds(http, rows) -> None:
 def test_a_create_that_cannot_be_checked_warns(http, admin, monkeypatch) -> None:
     assert "warning" not in http("PUT", "/behind/_create/a", {}).headers
     admin.change_sources("behind", ["log"], paused=True)
-    monkeypatch.setattr(outcomes, "LOOKUP_TIMEOUT_S", 0.5)
+    monkeypatch.setattr(lookups, "LOOKUP_TIMEOUT_S", 0.5)
     eventually(lambda: "warning" in http("PUT", "/behind/_create/a", {}).headers, "a warning")
     assert "warning" not in http("POST", "/behind/_doc?op_type=create", {}).headers
 
@@ -440,14 +440,15 @@ def test_every_route_refuses_unknown_callers_and_other_sites(server, http) -> No
     [("gzip", gzip.compress), ("deflate", zlib.compress), ("zstd", zstandard.compress)],
 )
 def test_compressed_bodies(http, rows, encoding, compress) -> None:
-    headers = {"content_encoding": encoding, "alder_collection": encoding}
     bomb = compress(bytes(1 << 20)) * 2_000
     for path, kind, data in (
         (f"/v1/collections/{encoding}/documents", "text/plain", b"{}\n"),
         (f"/{encoding}/_bulk", "application/json", b'{"index":{}}\n{}\n'),
         ("/v1/logs", otlp.PROTOBUF, logs("a")),
     ):
-        two = compress(data) * 2
+        two, headers = compress(data) * 2, {"content_encoding": encoding}
+        if path == "/v1/logs":
+            headers["alder_collection"] = encoding
         for body, status in ((two, 200), (two[:-2], 400), (data, 400), (bomb, 413)):
             assert http("POST", path, body, content_type=kind, **headers).status == status
     assert rows(encoding) == [(6,)]
