@@ -32,8 +32,9 @@ from alder_log.storage import LogStorage
 from alder_server.saving.composing import Composed, Composer
 from alder_server.saving.contents import shard_folders
 from alder_server.saving.forking import check_objects, needed_objects
+from controller import promotion
 from controller.alerts.edits import restarted
-from controller.changes import CatalogState, Change, PutCollection, PutIdentity, PutJob, PutNode
+from controller.changes import CatalogState, Change, PutCollection, PutJob, PutNode
 from controller.store import CatalogStore
 from leaf.node import restored
 
@@ -86,8 +87,11 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
             with closing(CatalogStore(built / CATALOG_FILE)) as catalog:
                 if composed:
                     catalog.fill(composed.catalog)
-                snapshot = _prepare_catalog(catalog, plan, identity)
-            notes += _connector_notes(snapshot, plan)
+                state = _prepare_catalog(catalog, plan, identity)
+            snapshot = state.snapshot
+            notes += filter(
+                None, [*_connector_notes(snapshot, plan), promotion.held_message(state)]
+            )
         # A log in Kafka is not part of the backup, and may have newer records.
         is_complete = (plan.whole and LOG in plan.owners) or request.as_of_backup
         _prepare_shards(built, plan, is_complete, tell)
@@ -105,8 +109,11 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
     return Restored(plan, plan.backup.run if composed else "", notes)
 
 
-def fork(store: BackupStore, data: Path) -> str:
-    """Gives a stopped server a new name, as a restore would, and returns it. Raises AlderError."""
+def fork(store: BackupStore, data: Path) -> tuple[str, str]:
+    """Gives a stopped server a new name, as a restore would. Raises AlderError.
+
+    Returns the name, and a note on what the server holds back until it is promoted, if anything.
+    """
     if not ((data / CATALOG_FILE).exists() and (data / LOG).is_dir()):
         raise invalid(f"{data} must contain both {LOG} and {CATALOG_FILE}; is it the right one?")
     identity = ServerIdentity(new_server_name(), True, True)
@@ -126,9 +133,10 @@ def fork(store: BackupStore, data: Path) -> str:
             PutCollection(replace(one, restore_id=secrets.randbits(62)))
             for one in state.snapshot.collections.values()
         )
-        catalog.commit(state, [*_without_addresses(state), *renamed, PutIdentity(identity)])
+        changes = [*_without_addresses(state), *renamed, *promotion.hold(state, identity)]
+        state = catalog.commit(state, changes)
         Ownership(store, data, "", "").advance(identity.name)
-    return identity.name
+    return identity.name, promotion.held_message(state)
 
 
 def _connector_notes(snapshot: Snapshot, plan: Plan) -> Iterator[str]:
@@ -216,7 +224,7 @@ def _prepare_shards(built: Path, plan: Plan, as_of_backup: bool, tell: Tell) -> 
 
 def _prepare_catalog(
     catalog: CatalogStore, plan: Plan, identity: ServerIdentity | None
-) -> Snapshot:
+) -> CatalogState:
     state = catalog.load()
     changes = _without_addresses(state)
     changes += [PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()]
@@ -227,8 +235,8 @@ def _prepare_catalog(
     ]
     # The restored log may end before the position of an alert.
     changes += [restarted(alert, state) for alert in state.alerts.values()]
-    changes.append(PutIdentity(identity or state.snapshot.identity))
-    return catalog.commit(state, changes).snapshot
+    changes += promotion.hold(state, identity or state.snapshot.identity)
+    return catalog.commit(state, changes)
 
 
 def _without_addresses(state: CatalogState) -> list[Change]:

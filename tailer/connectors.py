@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from alder.auth.access_list import PROMOTE_ADVICE
 from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.sources import Source
@@ -27,6 +28,7 @@ _RETRY_S_MAX: Final = 10.0
 _REMOVAL_S_MAX: Final = 60.0
 """A released connector starts again after this time, in case that its removal has failed."""
 _CATALOG_S_MAX: Final = 15.0
+_HELD: Final = f"a restored server leaves the replication slot to its original; {PROMOTE_ADVICE}"
 
 
 @dataclass(eq=False)
@@ -46,16 +48,19 @@ class Connectors:
         log: LogClient | None,
         catalog: CatalogClient,
         has_indexed: Callable[[Collection, int], Awaitable[bool]],
+        is_held: Callable[[], bool],
     ) -> None:
         """Without a ``log`` to append to, no connector runs.
 
         ``has_indexed`` says whether the shards of a collection have reached an offset of the log.
+        While ``is_held``, the replication slots belong to the original of this restored server.
         """
         self._node_id = node_id
         self._drivers = drivers
         self._log = log
         self._catalog = catalog
         self._has_indexed = has_indexed
+        self._is_held = is_held
         self._loops = Supervisor()
         self._targets: dict[tuple[str, str], Target] = {}
         self._running: dict[ConnectorId, _Running] = {}
@@ -139,6 +144,8 @@ class Connectors:
 
     async def release(self, collection: Collection, source: Source) -> None:
         """Stops a connector, and frees what its source holds for it. Raises AlderError."""
+        if source.kind.is_database and self._is_held():
+            raise unavailable(_HELD)
         key, target = connector_id(collection, source.name), self._target(collection, source)
         self._stopped_until_s[key] = time.monotonic() + _REMOVAL_S_MAX
         try:
@@ -203,6 +210,11 @@ class Connectors:
         backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
         while True:
             begun_s = time.monotonic()
+            if self._is_held() and any(one.source.kind.is_database for one in targets):
+                for one in targets:
+                    one.problem = _HELD
+                await asyncio.sleep(_RETRY_S)
+                continue
             if begun_s >= self._stopped_until_s.get(key, 0.0):
                 problem = await _run_once(name, connector)
                 for one in targets:

@@ -115,7 +115,14 @@ class Tailer:
         self._positions = PositionCalls(directory, self._settings.ask_timeout_s)
         self._advances = Advances(directory, self._settings)
         has_indexed = self._positions.have_reached
-        self._connectors = Connectors(node_id, self._drivers, appends, catalog, has_indexed)
+        self._connectors = Connectors(
+            node_id,
+            self._drivers,
+            appends,
+            catalog,
+            has_indexed,
+            lambda: follower.snapshot.identity.is_held,
+        )
         self._verdicts = VerdictStore(
             catalog, self._positions, self._settings.ask_timeout_s, read_only=is_replay
         )

@@ -26,6 +26,7 @@ from aggregator.execution.queries import Queries
 from aggregator.statement import views
 from aggregator.subscriptions.feed import TEMPORARY
 from aggregator.subscriptions.service import Batch, Subscriptions
+from alder.auth.access_list import PROMOTE_ADVICE
 from alder.auth.model import UNRESTRICTED, Identity, Publisher, Right
 from alder.common_errors import forbidden, invalid, unavailable
 from alder.errors import AlderError, Reason
@@ -249,6 +250,8 @@ class Worker:
         """Makes one attempt, and stores its outcome."""
         alert, problem = self._alert, ""
         try:
+            if self._services.follower.snapshot.identity.is_held:
+                raise unavailable(f"a restored server calls no webhook; {PROMOTE_ADVICE}")
             if not notification.error:  # A failure has no data, and may be a lost privilege.
                 await self._check_privileges()
             body = await asyncio.to_thread(notifications.body_of, self._name, notification)

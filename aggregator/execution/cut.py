@@ -170,6 +170,8 @@ class CutSelector:
         newest_of = {
             one.collection_id for name, one in collections.items() if name not in as_of_cuts
         }
+        for one in unique.values():
+            run.coverage.leave_out_diverged(one)
         routes = self.scatter.router.routes(unique.values(), run.coverage)
         responses = await gather(
             [

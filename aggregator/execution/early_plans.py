@@ -109,7 +109,8 @@ class EarlyPlans:
         if request.as_of or request.min_lsn or is_latest or coverage.failed or coverage.suspects:
             return None
         if any(
-            TableName.decode(name).as_of or one.has_lake_sources for name, one in needed.items()
+            TableName.decode(name).as_of or one.has_lake_sources or one.diverged_shards
+            for name, one in needed.items()
         ):
             return None
         routes = self.scatter.router.routes(needed.values(), coverage)

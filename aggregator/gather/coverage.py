@@ -18,7 +18,9 @@ from alder.catalog.model import Collection
 from alder.catalog.policy import Policy
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
+from alder.states.health import State
 from alder_common.catalog.slots import SLOTS
+from alder_common.cluster.replica_digests import divergence_message
 
 WAIT_SHARE: Final = 0.5
 """The fraction of a query's remaining time that it waits for a leaf, if shards may be missing.
@@ -110,6 +112,16 @@ class Coverage:
     def leave_out(self, collection_id: int, missing: Missing) -> None:
         """Excludes a shard's replica on one leaf from all further attempts."""
         self.failed.setdefault(collection_id, {})[missing.shard, missing.leaf] = missing.why
+
+    def leave_out_diverged(self, collection: Collection) -> None:
+        """Excludes the shards whose replicas differ. Raises AlderError if none may be missing."""
+        for one in collection.shards if collection.diverged_shards else ():
+            if one.shard in collection.diverged_shards:
+                why = divergence_message(collection, one.shard)
+                if not self.policy.tolerant:
+                    raise AlderError(Reason.UNAVAILABLE, why, state=State.DIVERGED)
+                for leaf in one.leaves:
+                    self.leave_out(collection.collection_id, Missing(one.shard, leaf, why))
 
     def readmit(self, leaves: Set[str]) -> None:
         """Allows the given unreachable leaves to be tried again."""

@@ -31,6 +31,9 @@ from alder.errors import AlderError, Reason
 from alder.v1 import access_pb2
 
 NAME_CHARACTERS_MAX: Final = 255
+PROMOTE_ADVICE: Final = (
+    "if this server replaces its original, an administrator runs `alder backup promote`"
+)
 _IDENTITIES_MAX: Final = 10_000
 
 
@@ -98,6 +101,8 @@ class AccessList:
             raise not_accepted()
         if now_s >= principal.expires_s:
             raise expired()
+        if self.message.is_held:
+            self._check_not_held(principal)
         identity = self.privileges_of(principal)
         return replace(identity, claims=principal.claims) if principal.claims else identity
 
@@ -129,6 +134,16 @@ class AccessList:
         """
         salt = tokens.salt_of(user, self.message.salt_seed)
         return ScramVerifier(salt, tokens.SCRAM_ITERATIONS, tuple(self._keys.get(user, ())))
+
+    def _check_not_held(self, principal: Principal) -> None:
+        """After a restore, only tokens that were created since are known not to be revoked."""
+        token = self.message.tokens.get(principal.proof)
+        if token is None or token.is_held:
+            raise AlderError(
+                Reason.UNAUTHENTICATED,
+                "this server was restored, and accepts only new tokens, because older credentials "
+                f"may have been revoked since the backup; {PROMOTE_ADVICE} with `--secret-file`",
+            )
 
     def _grants_of(self, role: str) -> Iterable[Grant]:
         return EVERY_GRANT if role == ADMIN else grants_of(self.message.roles[role])

@@ -11,6 +11,7 @@ class ServerIdentity:
     name: str = ""
     is_restored: bool = False
     has_storage: bool = False
+    is_held: bool = False
 
     def wrote(self, stamp: str) -> bool:
         """True if this server wrote a checkpoint with this name. The first ones have none."""

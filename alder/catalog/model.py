@@ -180,6 +180,7 @@ class Collection:
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
     - ``table``: the copy of a database table that it holds, if any.
     - ``lost_objects``: segments that object storage has lost, and that an operator has given up.
+    - ``diverged_shards``: shards whose replicas differ, so that queries must not read them.
     - ``group``: its colocation group, whose members have equal keys on the same leaves; 0 for none.
     - ``log_moved``: its log was moved to Kafka, but the id of its topic is that of one on disk.
     """
@@ -209,6 +210,7 @@ class Collection:
     table: TableCopy | None = None
     initial_ends: tuple[int, ...] = ()
     lost_objects: tuple[str, ...] = ()
+    diverged_shards: tuple[int, ...] = ()
     group: int = 0
     log_moved: bool = False
 
@@ -229,6 +231,7 @@ class Collection:
             erasures=tuple(map(Erasure.from_proto, message.erasures)),
             initial_ends=tuple(message.initial_ends),
             lost_objects=tuple(message.lost_objects),
+            diverged_shards=tuple(message.diverged_shards),
             backup_stores=tuple(message.backup_stores),
             table=TableCopy.from_proto(message.table) if message.HasField("table") else None,
         )
@@ -440,7 +443,7 @@ class Snapshot:
                 for first, origin in self.origins.by_first_id.items()
             ],
             identity=to_message(catalog_pb2.ServerIdentity, self.identity)
-            if self.identity.name
+            if self.identity != ServerIdentity()
             else None,
         )
 

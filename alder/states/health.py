@@ -35,5 +35,7 @@ class State(enum.StrEnum):
     """Two replicas of a shard have different digests at the same positions."""
     DUPLICATE = "duplicate"
     """A second process tried to run with the id of a live node."""
+    HELD = "held"
+    """A restored server does not act as its original until it is promoted."""
     AMBIGUOUS = "ambiguous"
     """A name in a view's subquery may mean another table than its author meant."""

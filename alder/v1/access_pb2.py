@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/access.proto\x12\x08\x61lder.v1\"\'\n\x05Grant\x12\r\n\x05right\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\"\xd2\x02\n\x06Quotas\x12\x1f\n\x12\x63oncurrent_queries\x18\x01 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0cquery_time_s\x18\x02 \x01(\x01H\x01\x88\x01\x01\x12\x1f\n\x12query_memory_bytes\x18\x03 \x01(\x03H\x02\x88\x01\x01\x12\x1f\n\x12\x61ppend_bytes_per_s\x18\x04 \x01(\x03H\x03\x88\x01\x01\x12\x18\n\x0b\x63ollections\x18\x05 \x01(\x03H\x04\x88\x01\x01\x12\x13\n\x06\x61lerts\x18\x06 \x01(\x03H\x05\x88\x01\x01\x12\x19\n\x0cstored_bytes\x18\x07 \x01(\x03H\x06\x88\x01\x01\x42\x15\n\x13_concurrent_queriesB\x0f\n\r_query_time_sB\x15\n\x13_query_memory_bytesB\x15\n\x13_append_bytes_per_sB\x0e\n\x0c_collectionsB\t\n\x07_alertsB\x0f\n\r_stored_bytes\"p\n\x04Role\x12\x1f\n\x06grants\x18\x01 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x06quotas\x18\x02 \x01(\x0b\x32\x10.alder.v1.Quotas\x12%\n\x0clater_grants\x18\n \x03(\x0b\x32\x0f.alder.v1.Grant\"\x15\n\x04User\x12\r\n\x05roles\x18\x01 \x03(\t\"E\n\x0bTokenHashes\x12\x0e\n\x06sha256\x18\x01 \x01(\x0c\x12\x12\n\nstored_key\x18\x02 \x01(\x0c\x12\x12\n\nserver_key\x18\x03 \x01(\x0c\"x\n\x0b\x41\x63\x63\x65ssToken\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0c\n\x04note\x18\x02 \x01(\t\x12\x12\n\ncreated_us\x18\x03 \x01(\x03\x12\x12\n\nexpires_us\x18\x04 \x01(\x03\x12%\n\x06hashes\x18\x05 \x01(\x0b\x32\x15.alder.v1.TokenHashes\"\xf3\x02\n\nAccessList\x12.\n\x05users\x18\x01 \x03(\x0b\x32\x1f.alder.v1.AccessList.UsersEntry\x12.\n\x05roles\x18\x02 \x03(\x0b\x32\x1f.alder.v1.AccessList.RolesEntry\x12\x30\n\x06tokens\x18\x03 \x03(\x0b\x32 .alder.v1.AccessList.TokensEntry\x12\x11\n\tsalt_seed\x18\x04 \x01(\x0c\x1a<\n\nUsersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.alder.v1.User:\x02\x38\x01\x1a<\n\nRolesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.alder.v1.Role:\x02\x38\x01\x1a\x44\n\x0bTokensEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12$\n\x05value\x18\x02 \x01(\x0b\x32\x15.alder.v1.AccessToken:\x02\x38\x01\"0\n\tPublisher\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x15\n\rclaimed_roles\x18\x02 \x03(\t\"T\n\x12\x43reateTokenRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x13\n\x0blifetime_us\x18\x03 \x01(\x03\x12\x0c\n\x04note\x18\x04 \x01(\t\"o\n\x13\x43reateTokenResponse\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12$\n\x05token\x18\x03 \x01(\x0b\x32\x15.alder.v1.AccessToken\x12\x10\n\x08revision\x18\x04 \x01(\x03\"&\n\x12RevokeTokenRequest\x12\x10\n\x08token_id\x18\x01 \x01(\t\"\x95\x01\n\x11\x43hangeRoleRequest\x12\x0c\n\x04role\x18\x01 \x01(\t\x12 \n\x07granted\x18\x02 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x07revoked\x18\x03 \x03(\x0b\x32\x0f.alder.v1.Grant\x12\x0c\n\x04\x64rop\x18\x04 \x01(\x08\x12 \n\x06quotas\x18\x05 \x01(\x0b\x32\x10.alder.v1.Quotas\"U\n\x11\x43hangeUserRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x10\n\x08\x61ssigned\x18\x02 \x03(\t\x12\x12\n\nunassigned\x18\x03 \x03(\t\x12\x0c\n\x04\x64rop\x18\x04 \x01(\x08\"!\n\rAccessChanged\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\x17\n\x15\x44\x65scribeAccessRequest\"\x0f\n\rWhoAmIRequest\"\x97\x01\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x1f\n\x06grants\x18\x03 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x06quotas\x18\x04 \x01(\x0b\x32\x10.alder.v1.Quotas\x12%\n\x0clater_grants\x18\n \x03(\x0b\x32\x0f.alder.v1.Grant2\xa8\x03\n\x06\x41\x63\x63\x65ss\x12J\n\x0b\x43reateToken\x12\x1c.alder.v1.CreateTokenRequest\x1a\x1d.alder.v1.CreateTokenResponse\x12\x44\n\x0bRevokeToken\x12\x1c.alder.v1.RevokeTokenRequest\x1a\x17.alder.v1.AccessChanged\x12\x42\n\nChangeRole\x12\x1b.alder.v1.ChangeRoleRequest\x1a\x17.alder.v1.AccessChanged\x12\x42\n\nChangeUser\x12\x1b.alder.v1.ChangeUserRequest\x1a\x17.alder.v1.AccessChanged\x12G\n\x0e\x44\x65scribeAccess\x12\x1f.alder.v1.DescribeAccessRequest\x1a\x14.alder.v1.AccessList\x12;\n\x06WhoAmI\x12\x17.alder.v1.WhoAmIRequest\x1a\x18.alder.v1.WhoAmIResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/access.proto\x12\x08\x61lder.v1\"\'\n\x05Grant\x12\r\n\x05right\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\"\xd2\x02\n\x06Quotas\x12\x1f\n\x12\x63oncurrent_queries\x18\x01 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0cquery_time_s\x18\x02 \x01(\x01H\x01\x88\x01\x01\x12\x1f\n\x12query_memory_bytes\x18\x03 \x01(\x03H\x02\x88\x01\x01\x12\x1f\n\x12\x61ppend_bytes_per_s\x18\x04 \x01(\x03H\x03\x88\x01\x01\x12\x18\n\x0b\x63ollections\x18\x05 \x01(\x03H\x04\x88\x01\x01\x12\x13\n\x06\x61lerts\x18\x06 \x01(\x03H\x05\x88\x01\x01\x12\x19\n\x0cstored_bytes\x18\x07 \x01(\x03H\x06\x88\x01\x01\x42\x15\n\x13_concurrent_queriesB\x0f\n\r_query_time_sB\x15\n\x13_query_memory_bytesB\x15\n\x13_append_bytes_per_sB\x0e\n\x0c_collectionsB\t\n\x07_alertsB\x0f\n\r_stored_bytes\"p\n\x04Role\x12\x1f\n\x06grants\x18\x01 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x06quotas\x18\x02 \x01(\x0b\x32\x10.alder.v1.Quotas\x12%\n\x0clater_grants\x18\n \x03(\x0b\x32\x0f.alder.v1.Grant\"\x15\n\x04User\x12\r\n\x05roles\x18\x01 \x03(\t\"E\n\x0bTokenHashes\x12\x0e\n\x06sha256\x18\x01 \x01(\x0c\x12\x12\n\nstored_key\x18\x02 \x01(\x0c\x12\x12\n\nserver_key\x18\x03 \x01(\x0c\"\x89\x01\n\x0b\x41\x63\x63\x65ssToken\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x0c\n\x04note\x18\x02 \x01(\t\x12\x12\n\ncreated_us\x18\x03 \x01(\x03\x12\x12\n\nexpires_us\x18\x04 \x01(\x03\x12%\n\x06hashes\x18\x05 \x01(\x0b\x32\x15.alder.v1.TokenHashes\x12\x0f\n\x07is_held\x18\x06 \x01(\x08\"\x84\x03\n\nAccessList\x12.\n\x05users\x18\x01 \x03(\x0b\x32\x1f.alder.v1.AccessList.UsersEntry\x12.\n\x05roles\x18\x02 \x03(\x0b\x32\x1f.alder.v1.AccessList.RolesEntry\x12\x30\n\x06tokens\x18\x03 \x03(\x0b\x32 .alder.v1.AccessList.TokensEntry\x12\x11\n\tsalt_seed\x18\x04 \x01(\x0c\x12\x0f\n\x07is_held\x18\x0f \x01(\x08\x1a<\n\nUsersEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.alder.v1.User:\x02\x38\x01\x1a<\n\nRolesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x1d\n\x05value\x18\x02 \x01(\x0b\x32\x0e.alder.v1.Role:\x02\x38\x01\x1a\x44\n\x0bTokensEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12$\n\x05value\x18\x02 \x01(\x0b\x32\x15.alder.v1.AccessToken:\x02\x38\x01\"0\n\tPublisher\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x15\n\rclaimed_roles\x18\x02 \x03(\t\"T\n\x12\x43reateTokenRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x13\n\x0blifetime_us\x18\x03 \x01(\x03\x12\x0c\n\x04note\x18\x04 \x01(\t\"o\n\x13\x43reateTokenResponse\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12$\n\x05token\x18\x03 \x01(\x0b\x32\x15.alder.v1.AccessToken\x12\x10\n\x08revision\x18\x04 \x01(\x03\"&\n\x12RevokeTokenRequest\x12\x10\n\x08token_id\x18\x01 \x01(\t\"\x95\x01\n\x11\x43hangeRoleRequest\x12\x0c\n\x04role\x18\x01 \x01(\t\x12 \n\x07granted\x18\x02 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x07revoked\x18\x03 \x03(\x0b\x32\x0f.alder.v1.Grant\x12\x0c\n\x04\x64rop\x18\x04 \x01(\x08\x12 \n\x06quotas\x18\x05 \x01(\x0b\x32\x10.alder.v1.Quotas\"U\n\x11\x43hangeUserRequest\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\x10\n\x08\x61ssigned\x18\x02 \x03(\t\x12\x12\n\nunassigned\x18\x03 \x03(\t\x12\x0c\n\x04\x64rop\x18\x04 \x01(\x08\"!\n\rAccessChanged\x12\x10\n\x08revision\x18\x01 \x01(\x03\"\x17\n\x15\x44\x65scribeAccessRequest\"\x0f\n\rWhoAmIRequest\"\x97\x01\n\x0eWhoAmIResponse\x12\x0c\n\x04user\x18\x01 \x01(\t\x12\r\n\x05roles\x18\x02 \x03(\t\x12\x1f\n\x06grants\x18\x03 \x03(\x0b\x32\x0f.alder.v1.Grant\x12 \n\x06quotas\x18\x04 \x01(\x0b\x32\x10.alder.v1.Quotas\x12%\n\x0clater_grants\x18\n \x03(\x0b\x32\x0f.alder.v1.Grant2\xa8\x03\n\x06\x41\x63\x63\x65ss\x12J\n\x0b\x43reateToken\x12\x1c.alder.v1.CreateTokenRequest\x1a\x1d.alder.v1.CreateTokenResponse\x12\x44\n\x0bRevokeToken\x12\x1c.alder.v1.RevokeTokenRequest\x1a\x17.alder.v1.AccessChanged\x12\x42\n\nChangeRole\x12\x1b.alder.v1.ChangeRoleRequest\x1a\x17.alder.v1.AccessChanged\x12\x42\n\nChangeUser\x12\x1b.alder.v1.ChangeUserRequest\x1a\x17.alder.v1.AccessChanged\x12G\n\x0e\x44\x65scribeAccess\x12\x1f.alder.v1.DescribeAccessRequest\x1a\x14.alder.v1.AccessList\x12;\n\x06WhoAmI\x12\x17.alder.v1.WhoAmIRequest\x1a\x18.alder.v1.WhoAmIResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -47,36 +47,36 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_USER']._serialized_end=552
   _globals['_TOKENHASHES']._serialized_start=554
   _globals['_TOKENHASHES']._serialized_end=623
-  _globals['_ACCESSTOKEN']._serialized_start=625
-  _globals['_ACCESSTOKEN']._serialized_end=745
-  _globals['_ACCESSLIST']._serialized_start=748
-  _globals['_ACCESSLIST']._serialized_end=1119
-  _globals['_ACCESSLIST_USERSENTRY']._serialized_start=927
-  _globals['_ACCESSLIST_USERSENTRY']._serialized_end=987
-  _globals['_ACCESSLIST_ROLESENTRY']._serialized_start=989
-  _globals['_ACCESSLIST_ROLESENTRY']._serialized_end=1049
-  _globals['_ACCESSLIST_TOKENSENTRY']._serialized_start=1051
-  _globals['_ACCESSLIST_TOKENSENTRY']._serialized_end=1119
-  _globals['_PUBLISHER']._serialized_start=1121
-  _globals['_PUBLISHER']._serialized_end=1169
-  _globals['_CREATETOKENREQUEST']._serialized_start=1171
-  _globals['_CREATETOKENREQUEST']._serialized_end=1255
-  _globals['_CREATETOKENRESPONSE']._serialized_start=1257
-  _globals['_CREATETOKENRESPONSE']._serialized_end=1368
-  _globals['_REVOKETOKENREQUEST']._serialized_start=1370
-  _globals['_REVOKETOKENREQUEST']._serialized_end=1408
-  _globals['_CHANGEROLEREQUEST']._serialized_start=1411
-  _globals['_CHANGEROLEREQUEST']._serialized_end=1560
-  _globals['_CHANGEUSERREQUEST']._serialized_start=1562
-  _globals['_CHANGEUSERREQUEST']._serialized_end=1647
-  _globals['_ACCESSCHANGED']._serialized_start=1649
-  _globals['_ACCESSCHANGED']._serialized_end=1682
-  _globals['_DESCRIBEACCESSREQUEST']._serialized_start=1684
-  _globals['_DESCRIBEACCESSREQUEST']._serialized_end=1707
-  _globals['_WHOAMIREQUEST']._serialized_start=1709
-  _globals['_WHOAMIREQUEST']._serialized_end=1724
-  _globals['_WHOAMIRESPONSE']._serialized_start=1727
-  _globals['_WHOAMIRESPONSE']._serialized_end=1878
-  _globals['_ACCESS']._serialized_start=1881
-  _globals['_ACCESS']._serialized_end=2305
+  _globals['_ACCESSTOKEN']._serialized_start=626
+  _globals['_ACCESSTOKEN']._serialized_end=763
+  _globals['_ACCESSLIST']._serialized_start=766
+  _globals['_ACCESSLIST']._serialized_end=1154
+  _globals['_ACCESSLIST_USERSENTRY']._serialized_start=962
+  _globals['_ACCESSLIST_USERSENTRY']._serialized_end=1022
+  _globals['_ACCESSLIST_ROLESENTRY']._serialized_start=1024
+  _globals['_ACCESSLIST_ROLESENTRY']._serialized_end=1084
+  _globals['_ACCESSLIST_TOKENSENTRY']._serialized_start=1086
+  _globals['_ACCESSLIST_TOKENSENTRY']._serialized_end=1154
+  _globals['_PUBLISHER']._serialized_start=1156
+  _globals['_PUBLISHER']._serialized_end=1204
+  _globals['_CREATETOKENREQUEST']._serialized_start=1206
+  _globals['_CREATETOKENREQUEST']._serialized_end=1290
+  _globals['_CREATETOKENRESPONSE']._serialized_start=1292
+  _globals['_CREATETOKENRESPONSE']._serialized_end=1403
+  _globals['_REVOKETOKENREQUEST']._serialized_start=1405
+  _globals['_REVOKETOKENREQUEST']._serialized_end=1443
+  _globals['_CHANGEROLEREQUEST']._serialized_start=1446
+  _globals['_CHANGEROLEREQUEST']._serialized_end=1595
+  _globals['_CHANGEUSERREQUEST']._serialized_start=1597
+  _globals['_CHANGEUSERREQUEST']._serialized_end=1682
+  _globals['_ACCESSCHANGED']._serialized_start=1684
+  _globals['_ACCESSCHANGED']._serialized_end=1717
+  _globals['_DESCRIBEACCESSREQUEST']._serialized_start=1719
+  _globals['_DESCRIBEACCESSREQUEST']._serialized_end=1742
+  _globals['_WHOAMIREQUEST']._serialized_start=1744
+  _globals['_WHOAMIREQUEST']._serialized_end=1759
+  _globals['_WHOAMIRESPONSE']._serialized_start=1762
+  _globals['_WHOAMIRESPONSE']._serialized_end=1913
+  _globals['_ACCESS']._serialized_start=1916
+  _globals['_ACCESS']._serialized_end=2340
 # @@protoc_insertion_point(module_scope)

@@ -59,21 +59,23 @@ class TokenHashes(_message.Message):
     def __init__(self, sha256: _Optional[bytes] = ..., stored_key: _Optional[bytes] = ..., server_key: _Optional[bytes] = ...) -> None: ...
 
 class AccessToken(_message.Message):
-    __slots__ = ("user", "note", "created_us", "expires_us", "hashes")
+    __slots__ = ("user", "note", "created_us", "expires_us", "hashes", "is_held")
     USER_FIELD_NUMBER: _ClassVar[int]
     NOTE_FIELD_NUMBER: _ClassVar[int]
     CREATED_US_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_US_FIELD_NUMBER: _ClassVar[int]
     HASHES_FIELD_NUMBER: _ClassVar[int]
+    IS_HELD_FIELD_NUMBER: _ClassVar[int]
     user: str
     note: str
     created_us: int
     expires_us: int
     hashes: TokenHashes
-    def __init__(self, user: _Optional[str] = ..., note: _Optional[str] = ..., created_us: _Optional[int] = ..., expires_us: _Optional[int] = ..., hashes: _Optional[_Union[TokenHashes, _Mapping]] = ...) -> None: ...
+    is_held: bool
+    def __init__(self, user: _Optional[str] = ..., note: _Optional[str] = ..., created_us: _Optional[int] = ..., expires_us: _Optional[int] = ..., hashes: _Optional[_Union[TokenHashes, _Mapping]] = ..., is_held: _Optional[bool] = ...) -> None: ...
 
 class AccessList(_message.Message):
-    __slots__ = ("users", "roles", "tokens", "salt_seed")
+    __slots__ = ("users", "roles", "tokens", "salt_seed", "is_held")
     class UsersEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -99,11 +101,13 @@ class AccessList(_message.Message):
     ROLES_FIELD_NUMBER: _ClassVar[int]
     TOKENS_FIELD_NUMBER: _ClassVar[int]
     SALT_SEED_FIELD_NUMBER: _ClassVar[int]
+    IS_HELD_FIELD_NUMBER: _ClassVar[int]
     users: _containers.MessageMap[str, User]
     roles: _containers.MessageMap[str, Role]
     tokens: _containers.MessageMap[str, AccessToken]
     salt_seed: bytes
-    def __init__(self, users: _Optional[_Mapping[str, User]] = ..., roles: _Optional[_Mapping[str, Role]] = ..., tokens: _Optional[_Mapping[str, AccessToken]] = ..., salt_seed: _Optional[bytes] = ...) -> None: ...
+    is_held: bool
+    def __init__(self, users: _Optional[_Mapping[str, User]] = ..., roles: _Optional[_Mapping[str, Role]] = ..., tokens: _Optional[_Mapping[str, AccessToken]] = ..., salt_seed: _Optional[bytes] = ..., is_held: _Optional[bool] = ...) -> None: ...
 
 class Publisher(_message.Message):
     __slots__ = ("user", "claimed_roles")

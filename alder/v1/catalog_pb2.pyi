@@ -244,7 +244,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ..., length_max: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "group", "log_moved")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "diverged_shards", "group", "log_moved")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +270,7 @@ class Collection(_message.Message):
     TABLE_FIELD_NUMBER: _ClassVar[int]
     INITIAL_ENDS_FIELD_NUMBER: _ClassVar[int]
     LOST_OBJECTS_FIELD_NUMBER: _ClassVar[int]
+    DIVERGED_SHARDS_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     LOG_MOVED_FIELD_NUMBER: _ClassVar[int]
     name: str
@@ -297,9 +298,10 @@ class Collection(_message.Message):
     table: TableCopy
     initial_ends: _containers.RepeatedScalarFieldContainer[int]
     lost_objects: _containers.RepeatedScalarFieldContainer[str]
+    diverged_shards: _containers.RepeatedScalarFieldContainer[int]
     group: int
     log_moved: bool
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ...) -> None: ...
 
 class TableCopy(_message.Message):
     __slots__ = ("begin", "end", "columns", "exact_from", "version", "is_outdated")
@@ -535,14 +537,16 @@ class CatalogSnapshot(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., nodes: _Optional[_Iterable[_Union[Node, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., assignment: _Optional[int] = ..., origins: _Optional[_Iterable[_Union[Origin, _Mapping]]] = ..., access: _Optional[_Union[_access_pb2.AccessList, _Mapping]] = ..., identity: _Optional[_Union[ServerIdentity, _Mapping]] = ...) -> None: ...
 
 class ServerIdentity(_message.Message):
-    __slots__ = ("name", "is_restored", "has_storage")
+    __slots__ = ("name", "is_restored", "has_storage", "is_held")
     NAME_FIELD_NUMBER: _ClassVar[int]
     IS_RESTORED_FIELD_NUMBER: _ClassVar[int]
     HAS_STORAGE_FIELD_NUMBER: _ClassVar[int]
+    IS_HELD_FIELD_NUMBER: _ClassVar[int]
     name: str
     is_restored: bool
     has_storage: bool
-    def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ...) -> None: ...
+    is_held: bool
+    def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ..., is_held: _Optional[bool] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
     __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with", "owner_proof", "within")

@@ -22,12 +22,13 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from alder.v1 import access_pb2 as alder_dot_v1_dot_access__pb2
 from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 from alder.v1 import leaf_pb2 as alder_dot_v1_dot_leaf__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/cluster.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x13\x61lder/v1/leaf.proto\";\n\x14GiveUpObjectsRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"H\n\x15GiveUpObjectsResponse\x12\x10\n\x08segments\x18\x01 \x01(\x03\x12\x0c\n\x04rows\x18\x02 \x01(\x03\x12\x0f\n\x07records\x18\x03 \x01(\x03\"E\n\x16\x44\x65scribeClusterRequest\x12\x15\n\ronly_problems\x18\x01 \x01(\x08\x12\x14\n\x0cwith_machine\x18_ \x01(\x08\"\x81\x03\n\x17\x44\x65scribeClusterResponse\x12*\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12=\n\x06leaves\x18\x02 \x03(\x0b\x32-.alder.v1.DescribeClusterResponse.LeavesEntry\x12+\n\x0c\x61uto_balance\x18\x03 \x01(\x0b\x32\x15.alder.v1.AutoBalance\x12#\n\x08problems\x18\x04 \x03(\x0b\x32\x11.alder.v1.Problem\x12\x15\n\rcontroller_id\x18\x05 \x01(\t\x12#\n\x05saved\x18\x06 \x01(\x0b\x32\x14.alder.v1.SavedState\x12\"\n\x07machine\x18_ \x01(\x0b\x32\x11.alder.v1.Machine\x1aI\n\x0bLeavesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12)\n\x05value\x18\x02 \x01(\x0b\x32\x1a.alder.v1.ReplicasResponse:\x02\x38\x01\"\xc7\x01\n\x0ePlanJobRequest\x12\x1f\n\x04kind\x18\x01 \x01(\x0e\x32\x11.alder.v1.JobKind\x12\x12\n\ncollection\x18\x02 \x01(\t\x12\x0e\n\x06shards\x18\x03 \x03(\x05\x12\x13\n\x0b\x66rom_leaves\x18\x04 \x03(\t\x12\x0f\n\x07to_leaf\x18\x05 \x01(\t\x12\x1d\n\x02\x62y\x18\x06 \x01(\x0e\x32\x11.alder.v1.Measure\x12\x13\n\x0bmin_serving\x18\x07 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x08 \x01(\x05\"\x83\x02\n\tOperation\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12 \n\x05\x61\x64\x64\x65\x64\x18\x03 \x03(\x0b\x32\x11.alder.v1.Replica\x12\"\n\x07removed\x18\x04 \x03(\x0b\x32\x11.alder.v1.Replica\x12\x12\n\nsize_bytes\x18\x05 \x01(\x03\x12\x13\n\x0b\x65stimated_s\x18\x06 \x01(\x01\x12\x13\n\x0bserving_min\x18\x07 \x01(\x05\x12%\n\x04step\x18\x08 \x01(\x0e\x32\x17.alder.v1.OperationStep\x12\x0e\n\x06\x64\x65tail\x18\t \x01(\t\x12\x10\n\x08orphaned\x18\n \x01(\x08\"\xa6\x02\n\x03Job\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12\x0f\n\x07plan_id\x18\x02 \x01(\t\x12\x1f\n\x04kind\x18\x03 \x01(\x0e\x32\x11.alder.v1.JobKind\x12!\n\x05state\x18\x04 \x01(\x0e\x32\x12.alder.v1.JobState\x12\'\n\noperations\x18\x05 \x03(\x0b\x32\x13.alder.v1.Operation\x12\x16\n\x0e\x64rained_leaves\x18\x06 \x03(\t\x12\x13\n\x0bmin_serving\x18\x07 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x08 \x01(\x05\x12\x13\n\x0b\x65stimated_s\x18\t \x01(\x01\x12\x11\n\tautomatic\x18\n \x01(\x08\x12\x12\n\ncreated_us\x18\x0b \x01(\x03\x12\x10\n\x08\x65nded_us\x18\x0c \x01(\x03\"2\n\x0fListJobsRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"/\n\x10ListJobsResponse\x12\x1b\n\x04jobs\x18\x01 \x03(\x0b\x32\r.alder.v1.Job\"E\n\x10\x43hangeJobRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12!\n\x05state\x18\x02 \x01(\x0e\x32\x12.alder.v1.JobState\":\n\x12SetReplicasRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x10\n\x08replicas\x18\x02 \x01(\x05\"J\n\x11\x43hangeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12$\n\x06\x63hange\x18\x02 \x01(\x0e\x32\x14.alder.v1.NodeChange\"j\n\x0b\x41utoBalance\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x1d\n\x02\x62y\x18\x02 \x01(\x0e\x32\x11.alder.v1.Measure\x12\x13\n\x0bmin_serving\x18\x03 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x04 \x01(\x05\"\"\n\x0e\x43lusterChanged\x12\x10\n\x08revision\x18\x01 \x01(\x03*Y\n\x07Measure\x12\x17\n\x13MEASURE_UNSPECIFIED\x10\x00\x12\x11\n\rMEASURE_BYTES\x10\x01\x12\x10\n\x0cMEASURE_ROWS\x10\x02\x12\x10\n\x0cMEASURE_LOAD\x10\x03*\xa2\x01\n\x07JobKind\x12\x18\n\x14JOB_KIND_UNSPECIFIED\x10\x00\x12\x11\n\rJOB_KIND_MOVE\x10\x01\x12\x12\n\x0eJOB_KIND_SPLIT\x10\x02\x12\x12\n\x0eJOB_KIND_MERGE\x10\x03\x12\x16\n\x12JOB_KIND_REBALANCE\x10\x04\x12\x12\n\x0eJOB_KIND_DRAIN\x10\x05\x12\x16\n\x12JOB_KIND_REPLICATE\x10\x06*\x8f\x02\n\rOperationStep\x12\x1a\n\x16OPERATION_STEP_WAITING\x10\x00\x12\x1a\n\x16OPERATION_STEP_COPYING\x10\x01\x12\x1e\n\x1aOPERATION_STEP_CATCHING_UP\x10\x02\x12\x1c\n\x18OPERATION_STEP_VERIFYING\x10\x03\x12\x1b\n\x17OPERATION_STEP_DRAINING\x10\x04\x12\x1b\n\x17OPERATION_STEP_DROPPING\x10\x05\x12\x17\n\x13OPERATION_STEP_DONE\x10\x06\x12\x1a\n\x16OPERATION_STEP_UNDOING\x10\x07\x12\x19\n\x15OPERATION_STEP_UNDONE\x10\x08*\xab\x01\n\x08JobState\x12\x15\n\x11JOB_STATE_PLANNED\x10\x00\x12\x15\n\x11JOB_STATE_RUNNING\x10\x01\x12\x14\n\x10JOB_STATE_PAUSED\x10\x02\x12\x18\n\x14JOB_STATE_CANCELLING\x10\x03\x12\x12\n\x0eJOB_STATE_DONE\x10\x04\x12\x17\n\x13JOB_STATE_CANCELLED\x10\x05\x12\x14\n\x10JOB_STATE_FAILED\x10\x06*Z\n\nNodeChange\x12\x1b\n\x17NODE_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n\x13NODE_CHANGE_UNDRAIN\x10\x01\x12\x16\n\x12NODE_CHANGE_REMOVE\x10\x02\x32\xdc\x04\n\x07\x43luster\x12V\n\x0f\x44\x65scribeCluster\x12 .alder.v1.DescribeClusterRequest\x1a!.alder.v1.DescribeClusterResponse\x12\x32\n\x07PlanJob\x12\x18.alder.v1.PlanJobRequest\x1a\r.alder.v1.Job\x12)\n\tSubmitJob\x12\r.alder.v1.Job\x1a\r.alder.v1.Job\x12\x41\n\x08ListJobs\x12\x19.alder.v1.ListJobsRequest\x1a\x1a.alder.v1.ListJobsResponse\x12\x36\n\tChangeJob\x12\x1a.alder.v1.ChangeJobRequest\x1a\r.alder.v1.Job\x12\x45\n\x0bSetReplicas\x12\x1c.alder.v1.SetReplicasRequest\x1a\x18.alder.v1.ClusterChanged\x12\x43\n\nChangeNode\x12\x1b.alder.v1.ChangeNodeRequest\x1a\x18.alder.v1.ClusterChanged\x12\x41\n\x0eSetAutoBalance\x12\x15.alder.v1.AutoBalance\x1a\x18.alder.v1.ClusterChanged\x12P\n\rGiveUpObjects\x12\x1e.alder.v1.GiveUpObjectsRequest\x1a\x1f.alder.v1.GiveUpObjectsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/cluster.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/access.proto\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x13\x61lder/v1/leaf.proto\"~\n\x16\x44iscardReplicasRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12\r\n\x05shard\x18\x03 \x01(\x05\x12\x14\n\x0cwrong_leaves\x18\x04 \x03(\t\x12\x14\n\x0cright_leaves\x18\x05 \x03(\t\"\x10\n\x0ePromoteRequest\";\n\x14GiveUpObjectsRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0f\n\x07\x64ry_run\x18\x02 \x01(\x08\"H\n\x15GiveUpObjectsResponse\x12\x10\n\x08segments\x18\x01 \x01(\x03\x12\x0c\n\x04rows\x18\x02 \x01(\x03\x12\x0f\n\x07records\x18\x03 \x01(\x03\"E\n\x16\x44\x65scribeClusterRequest\x12\x15\n\ronly_problems\x18\x01 \x01(\x08\x12\x14\n\x0cwith_machine\x18_ \x01(\x08\"\x81\x03\n\x17\x44\x65scribeClusterResponse\x12*\n\x07\x63\x61talog\x18\x01 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12=\n\x06leaves\x18\x02 \x03(\x0b\x32-.alder.v1.DescribeClusterResponse.LeavesEntry\x12+\n\x0c\x61uto_balance\x18\x03 \x01(\x0b\x32\x15.alder.v1.AutoBalance\x12#\n\x08problems\x18\x04 \x03(\x0b\x32\x11.alder.v1.Problem\x12\x15\n\rcontroller_id\x18\x05 \x01(\t\x12#\n\x05saved\x18\x06 \x01(\x0b\x32\x14.alder.v1.SavedState\x12\"\n\x07machine\x18_ \x01(\x0b\x32\x11.alder.v1.Machine\x1aI\n\x0bLeavesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12)\n\x05value\x18\x02 \x01(\x0b\x32\x1a.alder.v1.ReplicasResponse:\x02\x38\x01\"\xc7\x01\n\x0ePlanJobRequest\x12\x1f\n\x04kind\x18\x01 \x01(\x0e\x32\x11.alder.v1.JobKind\x12\x12\n\ncollection\x18\x02 \x01(\t\x12\x0e\n\x06shards\x18\x03 \x03(\x05\x12\x13\n\x0b\x66rom_leaves\x18\x04 \x03(\t\x12\x0f\n\x07to_leaf\x18\x05 \x01(\t\x12\x1d\n\x02\x62y\x18\x06 \x01(\x0e\x32\x11.alder.v1.Measure\x12\x13\n\x0bmin_serving\x18\x07 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x08 \x01(\x05\"\x83\x02\n\tOperation\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12 \n\x05\x61\x64\x64\x65\x64\x18\x03 \x03(\x0b\x32\x11.alder.v1.Replica\x12\"\n\x07removed\x18\x04 \x03(\x0b\x32\x11.alder.v1.Replica\x12\x12\n\nsize_bytes\x18\x05 \x01(\x03\x12\x13\n\x0b\x65stimated_s\x18\x06 \x01(\x01\x12\x13\n\x0bserving_min\x18\x07 \x01(\x05\x12%\n\x04step\x18\x08 \x01(\x0e\x32\x17.alder.v1.OperationStep\x12\x0e\n\x06\x64\x65tail\x18\t \x01(\t\x12\x10\n\x08orphaned\x18\n \x01(\x08\"\xa6\x02\n\x03Job\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12\x0f\n\x07plan_id\x18\x02 \x01(\t\x12\x1f\n\x04kind\x18\x03 \x01(\x0e\x32\x11.alder.v1.JobKind\x12!\n\x05state\x18\x04 \x01(\x0e\x32\x12.alder.v1.JobState\x12\'\n\noperations\x18\x05 \x03(\x0b\x32\x13.alder.v1.Operation\x12\x16\n\x0e\x64rained_leaves\x18\x06 \x03(\t\x12\x13\n\x0bmin_serving\x18\x07 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x08 \x01(\x05\x12\x13\n\x0b\x65stimated_s\x18\t \x01(\x01\x12\x11\n\tautomatic\x18\n \x01(\x08\x12\x12\n\ncreated_us\x18\x0b \x01(\x03\x12\x10\n\x08\x65nded_us\x18\x0c \x01(\x03\"2\n\x0fListJobsRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12\x0f\n\x07wait_ms\x18\x02 \x01(\x05\"/\n\x10ListJobsResponse\x12\x1b\n\x04jobs\x18\x01 \x03(\x0b\x32\r.alder.v1.Job\"E\n\x10\x43hangeJobRequest\x12\x0e\n\x06job_id\x18\x01 \x01(\x03\x12!\n\x05state\x18\x02 \x01(\x0e\x32\x12.alder.v1.JobState\":\n\x12SetReplicasRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x10\n\x08replicas\x18\x02 \x01(\x05\"J\n\x11\x43hangeNodeRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12$\n\x06\x63hange\x18\x02 \x01(\x0e\x32\x14.alder.v1.NodeChange\"j\n\x0b\x41utoBalance\x12\x0f\n\x07\x65nabled\x18\x01 \x01(\x08\x12\x1d\n\x02\x62y\x18\x02 \x01(\x0e\x32\x11.alder.v1.Measure\x12\x13\n\x0bmin_serving\x18\x03 \x01(\x05\x12\x16\n\x0emax_concurrent\x18\x04 \x01(\x05\"\"\n\x0e\x43lusterChanged\x12\x10\n\x08revision\x18\x01 \x01(\x03*Y\n\x07Measure\x12\x17\n\x13MEASURE_UNSPECIFIED\x10\x00\x12\x11\n\rMEASURE_BYTES\x10\x01\x12\x10\n\x0cMEASURE_ROWS\x10\x02\x12\x10\n\x0cMEASURE_LOAD\x10\x03*\xa2\x01\n\x07JobKind\x12\x18\n\x14JOB_KIND_UNSPECIFIED\x10\x00\x12\x11\n\rJOB_KIND_MOVE\x10\x01\x12\x12\n\x0eJOB_KIND_SPLIT\x10\x02\x12\x12\n\x0eJOB_KIND_MERGE\x10\x03\x12\x16\n\x12JOB_KIND_REBALANCE\x10\x04\x12\x12\n\x0eJOB_KIND_DRAIN\x10\x05\x12\x16\n\x12JOB_KIND_REPLICATE\x10\x06*\x8f\x02\n\rOperationStep\x12\x1a\n\x16OPERATION_STEP_WAITING\x10\x00\x12\x1a\n\x16OPERATION_STEP_COPYING\x10\x01\x12\x1e\n\x1aOPERATION_STEP_CATCHING_UP\x10\x02\x12\x1c\n\x18OPERATION_STEP_VERIFYING\x10\x03\x12\x1b\n\x17OPERATION_STEP_DRAINING\x10\x04\x12\x1b\n\x17OPERATION_STEP_DROPPING\x10\x05\x12\x17\n\x13OPERATION_STEP_DONE\x10\x06\x12\x1a\n\x16OPERATION_STEP_UNDOING\x10\x07\x12\x19\n\x15OPERATION_STEP_UNDONE\x10\x08*\xab\x01\n\x08JobState\x12\x15\n\x11JOB_STATE_PLANNED\x10\x00\x12\x15\n\x11JOB_STATE_RUNNING\x10\x01\x12\x14\n\x10JOB_STATE_PAUSED\x10\x02\x12\x18\n\x14JOB_STATE_CANCELLING\x10\x03\x12\x12\n\x0eJOB_STATE_DONE\x10\x04\x12\x17\n\x13JOB_STATE_CANCELLED\x10\x05\x12\x14\n\x10JOB_STATE_FAILED\x10\x06*Z\n\nNodeChange\x12\x1b\n\x17NODE_CHANGE_UNSPECIFIED\x10\x00\x12\x17\n\x13NODE_CHANGE_UNDRAIN\x10\x01\x12\x16\n\x12NODE_CHANGE_REMOVE\x10\x02\x32\xe9\x05\n\x07\x43luster\x12V\n\x0f\x44\x65scribeCluster\x12 .alder.v1.DescribeClusterRequest\x1a!.alder.v1.DescribeClusterResponse\x12\x32\n\x07PlanJob\x12\x18.alder.v1.PlanJobRequest\x1a\r.alder.v1.Job\x12)\n\tSubmitJob\x12\r.alder.v1.Job\x1a\r.alder.v1.Job\x12\x41\n\x08ListJobs\x12\x19.alder.v1.ListJobsRequest\x1a\x1a.alder.v1.ListJobsResponse\x12\x36\n\tChangeJob\x12\x1a.alder.v1.ChangeJobRequest\x1a\r.alder.v1.Job\x12\x45\n\x0bSetReplicas\x12\x1c.alder.v1.SetReplicasRequest\x1a\x18.alder.v1.ClusterChanged\x12\x43\n\nChangeNode\x12\x1b.alder.v1.ChangeNodeRequest\x1a\x18.alder.v1.ClusterChanged\x12\x41\n\x0eSetAutoBalance\x12\x15.alder.v1.AutoBalance\x1a\x18.alder.v1.ClusterChanged\x12P\n\rGiveUpObjects\x12\x1e.alder.v1.GiveUpObjectsRequest\x1a\x1f.alder.v1.GiveUpObjectsResponse\x12<\n\x07Promote\x12\x18.alder.v1.PromoteRequest\x1a\x17.alder.v1.AccessChanged\x12M\n\x0f\x44iscardReplicas\x12 .alder.v1.DiscardReplicasRequest\x1a\x18.alder.v1.ClusterChangedb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,46 +37,50 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._loaded_options = None
   _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._serialized_options = b'8\001'
-  _globals['_MEASURE']._serialized_start=1911
-  _globals['_MEASURE']._serialized_end=2000
-  _globals['_JOBKIND']._serialized_start=2003
-  _globals['_JOBKIND']._serialized_end=2165
-  _globals['_OPERATIONSTEP']._serialized_start=2168
-  _globals['_OPERATIONSTEP']._serialized_end=2439
-  _globals['_JOBSTATE']._serialized_start=2442
-  _globals['_JOBSTATE']._serialized_end=2613
-  _globals['_NODECHANGE']._serialized_start=2615
-  _globals['_NODECHANGE']._serialized_end=2705
-  _globals['_GIVEUPOBJECTSREQUEST']._serialized_start=104
-  _globals['_GIVEUPOBJECTSREQUEST']._serialized_end=163
-  _globals['_GIVEUPOBJECTSRESPONSE']._serialized_start=165
-  _globals['_GIVEUPOBJECTSRESPONSE']._serialized_end=237
-  _globals['_DESCRIBECLUSTERREQUEST']._serialized_start=239
-  _globals['_DESCRIBECLUSTERREQUEST']._serialized_end=308
-  _globals['_DESCRIBECLUSTERRESPONSE']._serialized_start=311
-  _globals['_DESCRIBECLUSTERRESPONSE']._serialized_end=696
-  _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._serialized_start=623
-  _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._serialized_end=696
-  _globals['_PLANJOBREQUEST']._serialized_start=699
-  _globals['_PLANJOBREQUEST']._serialized_end=898
-  _globals['_OPERATION']._serialized_start=901
-  _globals['_OPERATION']._serialized_end=1160
-  _globals['_JOB']._serialized_start=1163
-  _globals['_JOB']._serialized_end=1457
-  _globals['_LISTJOBSREQUEST']._serialized_start=1459
-  _globals['_LISTJOBSREQUEST']._serialized_end=1509
-  _globals['_LISTJOBSRESPONSE']._serialized_start=1511
-  _globals['_LISTJOBSRESPONSE']._serialized_end=1558
-  _globals['_CHANGEJOBREQUEST']._serialized_start=1560
-  _globals['_CHANGEJOBREQUEST']._serialized_end=1629
-  _globals['_SETREPLICASREQUEST']._serialized_start=1631
-  _globals['_SETREPLICASREQUEST']._serialized_end=1689
-  _globals['_CHANGENODEREQUEST']._serialized_start=1691
-  _globals['_CHANGENODEREQUEST']._serialized_end=1765
-  _globals['_AUTOBALANCE']._serialized_start=1767
-  _globals['_AUTOBALANCE']._serialized_end=1873
-  _globals['_CLUSTERCHANGED']._serialized_start=1875
-  _globals['_CLUSTERCHANGED']._serialized_end=1909
-  _globals['_CLUSTER']._serialized_start=2708
-  _globals['_CLUSTER']._serialized_end=3312
+  _globals['_MEASURE']._serialized_start=2080
+  _globals['_MEASURE']._serialized_end=2169
+  _globals['_JOBKIND']._serialized_start=2172
+  _globals['_JOBKIND']._serialized_end=2334
+  _globals['_OPERATIONSTEP']._serialized_start=2337
+  _globals['_OPERATIONSTEP']._serialized_end=2608
+  _globals['_JOBSTATE']._serialized_start=2611
+  _globals['_JOBSTATE']._serialized_end=2782
+  _globals['_NODECHANGE']._serialized_start=2784
+  _globals['_NODECHANGE']._serialized_end=2874
+  _globals['_DISCARDREPLICASREQUEST']._serialized_start=127
+  _globals['_DISCARDREPLICASREQUEST']._serialized_end=253
+  _globals['_PROMOTEREQUEST']._serialized_start=255
+  _globals['_PROMOTEREQUEST']._serialized_end=271
+  _globals['_GIVEUPOBJECTSREQUEST']._serialized_start=273
+  _globals['_GIVEUPOBJECTSREQUEST']._serialized_end=332
+  _globals['_GIVEUPOBJECTSRESPONSE']._serialized_start=334
+  _globals['_GIVEUPOBJECTSRESPONSE']._serialized_end=406
+  _globals['_DESCRIBECLUSTERREQUEST']._serialized_start=408
+  _globals['_DESCRIBECLUSTERREQUEST']._serialized_end=477
+  _globals['_DESCRIBECLUSTERRESPONSE']._serialized_start=480
+  _globals['_DESCRIBECLUSTERRESPONSE']._serialized_end=865
+  _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._serialized_start=792
+  _globals['_DESCRIBECLUSTERRESPONSE_LEAVESENTRY']._serialized_end=865
+  _globals['_PLANJOBREQUEST']._serialized_start=868
+  _globals['_PLANJOBREQUEST']._serialized_end=1067
+  _globals['_OPERATION']._serialized_start=1070
+  _globals['_OPERATION']._serialized_end=1329
+  _globals['_JOB']._serialized_start=1332
+  _globals['_JOB']._serialized_end=1626
+  _globals['_LISTJOBSREQUEST']._serialized_start=1628
+  _globals['_LISTJOBSREQUEST']._serialized_end=1678
+  _globals['_LISTJOBSRESPONSE']._serialized_start=1680
+  _globals['_LISTJOBSRESPONSE']._serialized_end=1727
+  _globals['_CHANGEJOBREQUEST']._serialized_start=1729
+  _globals['_CHANGEJOBREQUEST']._serialized_end=1798
+  _globals['_SETREPLICASREQUEST']._serialized_start=1800
+  _globals['_SETREPLICASREQUEST']._serialized_end=1858
+  _globals['_CHANGENODEREQUEST']._serialized_start=1860
+  _globals['_CHANGENODEREQUEST']._serialized_end=1934
+  _globals['_AUTOBALANCE']._serialized_start=1936
+  _globals['_AUTOBALANCE']._serialized_end=2042
+  _globals['_CLUSTERCHANGED']._serialized_start=2044
+  _globals['_CLUSTERCHANGED']._serialized_end=2078
+  _globals['_CLUSTER']._serialized_start=2877
+  _globals['_CLUSTER']._serialized_end=3622
 # @@protoc_insertion_point(module_scope)

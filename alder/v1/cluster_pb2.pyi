@@ -1,3 +1,4 @@
+from alder.v1 import access_pb2 as _access_pb2
 from alder.v1 import catalog_pb2 as _catalog_pb2
 from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import leaf_pb2 as _leaf_pb2
@@ -84,6 +85,24 @@ JOB_STATE_FAILED: JobState
 NODE_CHANGE_UNSPECIFIED: NodeChange
 NODE_CHANGE_UNDRAIN: NodeChange
 NODE_CHANGE_REMOVE: NodeChange
+
+class DiscardReplicasRequest(_message.Message):
+    __slots__ = ("collection", "collection_id", "shard", "wrong_leaves", "right_leaves")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
+    SHARD_FIELD_NUMBER: _ClassVar[int]
+    WRONG_LEAVES_FIELD_NUMBER: _ClassVar[int]
+    RIGHT_LEAVES_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    collection_id: int
+    shard: int
+    wrong_leaves: _containers.RepeatedScalarFieldContainer[str]
+    right_leaves: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., wrong_leaves: _Optional[_Iterable[str]] = ..., right_leaves: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class PromoteRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class GiveUpObjectsRequest(_message.Message):
     __slots__ = ("collection", "dry_run")

@@ -31,8 +31,16 @@ def totals_compare(collection: Collection) -> bool:
 def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
     """True if two replicas of a shard have the same rows, according to their reported digests.
 
-    The digests are compared at the newest positions that both reports cover. Returns None if the
-    reports have no positions in common; the caller can try again with later reports.
+    Returns None if that is unknown; the caller can try again with later reports.
+    """
+    difference = digest_difference(one, other)
+    return None if difference is None else not difference
+
+
+def digest_difference(one: ReplicaReport, other: ReplicaReport) -> int | None:
+    """Subtracts two digests at the newest positions that both reports cover; None without any.
+
+    Rows that both replicas get later don't change the difference.
     """
     if not one.digest or not other.digest:
         return None
@@ -43,7 +51,7 @@ def agree(one: ReplicaReport, other: ReplicaReport) -> bool | None:
         if common is None:
             return None
         difference -= ours[key][common] - theirs[key][common]
-    return not difference % (1 << 8 * DIGEST_BYTES)
+    return difference % (1 << 8 * DIGEST_BYTES)
 
 
 def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
@@ -61,3 +69,13 @@ def _added_since(report: ReplicaReport) -> dict[PartitionKey, dict[int, int]]:
         sums[key] += int.from_bytes(push.added)
         since[key][push.from_offset] = sums[key]
     return since
+
+
+def divergence_message(collection: Collection, shard: int) -> str:
+    """Says why a shard serves no queries, and how to fix that."""
+    name = collection.name
+    return (
+        f"the replicas of {name}/{shard} have different rows, so queries can't read that shard; "
+        f"run `alder verify {name} --shard {shard} --sample 1`, which replaces those that differ "
+        "from the log. If a redrive was interrupted, repeat it instead"
+    )

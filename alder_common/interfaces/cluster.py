@@ -16,6 +16,10 @@ class ClusterClient(Protocol):
         self, request: cluster_pb2.ListJobsRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ListJobsResponse: ...
 
+    async def discard_replicas(
+        self, request: cluster_pb2.DiscardReplicasRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.ClusterChanged: ...
+
     async def set_replicas(
         self, request: cluster_pb2.SetReplicasRequest, timeout_s: float | None = None
     ) -> cluster_pb2.ClusterChanged: ...

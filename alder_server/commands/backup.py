@@ -3,12 +3,14 @@
 import asyncio
 import time
 from collections.abc import Mapping
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from alder.auth.node_secret import read_secrets
 from alder.catalog.model import Snapshot
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
 from alder.cli.connecting import wait_until_listening
@@ -21,10 +23,11 @@ from alder.cli.options import (
     print_table,
     server_option,
 )
+from alder.client.channel import Channel
 from alder.client.credentials import credentials_for
 from alder.common_errors import unavailable
 from alder.errors import AlderError
-from alder.v1 import catalog_pb2
+from alder.v1 import catalog_pb2, cluster_pb2
 from alder.v1.backup_pb2 import BackupManifest
 from alder_common.backup.create import Backup
 from alder_common.backup.expiry import inventory, prune_backups
@@ -32,6 +35,7 @@ from alder_common.backup.manifest import CATALOG, LOG, owner, total_bytes
 from alder_common.backup.plan import Plan, log_ends
 from alder_common.backup.point_choice import time_text
 from alder_common.backup.store import BackupStore
+from alder_common.host.private_files import close_store
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import catalog_client, checkpoint_client
 
@@ -72,6 +76,7 @@ def create(store: str, form: str, server: str | None) -> None:
     The backup contains every record that the server acknowledged before the backup started. Data
     that is already in STORE is not copied again.
     """
+    close_store(store)
     opened = BackupStore(store)
     address = wait_until_listening(server)
     progress = _Progress()
@@ -215,6 +220,27 @@ def restore(
             f"start it with --storage {storage or store}; if {original} is gone for good, then "
             f"run `alder storage forget {store} {original}`"
         )
+
+
+@backup.command()
+@click.option(
+    "--secret-file",
+    type=click.Path(path_type=Path),
+    help="Authenticate with the nodes' secret, because the tokens of the backup are refused.",
+)
+@server_option
+def promote(secret_file: Path | None, server: str | None) -> None:
+    """Let a restored or forked server take the place of its original.
+
+    It then sends the notifications of alerts, reads its PostgreSQL sources through the original's
+    replication slots, and accepts the tokens of the backup. Stop the original first, and revoke
+    again what was revoked after the backup.
+    """
+    target = wait_until_listening(server)
+    secret = read_secrets(secret_file)[0] if secret_file else None
+    with closing(Channel(target, token=secret)) as channel:
+        channel.unary("Cluster.promote", cluster_pb2.PromoteRequest(), ASK_S_MAX)
+    click.echo("promoted: the server uses its webhooks, replication slots and tokens")
 
 
 @backup.command()

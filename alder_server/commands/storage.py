@@ -85,8 +85,10 @@ def fork(store: str, data: Path) -> None:
     """
     from alder_server import restoring  # It loads the server's code.
 
-    name = restoring.fork(BackupStore(store), data)
+    name, note = restoring.fork(BackupStore(store), data)
     click.echo(f"{data} is now the server {name} in {store}")
+    if note:
+        click.echo(note)
 
 
 @storage.command()

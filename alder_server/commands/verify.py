@@ -130,7 +130,8 @@ def verify(
 
     Rebuilds the shards from the log with the server's own code. Then compares the rebuilt shards
     with each replica on the server, as of the same positions: rows, deletions, quarantine and index
-    results. Ingestion can continue meanwhile.
+    results. Ingestion can continue meanwhile. A replica that differs is replaced by a copy of one
+    that matches.
 
     The exit code is 0 if everything compared is equal, and 3 if something differs or is damaged;
     the output says what. The exit code is 4 if nothing differs but some data can't be verified.

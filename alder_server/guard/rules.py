@@ -94,6 +94,10 @@ def _manage(caller: Identity, *_: object) -> None:
     _require_admin(caller, "manage tokens, roles and users")
 
 
+def _promote(caller: Identity, *_: object) -> None:
+    _require_admin(caller, "promote a restored server")
+
+
 def _check_sources(caller: Identity, urls: Sequence[str]) -> None:
     """Requires the admin role if a request adds sources to a collection.
 
@@ -213,6 +217,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "Cluster.SetAutoBalance": Rule(_needs(OPERATE), is_change=True),
     "Cluster.SetReplicas": Rule(_needs(OPERATE), "collection", is_change=True),
     "Cluster.GiveUpObjects": Rule(_needs(OPERATE), is_change=True),
+    "Cluster.DiscardReplicas": Rule(_needs(OPERATE), "collection", is_change=True),
+    "Cluster.Promote": Rule(_promote, is_change=True),
     "Proof.Digest": Rule(_RECORDS, "collection"),
     "Proof.Probe": Rule(_RECORDS, "collection"),
     "Proof.CheckStored": Rule(_RECORDS, "collection"),

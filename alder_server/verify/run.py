@@ -2,7 +2,7 @@
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -19,10 +19,10 @@ from alder.client.credentials import credentials_for
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.states.health import State
-from alder.v1 import catalog_pb2, log_pb2, proof_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, log_pb2, proof_pb2
 from alder_common.cluster.log_reach import expired_in, unaccepted_losses
 from alder_common.rpc.channels import open_channel
-from alder_common.rpc.clients import catalog_client, log_client, verify_client
+from alder_common.rpc.clients import catalog_client, cluster_client, log_client, verify_client
 from alder_server.verify.compare import Limits, ShardComparison, with_retries
 from alder_server.verify.coverage import Wanted, coverage_of
 from alder_server.verify.log_hold import holding_start
@@ -73,6 +73,7 @@ class _Verification:
         self._settings = settings
         self._tell = tell
         self._catalog = catalog_client(channel)
+        self._cluster = cluster_client(channel)
         self._log = log_client(channel)
         self._serving = verify_client(channel)
         self._tailer_settings = replace(
@@ -90,6 +91,7 @@ class _Verification:
             shards = await self._compared(collection, coverage) if coverage.ranges else []
         damaged = any(shard.damaged for shard in shards)
         checks, faults = (0, []) if damaged else await self._check_index(coverage)
+        await self._discard_wrong_replicas(collection, shards)
         return Report(
             collection=collection.name,
             seed=self._settings.wanted.seed,
@@ -101,6 +103,30 @@ class _Verification:
             absent=tuple(self._absent),
             elapsed_s=round(time.monotonic() - self._begun_s, 3),
         )
+
+    async def _discard_wrong_replicas(
+        self, collection: Collection, results: Sequence[ShardResult]
+    ) -> None:
+        """Has the replicas that differ from the log replaced, where another one matches it.
+
+        A damaged replica needs no request, because its leaf has begun to repair it.
+        """
+        for shard in sorted({one.shard for one in results}):
+            own = [one for one in results if one.shard == shard and not one.damaged]
+            request = cluster_pb2.DiscardReplicasRequest(
+                collection=collection.name,
+                collection_id=collection.collection_id,
+                shard=shard,
+                wrong_leaves=[one.leaf for one in own if one.findings],
+                right_leaves=[one.leaf for one in own if not one.findings],
+            )
+            if request.wrong_leaves and request.right_leaves:
+                wrong = f"shard {shard} on {', '.join(request.wrong_leaves)}"
+                try:
+                    await self._cluster.discard_replicas(request, ASK_S_MAX)
+                    self._tell(f"{wrong} is out of service, and is replaced by a copy")
+                except AlderError as error:
+                    self._tell(f"{wrong} could not be replaced: {error.message}")
 
     async def _collection(self) -> Collection:
         name = self._settings.collection

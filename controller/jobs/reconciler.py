@@ -118,8 +118,11 @@ class Reconciler:
             await self._catalog.change(lambda now: submitted(now, plan, time.time_ns() // 1_000))
 
     def _resting(self, state: CatalogState) -> set[tuple[int, int]]:
+        """The shards whose last job failed recently, and those whose right replica is unknown."""
         since_us = (time.time() - self._settings.retry_s) * 1e6
-        return {
+        collections = state.snapshot.collections.values()
+        diverged = {(one.collection_id, at) for one in collections for at in one.diverged_shards}
+        return diverged | {
             (operation.collection_id, replica.shard)
             for job in state.jobs.values()
             if job.automatic and (job.ended_us or job.created_us) > since_us

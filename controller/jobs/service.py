@@ -9,11 +9,11 @@ from dataclasses import replace
 
 from alder.common_errors import invalid
 from alder.states.jobs import Job, JobKind
-from alder.v1 import cluster_pb2, common_pb2
+from alder.v1 import access_pb2, cluster_pb2, common_pb2
 from alder_common.host.machine import THIS_HOST, machine_if
 from alder_common.tasks.supervisor import Supervisor
 from alder_common.telemetry.metrics import STORAGE_UNSAVED, Sample
-from controller import nodes
+from controller import nodes, promotion
 from controller.catalog import Catalog, Decision
 from controller.changes import CatalogState, Change, PutAutoBalance, PutCollection
 from controller.collections import requests
@@ -57,7 +57,8 @@ class Cluster:
     def problems(self) -> list[common_pb2.Problem]:
         """The current problems of nodes, alerts, erasures, shards and object storage."""
         of_storage = self._storage.problems() if self._storage else ()
-        return [*self._node_problems(), *self._audit.problems(), *of_storage]
+        held = promotion.problems(self._catalog.state)
+        return [*held, *self._node_problems(), *self._audit.problems(), *of_storage]
 
     async def start(self) -> None:
         """Starts the background tasks, which resume the jobs in the catalog."""
@@ -104,6 +105,23 @@ class Cluster:
         """Goes on without a collection's lost objects. Raises AlderError."""
         self._catalog.check_open()
         return await give_up(request, self._catalog, self.survey, self._storage)
+
+    async def promote(
+        self, request: cluster_pb2.PromoteRequest, timeout_s: float | None = None
+    ) -> access_pb2.AccessChanged:
+        """Lets a restored server act as its original. Does nothing for any other server."""
+        state = await self._change(promotion.promote)
+        return access_pb2.AccessChanged(revision=state.snapshot.revision)
+
+    async def discard_replicas(
+        self, request: cluster_pb2.DiscardReplicasRequest, timeout_s: float | None = None
+    ) -> cluster_pb2.ClusterChanged:
+        """Replaces replicas that differ from the log. Raises INVALID_ARGUMENT and CONFLICT."""
+        self._catalog.check_open()
+        shard = request.collection, request.collection_id, request.shard
+        wrong, right = set(request.wrong_leaves), set(request.right_leaves)
+        await self._audit.discard(*shard, wrong, right, "differ from the log")
+        return cluster_pb2.ClusterChanged(revision=self._catalog.state.snapshot.revision)
 
     async def plan_job(
         self, request: cluster_pb2.PlanJobRequest, timeout_s: float | None = None

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from deployment import Deployment, standalone
 from peer_leaves import flip_a_byte, text
+from tampering import rewrite_segment, without_row
 from waiting import eventually
 
 from alder.client import Connection
@@ -99,3 +100,19 @@ def test_a_query_process_follows_a_split_and_a_move(user: User) -> None:
     (other,) = {"leaf-0", "leaf-1"} - {here.parents[1].name}
     user.works_through(cluster.plan_move("t", 1, other))
     assert not here.exists()
+
+
+def test_verify_has_the_replica_replaced_that_differs_from_the_log(user: User) -> None:
+    def segments() -> list[int]:
+        return [one.segments for leaf in user.connection.status().leaves for one in leaf.shards]
+
+    eventually(lambda: segments() == [1, 1], "the seals")
+    wrong = replicas(user)[0]
+    user.server.stop()
+    rewrite_segment(wrong, lambda table: without_row(table, 11))
+    user.server.start()
+    verified = user.server.alder("verify", "t", "--conditions", "0")
+    assert verified.returncode == 3
+    assert "shard 0 on leaf-0 is out of service" in verified.stderr
+    user.works_until(lambda: len(user.connection.collections()[0].shards[0].leaves) == 2, "a copy")
+    assert not user.server.alder("verify", "t", "--conditions", "0").returncode

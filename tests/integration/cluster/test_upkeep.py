@@ -2,21 +2,24 @@
 
 import asyncio
 import shutil
+import threading
 from contextlib import asynccontextmanager
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
 import pytest
 from small_server import SETTINGS, TICK_S, Server, User, patiently, running, submit
 from waiting import until
 
 from alder.catalog.model import Node
+from alder.catalog.policy import Policy
 from alder.errors import AlderError
 from alder.states.jobs import Job, JobKind, JobState, Step
-from alder.v1 import catalog_pb2, cluster_pb2
+from alder.v1 import catalog_pb2, cluster_pb2, proof_pb2, query_pb2
 from alder_server.serve.standalone import Standalone
 from controller.settings import ControllerSettings, PlacementSettings
+from leaf.shard import write_set
 
 
 @asynccontextmanager
@@ -172,6 +175,94 @@ def test_missing_and_diverged_replicas_are_reported(tmp_path: Path) -> None:
             with patch("leaf.shard.write_set.digest_rows", side_effect=range(99)):
                 await user.append(server, 1)
                 await until(lambda: server.problems_are([("shard 0", "diverged")]))
+            with pytest.raises(AlderError, match="alder verify t --shard 0"):
+                await server.rows("SELECT count(*) FROM t")
+            request = query_pb2.ExecuteRequest(sql="SELECT count(*) FROM t")
+            request.policy.CopyFrom(Policy(coverage_min=0.5).to_proto())
+            with pytest.raises(AlderError, match=r"only 0.0 % of t .* have different rows"):
+                await anext(server.aggregator.execute(request))
+            assert (await server.rows("DESCRIBE t"))[0]
+
+    asyncio.run(main())
+
+
+async def diverge(server: Server, user: User, leaf: str) -> None:
+    """Gives the replica on one leaf another digest for a new record."""
+    [shard] = server.parts.leaves[leaf].open_shards().values()
+    apply, real, wrong = shard.apply, write_set.digest_rows, threading.local()
+
+    def apply_wrongly(*arguments):
+        wrong.by = 1
+        try:
+            return apply(*arguments)
+        finally:
+            wrong.by = 0
+
+    def digest_rows(*arguments):
+        return real(*arguments) + getattr(wrong, "by", 0)
+
+    before = shard.view.positions
+    with (
+        patch.object(shard, "apply", apply_wrongly),
+        patch.object(write_set, "digest_rows", digest_rows),
+    ):
+        await user.append(server, 1)
+        await until(lambda: shard.view.positions != before)
+
+
+async def replicated(server: Server, count: int) -> User:
+    user = await filled(server, keyed=False)
+    await server.rows(f"ALTER COLLECTION t SET REPLICAS {count}")
+    await until(lambda: len(placed(server)) == count)
+    assert (await ended(server)).state is JobState.DONE
+    return user
+
+
+def digests(server: Server) -> list[int]:
+    leaves = server.parts.leaves.values()
+    return [one.view.counters.digest for leaf in leaves for one in leaf.open_shards().values()]
+
+
+@pytest.mark.parametrize("evidence", ["majority", "damage"])
+def test_a_replica_that_is_known_to_be_wrong_is_replaced(tmp_path: Path, evidence: str) -> None:
+    async def main() -> None:
+        leaves = "012" if evidence == "majority" else "01"
+        async with server_with(tmp_path, leaves, audit_interval_s=TICK_S) as server:
+            user = await replicated(server, len(leaves))
+            if evidence == "damage":
+                damaged = AsyncMock(return_value=proof_pb2.CheckStoredResponse(damage=["a block"]))
+                server.parts.leaves["leaf-0"].prover.check_stored = damaged
+            [right] = server.parts.leaves["leaf-1"].open_shards().values()
+            await diverge(server, user, "leaf-0")
+            await until(lambda: digests(server) == [right.view.counters.digest] * len(leaves))
+            await until(lambda: server.problems_are([]))
+            assert right in server.parts.leaves["leaf-1"].open_shards().values()
+            assert await user.ask(server)
+
+    asyncio.run(main())
+
+
+def test_a_diverged_shard_is_not_copied_and_serves_again_once_one_replica_is_chosen(tmp_path):
+    async def main() -> None:
+        async with server_with(tmp_path, "012", audit_interval_s=TICK_S) as server:
+            user = await replicated(server, 2)
+            wrong, right = placed(server)
+            await diverge(server, user, wrong)
+            await until(lambda: server.problems_are([("shard 0", "diverged")]))
+            await server.rows("ALTER COLLECTION t SET REPLICAS 3")
+            await asyncio.sleep(10 * TICK_S)
+            assert len(digests(server)) == 2
+            request = cluster_pb2.DiscardReplicasRequest(
+                collection="t", collection_id=1, wrong_leaves=[wrong, right]
+            )
+            with pytest.raises(AlderError, match="one right replica"):
+                await server.parts.cluster.discard_replicas(request)
+            request.right_leaves.append(request.wrong_leaves.pop())
+            await server.parts.cluster.discard_replicas(request)
+            await until(lambda: len(placed(server)) == 3)
+            await until(lambda: server.problems_are([]))
+            assert len(set(digests(server))) == 1
+            assert await user.ask(server)
 
     asyncio.run(main())
 

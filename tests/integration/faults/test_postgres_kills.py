@@ -7,6 +7,11 @@ import pytest
 import volume
 from deployment import cluster, standalone
 from source_database import source_database
+from waiting import eventually
+
+from alder import Error
+from alder_common.backup.store import BackupStore
+from alder_server.restoring import Request, restore
 
 TABLES = {
     "accounts": "aid, abalance",
@@ -46,6 +51,47 @@ def test_the_tables_stay_equal_and_queries_see_whole_transactions(make, tmp_path
             server.stop()
     # A new snapshot would hide lost and repeated changes.
     assert all("again, because" not in p.log_path.read_text() for p in server.processes.values())
+
+
+def test_a_restored_server_leaves_the_slot_alone_until_it_is_promoted(tmp_path):
+    def slot():
+        return pg.sql("SELECT slot_name, active, confirmed_flush_lsn FROM pg_replication_slots")
+
+    (tmp_path / "copy").mkdir()
+    original, copy = standalone(tmp_path, {}), standalone(tmp_path / "copy", {})
+    with source_database() as pg:
+        pg.sql("CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)")
+        try:
+            original.start()
+            with original.connect() as db:
+                db.mirror(pg.url())
+                assert db.execute("SELECT n FROM t", min_lsn=pg.lsn()).fetchall() == [(1,)]
+            original.alder("backup", "create", str(tmp_path / "store")).check_returncode()
+            original.stop()
+            before = eventually(lambda: [one for one in slot() if not one[1]], "an unused slot")
+            pg.sql("INSERT INTO t VALUES (2)")
+            made = restore(
+                BackupStore(str(tmp_path / "store")), tmp_path / "copy/data", Request(), id
+            )
+            assert "alder backup promote" in made.notes[-1]
+
+            copy.start()
+            with copy.connect() as db:
+                eventually(
+                    lambda: "slot to its original" in copy.alder("status").stdout, "the hold"
+                )
+                with pytest.raises(Error, match=r"alder backup promote.*--keep-slot"):
+                    db.drop_collection("t")
+                assert eventually(lambda: db.execute("SELECT n FROM t").fetchall(), "t", Error) == [
+                    (1,)
+                ]
+                assert slot() == before
+                copy.alder("backup", "promote").check_returncode()
+                total = "SELECT sum(n) FROM t"
+                assert db.execute(total, min_lsn=pg.lsn(), timeout_s=60).fetchall() == [(3,)]
+        finally:
+            original.stop()
+            copy.stop()
 
 
 def kill_and_check(pg, server, rng, number):

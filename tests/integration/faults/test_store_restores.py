@@ -313,6 +313,7 @@ def test_only_the_newest_copy_of_a_directory_starts(tmp_path):
     store, original = tmp_path / "store", tmp_path / "original"
     with serving(original, store) as connection:
         fill(connection)
+        connection.access.create_token("ana", ["admin"])
     shutil.copytree(original, old := tmp_path / "old")
     before = files(store)
     assert "is a copy of" in refusal(old, store)
@@ -332,7 +333,7 @@ def test_only_the_newest_copy_of_a_directory_starts(tmp_path):
         (tmp_path / "aside").rename(original / "data" / part)
     assert before.keys() - files(store).keys() <= {*(p for p in before if "pins" in p.parts)}
 
-    run("storage", "fork", store, "--data", old / "data")
+    assert "alder backup promote" in run("storage", "fork", store, "--data", old / "data")
     with serving(old, store) as forked, serving(original, store) as connection:
         assert numbers(forked) == list(range(ROWS))
         forked.execute("DROP TABLE t")

@@ -211,8 +211,8 @@ def test_the_audit_log_records_who_did_what_up_to_the_revocation(server, root):
     assert {one["client"] for one in found} == {"ipv4:127.0.0.1"}
 
 
-def test_a_backup_keeps_users_and_publishers(server, tmp_path):
-    reader = token_with(server, ["query"]).secret
+def test_a_backup_keeps_users_but_their_tokens_wait_for_the_promotion(server, tmp_path):
+    reader, leaked = token_with(server, ["query"]).secret, token_with(server, ["query"])
     for line in f"create {tmp_path}/store", f"restore {tmp_path}/store --data {tmp_path}/data":
         assert alder(server, f"backup {line}").exit_code == 0
     with server.connect() as admin:
@@ -222,6 +222,20 @@ def test_a_backup_keeps_users_and_publishers(server, tmp_path):
         restored.connect(token=reader) as user,
     ):
         assert restored.secret != server.secret
+        with pytest.raises(Error, match="alder backup promote"):
+            user.access.whoami()
+        assert "alder backup promote" in alder(restored, "status").output
+        # Whoever has an old token can't bring it back, and a new token needs the role admin.
+        for token in (
+            server.environment()["ALDER_TOKEN"],
+            token_with(restored, ["operate"], "*").secret,
+        ):
+            assert alder(restored, "backup promote", token).exit_code == 1
+        secret = f"--secret-file {tmp_path}/data/node-secret"
+        for line in f"token revoke {leaked.token_id}", "backup promote":
+            assert alder(restored, f"{line} {secret}", reader).exit_code == 0
+        assert "promote" not in alder(restored, "status").output
+        assert alder(restored, "sql 'SELECT 1'", leaked.secret).exit_code == 1
         assert user.access.whoami().grants == {Grant(Right.QUERY, "events*")}
         sql = "SELECT min(k) FROM events_paid"
         assert eventually(lambda: user.execute(sql).fetchall(), "an answer", Error) == [(0,)]

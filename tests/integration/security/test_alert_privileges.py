@@ -6,6 +6,7 @@ import ssl
 
 import pytest
 import trustme
+from click.testing import CliRunner
 from deployment import standalone
 from listening_server import listening
 from waiting import eventually
@@ -14,6 +15,7 @@ from webhook_receiver import Inbox, receiving, rows, shown
 import alder
 from aggregator.alerts import webhooks
 from aggregator.service import AggregatorSettings
+from alder.cli.main import cli
 from alder.client import Error
 from alder.errors import AlderError
 from alder.rpc.security import ChannelSecurity
@@ -148,7 +150,9 @@ def test_the_secret_and_the_path_stay_with_the_publisher(server, hooks):
         assert gus.execute("SHOW ALERT HISTORY kept").fetchall() == []
 
 
-def test_a_restored_alert_continues_once_its_host_is_allowed(server, hooks, tmp_path, monkeypatch):
+def test_a_restored_alert_keeps_its_notifications_until_the_promotion(
+    server, hooks, tmp_path, monkeypatch
+):
     inbox = hooks.create(server.admin, "saved", "AS SELECT n FROM t WHERE n IN (1, 30, 31)")
     inbox.next()
     eventually(lambda: not shown(server.admin, "saved")["pending"], "the delivery")
@@ -157,8 +161,11 @@ def test_a_restored_alert_continues_once_its_host_is_allowed(server, hooks, tmp_
     server.admin.append("t", [{"n": 30}])
     assert inbox.next()["sequence"] == 2
     restore(BackupStore(str(tmp_path / "store")), tmp_path / "data", Request(), print)
-    with listening(tmp_path, auth=True) as copy, copy.connect() as db:
+    with listening(tmp_path, auth=True, settings=allowing(hooks)) as copy, copy.connect() as db:
         db.append("t", [{"n": 31}])
+        eventually(lambda: "alder backup promote" in str(shown(db, "saved")), "the hold")
+    with listening(tmp_path, auth=True) as copy, copy.connect() as db:
+        assert not CliRunner().invoke(cli, ["backup", "promote"], env=copy.environment()).exit_code
         eventually(lambda: "webhook_hosts" in str(shown(db, "saved")), "the refusal")
     assert len(inbox.notifications()) == 2
     with listening(tmp_path, auth=True, settings=allowing(hooks)):

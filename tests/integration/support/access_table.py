@@ -39,7 +39,8 @@ _RPCS = {
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},
     "Cluster": {
-        "SetReplicas": OPERATE,
+        "SetReplicas DiscardReplicas": OPERATE,
+        "Promote": ADMINS,
         "DescribeCluster ChangeNode SetAutoBalance GiveUpObjects": OPERATE_ALL,
         "PlanJob SubmitJob ListJobs ChangeJob": OPERATE_ALL,
     },
