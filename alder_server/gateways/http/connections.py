@@ -197,7 +197,6 @@ class Connection:
     task: asyncio.Task[None]
     certificate: str = ""
     transport: asyncio.Transport = field(init=False)
-    protocol: HttpProtocol = field(init=False)
 
     async def abort(self) -> None:
         """Closes the connection at once, so the client can see that the response is incomplete."""
@@ -216,7 +215,7 @@ class _Protocol(HttpProtocol):
     def connection_made(self, transport: Any) -> None:
         super().connection_made(transport)
         self._connection.certificate = common_name(transport)
-        self._connection.transport, self._connection.protocol = transport, self
+        self._connection.transport = transport
 
     def pause_writing(self) -> None:
         super().pause_writing()

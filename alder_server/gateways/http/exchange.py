@@ -30,6 +30,11 @@ class Exchange:
         expectation = request.headers.get("expect", "").lower()
         self._awaits_continue = self.takes_interim_responses and expectation == "100-continue"
 
+    @property
+    def sent_bytes(self) -> int:
+        """How much of the response has been written."""
+        return self._request.writer.output_size
+
     def scope(self, state: dict[str, object]) -> Scope:
         """Describes the request. ``state`` is passed on to the application."""
         request = self._request

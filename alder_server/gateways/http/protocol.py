@@ -55,8 +55,6 @@ class HttpProtocol(web.RequestHandler):
         )
         self.lost = asyncio.Event()
         self.serving: Exchange | None = None
-        self.is_endless = False
-        """Set while the response is a subscription, which a client ends by closing."""
         self._app = app
         self._state = state
         self._tasks = tasks
@@ -91,13 +89,14 @@ class HttpProtocol(web.RequestHandler):
 
     def eof_received(self) -> bool:  # type: ignore[override]
         """Returns true to keep the connection open for the responses that are still due."""
-        is_subscribed = self.is_endless and self.serving and self.serving.response is not None
         # asyncio can't write to a TLS connection whose input has ended.
-        if self._answered == self._request_count or is_subscribed or self.ssl_context:
+        if self._answered == self._request_count or self.ssl_context:
             return False
         self._has_input_ended = True
         self._stop_parsing("the request ended before its body was complete; send it again")
         self._loop.call_later(PROBE_S, self._probe, None)
+        if self.serving is not None and self.serving.response is not None:
+            self._end_if_stalled(self.serving, -1)
         return True
 
     def handle_error(
@@ -163,6 +162,18 @@ class HttpProtocol(web.RequestHandler):
             transport.write(CONTINUE)
         self._loop.call_later(PROBE_S, self._probe, exchange)
 
+    def _end_if_stalled(self, exchange: Exchange, sent_bytes: int) -> None:
+        """Ends a response during which the client has closed, once there is nothing to send.
+
+        No probe fits into a response, and a client that only stops sending does so before it.
+        """
+        if self.transport is None or self.serving is not exchange:
+            return
+        if exchange.sent_bytes == sent_bytes and not self.writing_paused:
+            self.transport.abort()
+        else:
+            self._loop.call_later(PROBE_S, self._end_if_stalled, exchange, exchange.sent_bytes)
+
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
         task = asyncio.current_task()
         assert task is not None
@@ -178,7 +189,7 @@ class HttpProtocol(web.RequestHandler):
                 await error_response(error)(scope, exchange.receive, exchange.send)
         finally:
             self._tasks.discard(task)
-            self.serving, self.is_endless = None, False
+            self.serving = None
             if not exchange.is_complete:
                 self.force_close()  # Otherwise aiohttp would end the response as if it were whole.
         return exchange.response if exchange.response is not None else web.Response(status=500)

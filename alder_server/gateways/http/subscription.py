@@ -53,7 +53,6 @@ async def answer(call: Call) -> None:
     request = await sized_work(len(text), _request, call, text)
     connection: Connection = call.request.state.connection
     connection.owner.begin_stream(connection.task)
-    connection.protocol.is_endless = True
     with small_send_buffers(connection.transport):
         parts = backend.batches.encoded(backend.query.subscribe(request, None), _encoded)
         async with aclosing(parts), aclosing(_events(parts)) as events:

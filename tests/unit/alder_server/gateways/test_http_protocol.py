@@ -171,6 +171,27 @@ def test_a_slow_request_is_cancelled_only_if_its_client_is_gone(monkeypatch, is_
     uvloop.run(main())
 
 
+def test_closing_ends_a_response_that_has_nothing_more_to_send(monkeypatch):
+    monkeypatch.setattr(protocol, "PROBE_S", 0.01)
+
+    async def main():
+        running = []
+
+        async def endless(scope, _, send):
+            running.append(scope["state"]["connection"].task)
+            await send({"type": "http.response.start", "status": 200, "headers": []})
+            await send({"type": "http.response.body", "body": b"first", "more_body": True})
+            await asyncio.wait(running)
+
+        async with connected(endless) as (reader, writer):
+            writer.write(request("/"))
+            await reader.readuntil(b"first\r\n")
+            writer.close()
+            await until(running[0].done)
+
+    uvloop.run(main())
+
+
 def test_an_early_response_survives_a_large_body():
     sent = request("/early", bytes(20 << 20), CLOSE)
     assert responses(answer_to(sent, half_closes=False)) == [(200, b"/early:")]
@@ -202,7 +223,7 @@ def test_idle_connections_outlast_those_of_a_load_balancer():
             await reader.readuntil(b"/:")
             [connection], now_s = tasks, asyncio.get_running_loop().time()
             assert connection.owner._idle[connection.task].when() - now_s > 65
-            assert connection.protocol.keepalive_timeout > connections.IDLE_S
+            assert connection.transport.get_protocol().keepalive_timeout > connections.IDLE_S
 
     uvloop.run(main())
 
@@ -265,7 +286,7 @@ def test_a_busy_application_stops_the_reading(flood):
         async with connected(busy) as (_, writer):
             writer.write(flood)
             await until(lambda: seen and not seen[0].transport.is_reading())
-            assert len(seen[0].protocol._messages) < 500
+            assert len(seen[0].transport.get_protocol()._messages) < 500
             gate.set()
             await until(seen[0].task.done)
 
