@@ -1,7 +1,6 @@
 """An open stream that carries the small appends of all threads, with several in flight."""
 
 import atexit
-import os
 import threading
 from collections.abc import Callable, Iterator
 from itertools import count
@@ -133,11 +132,9 @@ def timed_out() -> OperationalError:
 
 
 def _close_all() -> None:
-    """gRPC can't prepare for a fork, or for the interpreter's exit, while a thread waits in it."""
+    """gRPC can't prepare for the interpreter's exit while a thread waits in it."""
     for stream in list(_OPEN):
         stream.close()
 
 
 atexit.register(_close_all)
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(before=_close_all)

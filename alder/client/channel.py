@@ -94,14 +94,28 @@ class Channel:
         """
         self.address = address
         self.closed = threading.Event()
-        addresses = address.split(",")
-        self._endpoints = [
-            Endpoint(one, len(addresses) > 1, credentials_for(one, **credentials))
-            for one in addresses
+        self._credentials = [
+            (one, credentials_for(one, **credentials)) for one in address.split(",")
         ]
-        self._routes = {os.getpid(): {one: AppendRoute(one) for one in self._endpoints}}
+        self._routes_by_pid = {os.getpid(): self._connect()}
         self._current = 0
         self._down_since_s = math.inf
+
+    def _connect(self) -> dict[Endpoint, AppendRoute]:
+        has_spare = len(self._credentials) > 1
+        endpoints = [Endpoint(one, has_spare, security) for one, security in self._credentials]
+        return {endpoint: AppendRoute(endpoint) for endpoint in endpoints}
+
+    @property
+    def _routes(self) -> dict[Endpoint, AppendRoute]:
+        """A forked child connects again. It keeps its parent's channels, as closing could hang."""
+        if (pid := os.getpid()) not in self._routes_by_pid:
+            self._routes_by_pid.setdefault(pid, self._connect())
+        return self._routes_by_pid[pid]
+
+    @property
+    def _endpoints(self) -> list[Endpoint]:
+        return list(self._routes)
 
     @property
     def was_reached(self) -> bool:
@@ -146,9 +160,9 @@ class Channel:
         Each address is tried at most once. If the call was sent but its response was lost, the next
         address is tried only if ``may_repeat()`` is true.
         """
-        first = self._current
+        first, endpoints = self._current, self._endpoints
         lost: OperationalError | None = None
-        for endpoint in self._endpoints[first:] + self._endpoints[:first]:
+        for endpoint in endpoints[first:] + endpoints[:first]:
             try:
                 return call(endpoint)
             except TlsFailed as error:
@@ -190,9 +204,7 @@ class Channel:
 
     def append_route(self, endpoint: Endpoint) -> AppendRoute:
         """Returns the sender of the appends for one of the addresses."""
-        if (pid := os.getpid()) not in self._routes:  # A forked child lacks the streams' threads.
-            self._routes.setdefault(pid, {one: AppendRoute(one) for one in self._endpoints})
-        return self._routes[pid][endpoint]
+        return self._routes[endpoint]
 
     def leave(self, endpoint: Endpoint) -> None:
         """Switches away from a failed endpoint, so that later calls try the next address first."""

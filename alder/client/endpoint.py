@@ -17,6 +17,7 @@ from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
 from grpc.experimental import ChannelOptions
 
+from alder.client.forks import InsideGrpc, Interrupt, note_channel
 from alder.config import SERVER_VARIABLE
 from alder.dbapi_errors import Error, OperationalError, as_client_error
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
@@ -70,6 +71,7 @@ class Endpoint:
     """A gRPC channel to one server, with the methods that a client calls. Thread-safe."""
 
     def __init__(self, address: str, has_spare: bool, security: ChannelSecurity = PLAIN) -> None:
+        note_channel()
         self.was_reached = False
         self.target = address
         self._address = address
@@ -111,7 +113,9 @@ class Endpoint:
         if self._closed:
             raise closed_error()
         query_id = request.query_id if isinstance(request, query_pb2.ExecuteRequest) else ""
-        return ResponseStream(self, self._calls[method](request, timeout=timeout_s), query_id)
+        with InsideGrpc():
+            call = self._calls[method](request, timeout=timeout_s)
+        return ResponseStream(self, call, query_id, is_resumed=method == _SUBSCRIBE)
 
     def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
         """Sends a stream of one or more requests, and returns the server's single response.
@@ -125,11 +129,17 @@ class Endpoint:
         head = list(islice(requests, 2))
         if len(head) < 2:
             return self.unary(method, head[0], timeout_s)
+        with InsideGrpc():  # gRPC's own threads are, for as long as the call lasts.
+            return self._upload_stream(method, chain(head, requests), timeout_s)
+
+    def _upload_stream(
+        self, method: str, requests: Iterator[Message], timeout_s: float | None
+    ) -> Any:
         feed = _Feed()
         call = self._uploads[method].future(feed, timeout=timeout_s, metadata=self._metadata)
         call.add_done_callback(lambda _: feed.abandon())
         try:
-            for request in chain(head, requests):
+            for request in requests:
                 if not feed.put(request):
                     break
             feed.end()
@@ -149,10 +159,12 @@ class Endpoint:
         if self._closed:
             raise closed_error()
         try:
-            call = self._uploads[method](requests, metadata=self._metadata)
+            with InsideGrpc():
+                call = self._uploads[method](requests, metadata=self._metadata)
         except ValueError as error:  # Another thread has just closed the channel.
             raise closed_error() from error
-        return iter(partial(self._outcome, next, call, None), None), call.cancel
+        receive = partial(self._outcome, next, call, None, interrupt=call.cancel)
+        return iter(receive, None), call.cancel
 
     def close(self) -> None:
         """Cancels running calls and closes the channel."""
@@ -170,10 +182,17 @@ class Endpoint:
             if method.client_streaming:
                 self._uploads[name] = method.on(self._channel)
 
-    def _outcome(self, wait: Callable[..., Any], *arguments: object, **options: object) -> Any:
+    def _outcome(
+        self,
+        wait: Callable[..., Any],
+        *arguments: object,
+        interrupt: Interrupt | None = None,
+        **options: object,
+    ) -> Any:
         """Calls a blocking gRPC function, and translates its errors to the client's exceptions."""
         try:
-            response = wait(*arguments, **options)
+            with InsideGrpc(interrupt):
+                response = wait(*arguments, **options)
         except grpc.RpcError as error:
             failure = self._error(error)
             self.was_reached |= not isinstance(failure, NotSent)
@@ -210,7 +229,9 @@ class Endpoint:
 class ResponseStream:
     """Iterates over the responses of one call. The constructor waits for the first response."""
 
-    def __init__(self, endpoint: Endpoint, call: Any, query_id: str) -> None:
+    def __init__(self, endpoint: Endpoint, call: Any, query_id: str, is_resumed: bool) -> None:
+        """``is_resumed``: the caller resumes a broken stream, so a fork may interrupt it."""
+        self._interrupt = call.cancel if is_resumed else None
         self._endpoint = endpoint
         self._call = call
         self._query_id = query_id
@@ -228,7 +249,7 @@ class ResponseStream:
         if self._ahead:
             return self._ahead.pop()
         try:
-            return self._endpoint._outcome(next, self._call)
+            return self._endpoint._outcome(next, self._call, interrupt=self._interrupt)
         except Error as error:
             # Add the query id to client-side errors too, to find the query in the server's log.
             if self._query_id and not _is_from_server(error.__cause__):

@@ -7,6 +7,7 @@ and messages grow with the load. Blocking and asyncio writers differ only in how
 import atexit
 import logging
 import os
+import signal
 import sys
 import threading
 from bisect import bisect_right
@@ -133,8 +134,9 @@ class WriteBuffer:
             self._documents.append(document)
             if was_empty:
                 self._wake_sender()
-        if _exit.has_begun:
-            self.flush(None)  # No exit handler is left to do it.
+        # A worker's last chance to report an error to its parent may be its first write.
+        if _exit.may_lose_documents or (_exit.is_worker and not self._acknowledged):
+            self.flush(None)
         return True
 
     def add(self, document: Serialized) -> None:
@@ -292,21 +294,44 @@ class _Exit:
     """Flushes all buffers when the process exits."""
 
     def __init__(self) -> None:
-        self.has_begun = False
-        self._finalized_pid = 0
+        self.may_lose_documents = False
+        """True if no handler will flush the buffers, so that each write must."""
+        self.is_worker = False
+        self._covered_pid = 0
 
     def flush_all(self) -> None:
-        self.has_begun = True
+        self.may_lose_documents = True
         for buffer in live_buffers():
             with suppress(Error):  # The buffer has logged it.
                 buffer.flush(None)
 
     def cover_worker(self) -> None:
-        """A worker of multiprocessing runs that module's finalizers, but no atexit handlers."""
+        """Prepares for the ways in which a worker of multiprocessing ends.
+
+        It runs that module's finalizers, but no atexit handlers. And a daemon, such as a worker of
+        a ``Pool``, gets SIGTERM as soon as its parent has all results.
+        """
         util = sys.modules.get("multiprocessing.util")
-        if util is not None and self._finalized_pid != os.getpid():
-            self._finalized_pid = os.getpid()
-            util.Finalize(None, self.flush_all, exitpriority=0)
+        if util is None or self._covered_pid == os.getpid():
+            return
+        self._covered_pid = os.getpid()
+        util.Finalize(None, self.flush_all, exitpriority=0)
+        self.is_worker = sys.modules["multiprocessing"].current_process().daemon
+        if not self.is_worker or signal.getsignal(signal.SIGTERM) == self._terminate:
+            return
+        if (
+            os.name == "posix"
+            and threading.current_thread() is threading.main_thread()
+            and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+        ):
+            signal.signal(signal.SIGTERM, self._terminate)
+        else:
+            self.may_lose_documents = True
+
+    def _terminate(self, number: int, _: object) -> None:
+        signal.signal(number, signal.SIG_DFL)
+        self.flush_all()
+        signal.raise_signal(number)
 
 
 def _reset_after_fork() -> None:

@@ -190,6 +190,92 @@ def test_a_program_can_fork_and_exit_with_an_open_stream(server, route):
         assert (done.returncode, numbers(connection, name)) == (0, list(range(9))), done.stderr
 
 
+FORKING_BESIDE_CALLS = """
+import alder, os, signal, socket, sys, threading
+connection = alder.connect(sys.argv[1], token=sys.argv[2])
+silent = socket.create_server(("127.0.0.1", 0))
+writer = connection.writer(sys.argv[3])
+
+def query():
+    while True:
+        connection.execute("SELECT 1").fetchall()
+
+def wait_for_silent(timeout_s):
+    alder.connect("127.0.0.1:%d" % silent.getsockname()[1]).status(timeout_s=timeout_s)
+
+def subscribe():
+    for changes in connection.subscribe(f"SELECT count(*) FROM {sys.argv[3]}"):
+        if changes.added == [(16,)]:
+            return
+
+threading.Thread(target=query, daemon=True).start()
+(subscriber := threading.Thread(target=subscribe, daemon=True)).start()
+for n in range(0, 16, 2):
+    writer.write({"n": n})
+    if not (child := os.fork()):
+        writer.write({"n": n + 1})
+        writer.flush()
+        signal.alarm(30)
+        try:
+            wait_for_silent(0.05)
+        except alder.Error:
+            os._exit(0)
+    assert os.waitpid(child, 0)[1] == 0
+writer.flush()
+subscriber.join()
+alder.client.forks.WAIT_S_MAX = 0.01
+silent = socket.create_server(("127.0.0.1", 0))
+threading.Thread(target=wait_for_silent, args=(60,), daemon=True).start()
+accepted = silent.accept()
+if not (child := os.fork()):
+    try:
+        connection.status()
+    except alder.InterfaceError as error:
+        os._exit("spawn" not in str(error))
+    os._exit(1)
+os._exit(os.waitpid(child, 0)[1] != 0)
+"""
+POOL = """
+import alder, functools, multiprocessing, sys, threading
+
+@functools.cache
+def writer():
+    return alder.connect(sys.argv[1], token=sys.argv[2]).writer(sys.argv[3])
+
+def write(n):
+    writer().write({"n": n})
+
+def write_in_thread(n):
+    thread = threading.Thread(target=write, args=(n,))
+    thread.start()
+    thread.join()
+
+if __name__ == "__main__":
+    pools = ("spawn", write), ("fork", write), ("fork", write_in_thread)
+    for number, (method, task) in enumerate(pools):
+        with multiprocessing.get_context(method).Pool(2) as pool:
+            pool.map(task, range(50 * number, 50 * number + 50))
+"""
+
+
+@pytest.mark.parametrize("route", ["append_port"], indirect=True)
+@pytest.mark.parametrize(
+    ("name", "program", "documents"),
+    [("beside_calls", FORKING_BESIDE_CALLS, 16), ("pooled", POOL, 150)],
+    ids=["fork", "pool"],
+)
+def test_the_writes_of_child_processes_arrive(server, route, tmp_path, name, program, documents):
+    (tmp_path / "program.py").write_text(program)
+    command = [sys.executable, tmp_path / "program.py", server.deployment.target, server.secret]
+    with server.connect() as connection:
+        connection.create_collection(name)
+        done = subprocess.run([*command, name], capture_output=True, text=True, timeout=WAIT_S_MAX)
+        assert (done.returncode, numbers(connection, name)) == (0, [*range(documents)]), done.stderr
+    if program is POOL:
+        done = subprocess.run([*command, "missing"], capture_output=True, timeout=WAIT_S_MAX)
+        assert (done.returncode, b"has stopped" in done.stderr) == (1, True)
+
+
 def test_killing_any_process_beside_full_streams_loses_and_repeats_nothing(server, route):
     name, made, stop = f"killed_{route}", count(), threading.Event()
     with server.connect() as connection:
@@ -292,7 +378,7 @@ def test_a_server_recovers_when_its_sockets_are_cleaned_away(tmp_path):
     with running(Server(tmp_path)) as server, server.connect() as connection:
         connection.create_collection("cleaned")
         connection.append("cleaned", [{"n": 0}])
-        [route] = connection._open_channel()._routes[os.getpid()].values()
+        [route] = connection._open_channel()._routes.values()
         sockets, log = Path(route._log.stream_socket).parent, server.process("log")
         shutil.rmtree(sockets)
         log.kill()
