@@ -4,7 +4,7 @@ import * as query from "./query/workbench.js";
 import { server } from "./shared/api.js";
 import { language } from "./shared/catalog.js";
 import { byId, errorNotice, h, patch } from "./shared/dom.js";
-import { currentView } from "./shared/links.js";
+import { concealAddress, currentView } from "./shared/links.js";
 import { signedIn } from "./shared/session.js";
 import "./upload/dialog.js";
 import { alerts } from "./views/alerts.js";
@@ -39,6 +39,7 @@ async function update() {
 }
 
 function navigate() {
+  concealAddress();
   const { name, options } = currentView();
   if (!REPORTS.has(name) && !WORKSPACES.has(name)) return location.replace("#query");
   for (const link of document.querySelectorAll("nav a")) {

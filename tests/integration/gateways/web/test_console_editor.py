@@ -12,6 +12,7 @@ from web_page import (
     assert_text,
     chromium,
     drawn,
+    link_to,
     load,
     named,
     opened,
@@ -67,6 +68,9 @@ def hooks():
         yield receiver
 
 
+REMAINS = "JSON.stringify([localStorage, sessionStorage, location, document.body.textContent])"
+
+
 @pytest.fixture(scope="module")
 def server(browser, hooks, tmp_path_factory):
     settings = StandaloneSettings(aggregator=AggregatorSettings(webhook_hosts=hooks.url))
@@ -97,7 +101,7 @@ def test_a_pinned_link_repeats_the_rows_the_clock_and_the_chart(page, browser, s
     assert drawn(page, "Bars of a, b by kind") == [[4, 4], [2, 5]]
     chart = page.locator("#chart canvas")
     chart.click(position=chart.evaluate(LEGEND)[0])
-    expect(page).to_have_url(re.compile("hide=a"))
+    assert "hide=a" in shared_link(page, pinned=False)
     append(server, "pins", SALES)
     with opened(browser, server.http_port, shared_link(page), server.token) as other:
         assert drawn(other, "Bars of a, b by kind") == [[4, 4], [2, 5]]
@@ -193,6 +197,38 @@ def test_tabs_and_history_by_keyboard(page, server) -> None:
     page.get_by_label("Token").fill(server.token)
     press(page, "Enter")
     expect(editor).to_contain_text("Write SQL")
+
+
+def test_sign_out_clears_every_tab_and_the_browsers_history(browser, server, page) -> None:
+    addresses = []
+    page.on("framenavigated", lambda frame: addresses.append(frame.url))
+    for number in "4111", "4222":
+        named(page, "link", "Query").click()
+        run(page, f"SELECT 'card-{number}' AS card")
+        has_cells(page, f"card-{number}")
+        named(page, "link", "Collections").click()
+    page.evaluate("history.go(-3)")
+    has_cells(page, "card-4111")
+    page.evaluate("history.go(3)")
+    expect(page).to_have_url(re.compile("#collections"))
+    assert addresses
+    assert "card" not in str(addresses)
+    shared = link_to("query", sql="SELECT 'card-4333' AS card")
+    with opened(browser, server.http_port, shared, server.token) as other:
+        has_cells(other, "card-4333")
+        assert "card" not in other.url
+        with other.expect_event("load"), page.expect_event("load"):
+            named(page, "button", "Sign out").click()
+        expect(other.get_by_label("Token")).to_be_visible()
+        assert "card-4" not in other.evaluate(REMAINS)
+        assert other.evaluate("sessionStorage.token") is None
+    page.get_by_label("Token").fill(server.token)
+    press(page, "Enter")
+    for steps in 1, 2:
+        expect(page.locator("nav [aria-current]")).to_be_visible()
+        page.evaluate(f"history.go(-{steps})")
+        expect(named(page, "textbox", "SQL")).to_contain_text("Write SQL")
+        assert "card-4" not in page.evaluate(REMAINS)
 
 
 def test_saving_a_view_and_a_query_by_keyboard(page) -> None:

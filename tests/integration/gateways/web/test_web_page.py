@@ -91,7 +91,7 @@ def test_100000_rows_are_scrolled_and_exported(page) -> None:
     assert page.get_by_role("row").count() < 100
     run(page, "FROM range(200001)")
     expect(page.get_by_role("alert")).to_contain_text("first 200,000 rows")
-    assert exported(page, "CSV").split()[1:] == [b"%d" % n for n in range(200_001)]
+    assert exported(page, "Raw CSV").split()[1:] == [b"%d" % n for n in range(200_001)]
 
 
 def test_nulls_zones_and_small_numbers_in_table_and_chart(page) -> None:
@@ -108,7 +108,7 @@ def test_exports_have_the_rows_shown_and_no_formulas_for_spreadsheets(page, serv
     def rows(form: str) -> list:
         return list(csv.reader(io.StringIO(exported(page, form).decode("utf-8-sig"))))
 
-    formulas, plain = ["=1+1", '@A("b",1)', "-1+1", "\t+1"], 'é",=1\n=2'
+    formulas, plain = ["=1+1", '@A("b",1)', "-1+1", "\t+1"], 'é",=1\n=2;=3'
     documents = [{"=s": text, "n": -1.5} for text in [*formulas, plain]]
     load(server, "sheet", documents)
     run(page, "FROM sheet ORDER BY _offset")
@@ -116,9 +116,9 @@ def test_exports_have_the_rows_shown_and_no_formulas_for_spreadsheets(page, serv
     with server.connect() as client:
         client.execute("FROM sheet", min_positions=client.append("sheet", [{"n": 0.5}])).fetchall()
     assert json.loads(exported(page, "JSON"))["rows"] == documents
-    assert [text for text, _ in rows("CSV")] == ["=s", *formulas, plain]
-    guarded = [[f"'{text}", "-1.5"] for text in formulas]
-    assert rows("CSV for spreadsheets") == [["'=s", "n"], *guarded, [plain, "-1.5"]]
+    assert [text for text, _ in rows("Raw CSV")] == ["=s", *formulas, plain]
+    guarded = [["'" + text.replace("\t", "\t'"), "-1.5"] for text in formulas]
+    assert rows("CSV") == [["'=s", "n"], *guarded, ["é\",=1\n'=2;'=3", "-1.5"]]
 
 
 def test_a_live_result_keeps_its_order_without_running_queries(page, server) -> None:
@@ -149,7 +149,7 @@ def test_a_live_result_keeps_its_order_without_running_queries(page, server) -> 
         http("DELETE", f"/v1/queries/{subscriptions()[0]}")
         expect(named(page, "combobox", "Refresh")).to_have_value("0")
         client.execute("INSERT INTO votes VALUES ('later')")
-        assert exported(page, "CSV") == b"who\nb\na\n"
+        assert exported(page, "Raw CSV") == b"who\nb\na\n"
 
         run(page, "SET policy = 'COVERAGE >= 0.5'; SELECT count(*) FROM votes")
         expect(cells).to_have_text(["9"])

@@ -7,7 +7,7 @@ import { Grid } from "./grid.js";
 import { planTree } from "./plan.js";
 import { isRepeatable, resultOf } from "./runner.js";
 
-const FORMATS = { csv: "CSV", jsonl: "JSON lines", json: "JSON", arrow: "Arrow" };
+const FORMATS = { csv: "Raw CSV", jsonl: "JSON lines", json: "JSON", arrow: "Arrow" };
 const tabs = [...byId("tabs").children];
 const panelOf = (tab) => tab.getAttribute("aria-controls");
 const grid = new Grid();
@@ -41,7 +41,9 @@ async function forSpreadsheets() {
   // Browsers return empty text for a file that exceeds the maximum string length.
   if (!text) throw new Error("The result is too large for a spreadsheet.");
   const isFormula = (field) => /^"?\s*[=+@-]/.test(field) && !/^-[\d.]+(e[+-]?\d+)?$/.test(field);
-  const guarded = (field) => (isFormula(field) ? field.replace(/^"?/, "$&'") : field);
+  // Some spreadsheets split a line at semicolons or tabs, and then also inside a field's quotes.
+  const inner = (field) => field.replace(/[;\t\r\n](?=[ "]*[=+@-])/g, "$&'");
+  const guarded = (field) => inner(isFormula(field) ? field.replace(/^"?/, "$&'") : field);
   return new Blob(["\ufeff", text.replace(/(?:"[^"]*")+|[^,\n]+/g, guarded)], { type: "text/csv" });
 }
 
@@ -63,7 +65,7 @@ function offerExport() {
   }
   const picture = () => new Promise((resolve) => canvas.toBlob(resolve));
   const buttons = [
-    button("CSV for spreadsheets", "result.csv", forSpreadsheets),
+    button("CSV", "result.csv", forSpreadsheets),
     Object.entries(FORMATS).map(([format, label]) => button(label, `result.${format}`, () => exported(result, format))),
     canvas.checkVisibility() && button("Chart as PNG", "chart.png", picture),
   ];

@@ -1,8 +1,22 @@
 // The state of a view is in the fragment of the URL, which browsers never send to a server.
+// A page can't delete URLs from the browser's history. So while a user is signed in, a fragment
+// with statements or values has only a key, under which they are stored until the user signs out.
 import { h, notice, showDialog } from "./dom.js";
+import { keyOfState, stateOfKey } from "./history.js";
+
+const PRIVATE_STATE = /^#(query|explore)\?(?!table=[^&]*$|key=\w+$)(.+)/s;
+
+function concealed(hash) {
+  const [, view, state] = (sessionStorage.token && hash.match(PRIVATE_STATE)) || [];
+  return view ? `#${view}?key=${keyOfState(state)}` : hash;
+}
+
+// For a link that somebody has shared.
+export const concealAddress = () => history.replaceState(null, "", concealed(location.hash) || location.href);
+export const hashOf = (view, state) => concealed(plainHashOf(view, state));
 
 // A list repeats its name. An empty list has one empty value, to tell it from a missing one.
-export function hashOf(view, state) {
+function plainHashOf(view, state) {
   const valuesOf = (value) => (Array.isArray(value) ? (value.length ? value : [""]) : value ? [value] : []);
   const pairs = Object.entries(state).flatMap(([name, value]) => valuesOf(value).map((one) => [name, one]));
   return `#${view}${pairs.length ? "?" : ""}${new URLSearchParams(pairs)}`;
@@ -15,7 +29,8 @@ export function stateOf(options, lists = []) {
 
 export function currentView() {
   const [, name, search] = location.hash.match(/^#?([^?]*)(.*)/s);
-  return { name: name || "query", options: new URLSearchParams(search) };
+  const [, key] = search.match(/^\?key=(\w+)$/) ?? [];
+  return { name: name || "query", options: new URLSearchParams(key ? stateOfKey(key) : search) };
 }
 
 // The view's link in the header leads back to this state. The Back button undoes a step.
@@ -35,13 +50,15 @@ export function pinNotice({ at }, onclick) {
 }
 
 // `pinned` is the state that repeats the visible result; it has no `at` if that is impossible.
+// An opaque position is valid only for the user who got it.
 export function share(view, state, pinned) {
   const address = h("input", { readonly: "", "aria-label": "Link", onfocus: () => address.select() });
-  const pin = h("input", { type: "checkbox", checked: Boolean(pinned?.at), disabled: !pinned?.at, onchange: show });
+  const canPin = Boolean(pinned?.at) && !pinned.at.startsWith("opaque:");
+  const pin = h("input", { type: "checkbox", checked: canPin, disabled: !canPin, onchange: show });
   const outcome = h("span", { role: "status", class: "muted" });
 
   function show() {
-    address.value = new URL(hashOf(view, pin.checked ? pinned : { ...state, ...UNPINNED }), location).href;
+    address.value = new URL(plainHashOf(view, pin.checked ? pinned : { ...state, ...UNPINNED }), location).href;
     outcome.textContent = "";
   }
 

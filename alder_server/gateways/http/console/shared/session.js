@@ -7,7 +7,13 @@ const RETRY_MS = 1000;
 const login = byId("login");
 let retry;
 
+// Each sign-out changes this value for all tabs, also for those that are asleep or closed now.
+const lastSignOut = () => localStorage.signOut ?? "";
+const signOutAtLoad = (sessionStorage.signOut ??= lastSignOut());
+const isSignedOut = () => signOutAtLoad !== lastSignOut();
+
 async function check() {
+  if (isSignedOut()) return startOver();
   try {
     const { user } = await get("session");
     const before = sessionStorage.user;
@@ -35,6 +41,7 @@ function startOver(token) {
     if (token) sessionStorage.token = token;
     clearHistory();
   });
+  document.body.hidden = true;
   history.replaceState(null, "", location.pathname);
   location.reload();
 }
@@ -62,4 +69,9 @@ login.onsubmit = (event) => {
   sessionStorage.token = byId("token").value.trim();
   check();
 };
-byId("sign-out").onclick = () => startOver();
+byId("sign-out").onclick = () => {
+  localStorage.signOut = Math.random();
+  startOver();
+};
+// The Back button can restore a page from memory, with all that it showed.
+for (const event of ["storage", "pageshow"]) addEventListener(event, () => isSignedOut() && startOver());

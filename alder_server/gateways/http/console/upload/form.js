@@ -108,10 +108,12 @@ export function uploadForm(dialog, file) {
     if (!mayQuery) report.append(notice("warn", `You lack the privilege to query ${wanted.name}.`));
     fill(
       actions,
-      result.repeated === result.documents && h("button", { type: "button", onclick: loadCopy }, "Append a second copy"),
+      result.repeated === result.documents && copyButton(),
       mayQuery && h("a", { class: "primary", href: `#explore?table=${wanted.name}`, onclick: () => dialog.close() }, `Explore ${wanted.name}`),
     );
   }
+
+  const copyButton = () => h("button", { type: "button", onclick: loadCopy }, "Append a second copy");
 
   function loadCopy() {
     [copy, isStored] = [String(Date.now()), false];
@@ -129,8 +131,10 @@ export function uploadForm(dialog, file) {
     try {
       await step(signal);
     } catch (error) {
+      const isRepeat = Boolean(error.details?.repeated);
+      if (isRepeat) fill(actions, copyButton());
       // The server checks the request and the whole file before it stores anything.
-      const isRefused = ["INVALID_ARGUMENT", "LIMIT", "UNKNOWN_COLLECTION", "ALREADY_EXISTS"].includes(error.reason);
+      const isRefused = ["INVALID_ARGUMENT", "LIMIT", "UNKNOWN_COLLECTION", "ALREADY_EXISTS"].includes(error.reason) || isRepeat;
       const cure = isStored ? "The rows are stored, but queries may not see them yet." : isSending && !isRefused && PARTLY;
       fill(failure, signal.aborted ? notice("warn", "Cancelled. ", cure) : errorNotice({ message: error.message, cure }));
       if (!dialog.open && cure) toast(cure);
