@@ -80,7 +80,7 @@ __all__ = [
     "paramstyle",
     "threadsafety",
 ]
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 _HOMES = dict.fromkeys(__all__, "alder.client") | {
     "CollectionSettings": "alder.catalog.model",

@@ -1,4 +1,4 @@
-# From the top of the repository: docker build -f deploy/Dockerfile -t alder:0.4.0 .
+# From the top of the repository: docker build -f deploy/Dockerfile -t alder:0.5.0 .
 FROM python:3.11-slim AS build
 WORKDIR /source
 COPY pyproject.toml README.md deploy/constraints.txt ./

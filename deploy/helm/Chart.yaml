@@ -1,5 +1,5 @@
 apiVersion: v2
 name: alder
 description: An indexing server for live analytics on event streams
-version: 0.4.0
-appVersion: 0.4.0
+version: 0.5.0
+appVersion: 0.5.0

@@ -197,7 +197,10 @@ def test_data_and_backups_are_private_also_if_they_were_not(tmp_path, request):
             open_up(data)
             open_up(store)
     assert (
-        deployment.alder("backup", "restore", str(store), "--data", str(restored)).returncode == 0
+        CliRunner()
+        .invoke(cli, ["backup", "restore", str(store), "--data", str(restored)])
+        .exit_code
+        == 0
     )
     assert open_to_others(store) + open_to_others(restored) == []
     assert open_to_others(data) == [data / "notes.txt"]  # It is not Alder's.
