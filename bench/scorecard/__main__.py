@@ -16,7 +16,7 @@ from bench.harness.commits import ROOT, precompile, unpack
 from bench.scorecard.table import format_table
 from bench.scorecard.workloads import WORKLOADS, Files, write_files
 
-LAST_RELEASE: Final = "e8fd053"
+LAST_RELEASE: Final = "1df43e0"
 
 
 def main() -> None:
