@@ -24,6 +24,7 @@ from alder_common.backup.manifest import LOG
 from alder_common.backup.ownership import NotOwner, servers_in
 from alder_common.backup.pins import delete_restored_pin
 from alder_common.backup.pruning import Pruner
+from alder_common.backup.store import MARKER
 from alder_common.interfaces.health import problem_of
 from alder_common.records.erasures import Offsets
 from alder_common.tasks.supervisor import Supervisor
@@ -43,9 +44,9 @@ logger = logging.getLogger(__name__)
 TRIMS_PER_ROUND: Final = 3
 """A round takes so many times ``trim_interval_s``."""
 PATIENCE_S: Final = 10.0
-"""How long a start or a DROP waits for the store, and a stop that has no records to save."""
+"""How long a start or a DROP waits for the store, and a stop for its first response."""
 LAST_ROUND_S: Final = 60.0
-"""How long a stop may take to save records."""
+"""How long a stop may take to save, if the store responds."""
 _LAST_ATTEMPTS: Final = 3
 _TICKS_PER_ROUND: Final = 30
 _CHECK_S: Final = 3_600.0
@@ -112,8 +113,7 @@ class Saver:
         self._pruner.stopping.set()
         self._owner.is_running = False
         if not self._has_lost_store:
-            patience_s = LAST_ROUND_S if self._unsaved_records() else PATIENCE_S
-            await self._briefly(self._last_round, patience_s)
+            await self._briefly(self._last_round, LAST_ROUND_S)
         await self._turns.close()
         if not self._has_lost_store and (self._failures or self._unsaved_records()):
             self._stop(self._incomplete())
@@ -240,6 +240,10 @@ class Saver:
             await self._tidy()
 
     async def _last_round(self) -> None:
+        # Only a store that responds at all gets the time for large uploads.
+        with suppress(AlderError):
+            async with asyncio.timeout(PATIENCE_S):
+                await self._reader.run(partial(self._store.objects.size, MARKER))
         for _ in range(_LAST_ATTEMPTS - 1):
             await self._try(_STORE, partial(self._round, is_last=True))
             if not self._failures:

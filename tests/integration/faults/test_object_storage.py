@@ -45,7 +45,7 @@ def document(n):
 
 
 @contextmanager
-def serving(root, storage, leaves=1, **settings):
+def serving(root, storage, leaves=1, exit_code=0, **settings):
     root.mkdir(exist_ok=True)
     deployment = standalone(root, SETTINGS | settings, leaves, storage=str(storage))
     deployment.start()
@@ -54,7 +54,7 @@ def serving(root, storage, leaves=1, **settings):
             yield deployment, connection
     finally:
         codes = deployment.stop()
-    assert codes == {"serve": 0}
+    assert codes == {"serve": exit_code}
     # A worker process whose parent is killed while it starts prints an EOFError.
     log = (root / "serve.log").read_text()
     assert log.count("Traceback") == log.count("EOFError: Ran out of input")
@@ -353,8 +353,8 @@ def test_s3proxy_serves_as_object_storage(tmp_path, monkeypatch):
         server.kill()
 
 
-def test_a_hanging_store_does_not_hold_up_a_stop(tmp_path, proxy):
-    with serving(tmp_path, proxy.store.location, fetch_timeout_s=10 * WAIT_S_MAX) as (
+def test_a_hanging_store_does_not_hold_up_a_stop_but_makes_it_fail(tmp_path, proxy):
+    with serving(tmp_path, proxy.store.location, exit_code=1, fetch_timeout_s=10 * WAIT_S_MAX) as (
         _,
         connection,
     ):
@@ -363,3 +363,6 @@ def test_a_hanging_store_does_not_hold_up_a_stop(tmp_path, proxy):
         proxy.fault = lambda *request: hanging.append(request) or Fault.SILENT
         connection.append("t", map(document, range(ROWS, 2 * ROWS)))
         eventually(lambda: len(hanging) > 2, "hanging requests")
+    error = (tmp_path / "serve.log").read_text().splitlines()[-1]
+    assert f"lacks {ROWS:,} records of t" in error
+    assert "is slow to respond" in error
