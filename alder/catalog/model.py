@@ -98,7 +98,7 @@ class CollectionSettings:
       record; 0 if a record yields at most one document. The server sets it.
     - ``columns``: the columns of CREATE TABLE, which apply to INSERT, UPDATE and COPY.
     - ``time_zone``: the zone of event times that have none, such as Europe/Berlin; empty for UTC.
-    - ``index_name``: the shipper's index for which the collection was created, if any.
+    - ``index_name``: the shipper's index that created the collection, or first wrote its keys.
 
     ``retain_us`` and ``history_us`` are in microseconds, counted back from the newest time in the
     log. The following settings need a collection with a key:

@@ -682,6 +682,20 @@ class NewGenerationResponse(_message.Message):
     revision: int
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
+class ClaimIndexRequest(_message.Message):
+    __slots__ = ("collection", "index_name")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    INDEX_NAME_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    index_name: str
+    def __init__(self, collection: _Optional[str] = ..., index_name: _Optional[str] = ...) -> None: ...
+
+class ClaimIndexResponse(_message.Message):
+    __slots__ = ("index_name",)
+    INDEX_NAME_FIELD_NUMBER: _ClassVar[int]
+    index_name: str
+    def __init__(self, index_name: _Optional[str] = ...) -> None: ...
+
 class SetLogTrimmingRequest(_message.Message):
     __slots__ = ("collection", "trimming")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]

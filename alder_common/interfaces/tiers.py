@@ -128,6 +128,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: erasure_pb2.EraseRequest, timeout_s: float | None = None
     ) -> erasure_pb2.EraseResponse: ...
 
+    async def claim_index(
+        self, request: catalog_pb2.ClaimIndexRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.ClaimIndexResponse: ...
+
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
     ) -> catalog_pb2.SetLogTrimmingResponse: ...

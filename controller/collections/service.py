@@ -33,6 +33,7 @@ from controller.collections import (
     definitions,
     deletions,
     erasures,
+    index_claims,
     log_partitions,
     log_trimming,
     mirrors,
@@ -347,6 +348,18 @@ class CollectionRequests:
             )
         )
         return catalog_pb2.SetLogTrimmingResponse(revision=state.snapshot.revision)
+
+    async def claim_index(
+        self, request: catalog_pb2.ClaimIndexRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.ClaimIndexResponse:
+        """Records the first index that writes to a collection; see :func:`index_claims.claim`."""
+        self._catalog.check_open()
+        name = request.collection
+        state = await self._redefine(
+            lambda now: index_claims.claim(now.snapshot, self._collection(now, name), request)
+        )
+        owner = self._collection(state, name).settings.index_name
+        return catalog_pb2.ClaimIndexResponse(index_name=owner)
 
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None

@@ -277,6 +277,7 @@ def test_other_options_that_would_be_ignored_are_refused(server):
             "COPY numbers TO STDOUT CSV BINARY": "42601",
             "CREATE TABLE no (a int PRIMARY KEY, b int) WITH (key = 'b')": "22023",
             "CREATE TABLE no (a timestamp(2))": "0A000",
+            "SELECT '2026-01-01 10:00:00.25'::timestamp(1)": "0A000",
             "CREATE TABLE no (a int) WITH (shards = 1, shards = 2)": "22023",
         }.items():
             with fails_with(state):

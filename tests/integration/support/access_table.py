@@ -34,6 +34,7 @@ _RPCS = {
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase Mirror": ADMINS,
+        "ClaimIndex": APPEND,
         "RecordBackup": BACKUP,
         "RegisterPartitions StoreVerdict DeclareTable Heartbeat ClaimAlerts UpdateAlert": NODES,
     },

@@ -14,6 +14,7 @@ from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
 from alder.errors import AlderError
+from alder.v1.catalog_pb2 import ClaimIndexRequest
 from alder_server.gateways.backend import sized_work
 from alder_server.gateways.http.call import EXPANDED_BYTES_MAX, Call
 from alder_server.gateways.http.elasticsearch.actions import (
@@ -141,7 +142,7 @@ class _Write:
                 creates=creates,
                 index_name=actions[items[0]].index_name,
             )
-            items = self._without_other_indexes(collection, items)
+            items = await self._without_other_indexes(collection, items)
             records, size_bytes = Records(collection, self._producer), self._size_bytes
             self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)
             unstored = records.items
@@ -167,9 +168,14 @@ class _Write:
                 raise
             self.errors |= dict.fromkeys(unstored, error)
 
-    def _without_other_indexes(self, collection: Collection, items: list[int]) -> list[int]:
+    async def _without_other_indexes(self, collection: Collection, items: list[int]) -> list[int]:
         """Fails the items of an index that only has the same collection name as the first one."""
         owner, rules = collection.settings.index_name, self._call.backend.index_rules
+        first = self.actions[items[0]].index_name
+        if not owner and collection.key_path and not rules.is_shared(first):
+            claim = ClaimIndexRequest(collection=collection.name, index_name=first)
+            catalog = self._call.backend.catalog
+            owner = (await catalog.claim_index(claim, collections.TIMEOUT_S)).index_name
         names = {self.actions[item].index_name for item in items} - {owner} if owner else set()
         errors = {
             name: invalid(

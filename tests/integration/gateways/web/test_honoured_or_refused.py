@@ -125,6 +125,16 @@ def test_two_indexes_share_a_collection_only_by_a_rule(http, rows):
     assert rows("shop_eu") == rows("joint") == [(2,)]
 
 
+def test_an_existing_collection_belongs_to_the_first_index_that_writes_keys(server, http, rows):
+    with server.connect() as connection:
+        connection.create_collection("made_before", key_path="_id")
+    for name, status in ("made-before", 201), ("made.before", 400), ("made-before", 201):
+        action = json.dumps({"index": {"_index": name, "_id": "1"}})
+        answer = http("POST", "/_bulk", f"{action}\n{{}}\n")
+        assert answer["items"][0]["index"]["status"] == status
+    assert rows("made_before") == [(1,)]
+
+
 def test_shippers_cannot_ask_for_another_time_than_the_collection_has(http, rows):
     assert bulk(http, "timed", ("index", None, {}), alder_time_zone="Asia/Tokyo") == [201]
     assert bulk(http, "timed", ("index", None, {}), alder_time_zone="Europe/Berlin") == [400]
