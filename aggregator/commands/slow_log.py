@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 import time
 from collections.abc import Callable
 from functools import partial
@@ -24,6 +25,7 @@ PENDING_MAX: Final = 16
 Each waiting report keeps its query's rows in memory. Beyond this limit, slow queries are logged
 without a plan.
 """
+_PIVOT: Final = re.compile(r"\bpivot(_wider)?\b", re.IGNORECASE)
 Report = Callable[[], list[str]]
 
 
@@ -46,7 +48,8 @@ class SlowLog:
             return
         SLOW_QUERIES.add(1)
         report: Report | None = None
-        if run.prepared and len(self._pending) < PENDING_MAX:
+        # The columns of a PIVOT are named after stored values.
+        if run.prepared and not _PIVOT.search(run.sql) and len(self._pending) < PENDING_MAX:
             if answered:
                 report = partial(explain_report.report_run, run, answered, {}, shows_values=False)
             else:

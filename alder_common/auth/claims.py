@@ -9,11 +9,17 @@ _NOT_IN_SQL: Final = re.compile(r"[\x00\ud800-\udfff]")
 
 
 def claim_of(claims: object, name: str) -> Any:
-    """Looks up a claim by its exact name (which may be a URL), or else as a dotted path."""
+    """Looks up a claim by its exact name (which may be a URL), or else as a dotted path.
+
+    If both exist and differ, the result is None, because either may be one that users can set.
+    """
     if not name or not isinstance(claims, Mapping):
         return None
     outer, _, inner = name.partition(".")
-    return claims[name] if name in claims else claim_of(claims.get(outer), inner)
+    exact, nested = claims.get(name), claim_of(claims.get(outer), inner)
+    if exact is None:
+        return nested
+    return exact if nested in (None, exact) else None
 
 
 def claim_text(claims: object, name: str) -> str | None:

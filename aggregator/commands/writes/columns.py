@@ -20,6 +20,7 @@ from alder_common.engine.spill_files import is_in_file
 from alder_common.syntax.nodes import Expression, Parameter, Query, Select, Values
 
 _PLAIN_TYPE: Final = re.compile(r"[A-Z_]+( WITH TIME ZONE|\(\d+,\d+\))?(\[\])?")
+_COARSE_TIMESTAMPS: Final = ("TIMESTAMP_S", "TIMESTAMP_MS")
 _ELEMENTS: Final = (
     r"""list_transform(regexp_extract_all(a0, '(?s)"(?:[^"\\]|\\.)*"|[^\s,{}][^,{}]*'), """
     r"""lambda e: CASE WHEN e[1] = '"' THEN regexp_replace(e[2:-2], '(?s)\\(.)', '\1', 'g') """
@@ -208,7 +209,7 @@ def is_rounded(source: str, field: Target) -> str:
 
 def lacks_offset(source: str, field: Target) -> str:
     """SQL that is true if ``a0`` may be a stored time in UTC that its conversion takes as local."""
-    is_time = field.is_declared and field.sql in {sql_types.TIMESTAMP, sql_types.TIMESTAMPTZ}
+    is_time = field.is_declared and field.sql.is_timestamp and not field.sql.is_list
     if not is_time or field.gets_literals or source not in {"VARCHAR", "VARIANT", "JSON"}:
         return ""
     return r"regexp_full_match(a0::VARCHAR, '[^:]*:[^-+Z]*')"
@@ -222,6 +223,15 @@ def conversion(source: str, field: Target) -> str:
         return _PLAIN_NUMBER  # The same number, in a form that keeps the field's type.
     # A stored timestamp is an instant, so a local time is read in the connection's zone.
     target = SqlType(target or plain_type(source))
+    if target.innermost in _COARSE_TIMESTAMPS:
+        exact = Target(target.with_innermost(sql_types.TIMESTAMPTZ), is_declared=True)
+        instants = conversion(source, exact)
+        rounded = f"timezone('UTC', timezone('UTC', {{}})::{target.innermost}::TIMESTAMP)"
+        if target.is_list:
+            return f"list_transform({instants}, lambda t: {rounded.format('t')})"
+        return rounded.format(instants)
+    if target.innermost == sql_types.TIMESTAMP_NS and field.is_declared:
+        target = target.with_innermost(sql_types.TIMESTAMPTZ_NS)
     if target.innermost == sql_types.TIMESTAMP:
         target = target.with_innermost(sql_types.TIMESTAMPTZ)
     if target in {"", source} or (target == "JSON" and source != "VARCHAR"):

@@ -8,6 +8,8 @@ from aggregator.commands.definitions import KINDS, wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import plain_name, reader_after
 from aggregator.execution.model import Run
+from aggregator.statement.privileges import resolved
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import DropCollectionRequest, UndefineRequest
@@ -31,6 +33,9 @@ class Drop:
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the dropped name."""
+        known = resolved(self.name, server.follower.snapshot)
+        if self.if_exists and known != self.name and run.rights.sees(known):
+            raise invalid(f"{known} exists; to drop it, write its name in the exact letter case")
         await wait_for_revision(
             server, run, await self._dropped(server, server.queries.left_s(run))
         )

@@ -51,6 +51,9 @@ async def count_kept(backend: Backend, name: str, producer: str) -> int:
         if error.reason is not Reason.OUT_OF_RANGE:
             raise
         loaded = earlier.next_sequence
+    collection = backend.follower.snapshot.collections.get(name)
+    if collection and collection.erasures:  # Erased rows are missing at earlier positions too.
+        loaded = max(loaded, earlier.next_sequence)
     if left < loaded:
         raise AlderError(
             Reason.CONFLICT,

@@ -188,6 +188,8 @@ def test_every_way_to_name_a_time_zone_takes_effect(server, monkeypatch, dbname)
 
     with connected(server.pg_port, dbname=dbname, options="-c TimeZone=Asia/Tokyo") as pg:
         assert hour(pg) == 9
+        beside = "SELECT extract(hour FROM to_timestamp(0)), current_setting('timezone')"
+        assert pg.execute(beside).fetchone() == (9, "Asia/Tokyo")
         pg.execute("SET TIME ZONE 3")
         assert hour(pg) == 3
         pg.execute("SELECT set_config('TimeZone', %s, false)", ["Asia/Dubai"])
@@ -202,6 +204,28 @@ def test_every_way_to_name_a_time_zone_takes_effect(server, monkeypatch, dbname)
     monkeypatch.setenv("PGTZ", "Europe/Berlin")
     with connected(server.pg_port, dbname=dbname) as pg:
         assert hour(pg) == 1
+
+
+@pytest.mark.parametrize("zone", ["UTC", "Europe/Berlin"])
+@pytest.mark.parametrize("digits", [0, 3, 6, 9])
+def test_every_statement_stores_the_same_instant_at_every_precision(server, zone, digits):
+    local = "12:00:00.7506" if zone == "Europe/Berlin" else "10:00:00.7506"
+    texts = [f"2026-07-01 {local}", "2026-07-01T06:00:00.7506-04:00"]
+    with connected(server.pg_port, dbname="alder", options=f"-c TimeZone={zone}") as pg:
+        pg.execute(
+            f"CREATE OR REPLACE TABLE precise (t timestamp({digits}), l timestamp({digits})[]) "
+            "WITH (time = 't', time_zone = 'Asia/Tokyo')"
+        )
+        for text in texts:
+            pg.execute(f"INSERT INTO precise VALUES ('{text}', '{{{text}}}')")
+            with pg.cursor().copy("COPY precise (t, l) FROM STDIN") as copy:
+                copy.write(f"{text}\t{{{text}}}\n")
+        pg.execute("UPDATE precise SET t = t, l = l")
+        pg.execute("INSERT INTO precise SELECT t, l FROM precise")
+        pg.execute("SET TimeZone = 'UTC'")
+        stored = pg.execute("SELECT t::VARCHAR, l[1]::VARCHAR, _time::VARCHAR FROM precise")
+        seconds = {0: "01", 3: "00.751"}.get(digits, "00.7506")
+        assert stored.fetchall() == [(f"2026-07-01 10:00:{seconds}",) * 3] * 8
 
 
 @pytest.mark.parametrize("dbname", ["alder", "alder_pg"])

@@ -343,6 +343,7 @@ def test_a_refused_statement_changes_nothing(ask):
         "CREATE TABLE u WITH (key = 'v.y') AS SELECT 1 a, 1 v": "no value at key path 'v.y'",
         "DROP TABLE t": "view v reads",
         "DROP TABLE T CASCADE": "no collection",
+        "DROP TABLE IF EXISTS T CASCADE": "exact letter case",
         "ALTER TABLE t RENAME TO v": "exists",
         "SET policy = 'COVERAGE >= 0.5'; INSERT INTO t FROM t": "missing shards",
     }.items():

@@ -133,20 +133,21 @@ def test_an_export_follows_no_link_out_of_its_folder(server, root):
 def test_logs_have_placeholders_and_no_values(server, caplog):
     caplog.set_level(logging.DEBUG, "aggregator")
     with server.connect() as connection:
-        connection.execute("CREATE TABLE logged AS SELECT 'x' AS word, 1 AS n")
+        connection.execute("CREATE TABLE logged AS SELECT 'made_up' AS word, 1 AS n")
         for sql, parameters in [
             ("SELECT n FROM logged WHERE word = ? OR n IN (?, 2)", ["made-up-1", 4111111]),
             (
                 "SELECT count(*) FROM logged WHERE md5(word) = ? GROUP BY n + ?",
                 ["made-up-2", 4111111],
             ),
+            ("PIVOT logged ON word USING sum(n)", []),
             ("SELECT n FROM logged WHERE search(?)", ["made-up-3"]),
             ("SELECT n FROM logged WHERE word = 'made-up-4' /* made-up-5 */", []),
         ]:
             connection.execute(sql, parameters).fetchall()
         with pytest.raises(Error, match="made-up-6"):
             connection.execute("SELECT CAST(? AS INTEGER)", ["made-up-6"])
-    eventually(lambda: caplog.text.count("slow query") >= 6, "the slow queries")
+    eventually(lambda: caplog.text.count("slow query") >= 7, "the slow queries")
     for form in TextLines(), JsonLines("serve"):
         log = "\n".join(map(form.format, caplog.records))
         assert ("made" in log, "4111111" in log) == (False, False), log

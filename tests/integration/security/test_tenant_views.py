@@ -339,6 +339,11 @@ def test_a_view_over_an_empty_collection_is_bound_later_despite_authentication(s
         assert sorted(cursor) == [(1,), (2,)]
 
 
+def test_a_dotted_name_does_not_override_a_nested_claim(site):
+    assert rows(site, jwt("ana", **{"org.id": 1}), "FROM v_number") == [(1,)]
+    assert rows(site, jwt("ana", org={"id": 1}, **{"org.id": 2}), "FROM v_number") == []
+
+
 def test_a_missing_claim_fails_negated_conditions_too(site):
     for condition in [
         "tenant <> current_claim('x')",

@@ -54,20 +54,24 @@ async def read_rows(
     return rows
 
 
-async def read_quarantined(backend: Backend, name: str, offsets: range) -> set[int]:
+async def read_quarantined(
+    backend: Backend, name: str, offsets: range, partition: int = 0
+) -> set[int]:
     """Those of ``offsets`` whose records went to quarantine."""
-    await collections.wait_until_visible(backend, name, _position(offsets.stop), LOOKUP_TIMEOUT_S)
+    end = PositionVector({(LOG_SOURCE, partition): offsets.stop})
+    await collections.wait_until_visible(backend, name, end, LOOKUP_TIMEOUT_S)
     service, found = backend.unguarded_query or backend.query, set[int]()
     request = quarantine_pb2.QuarantineRequest(
         collection=name, records_max=min(len(offsets), QUARANTINE_RECORDS_MAX)
     )
     request.after.source, request.after.offset = LOG_SOURCE, offsets.start - 1
+    request.after.partition = partition
     while True:
         page = [one async for one in service.list_quarantine(request, LOOKUP_TIMEOUT_S)]
         own = [
             one.offset
             for one in page
-            if (one.source, one.partition) == (LOG_SOURCE, 0) and one.offset in offsets
+            if (one.source, one.partition) == (LOG_SOURCE, partition) and one.offset in offsets
         ]
         found.update(own)
         if len(own) < request.records_max:

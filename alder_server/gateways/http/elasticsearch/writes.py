@@ -80,6 +80,7 @@ class _Write:
         self._sources = sources
         self._positions: dict[str, PositionVector] = {}
         self._warning = ""
+        self._waits = False
         self.actions = actions
         self.repeats: set[int] = set()
         self.errors: dict[int, AlderError] = {}
@@ -88,11 +89,11 @@ class _Write:
         """Stores the items, and returns the headers of the response."""
         if self._call.option("require_alias", "false", "true", "") != "false":
             raise unsupported("Alder has no aliases; leave require_alias out")
-        waits = self._call.option("refresh", "false", "wait_for", "true", "") != "false"
+        self._waits = self._call.option("refresh", "false", "wait_for", "true", "") != "false"
         for name, items in (await sized_work(self._size_bytes, self._by_collection)).items():
             await self._store(name, items)
         try:
-            for name, positions in self._positions.items() if waits else ():
+            for name, positions in self._positions.items() if self._waits else ():
                 await collections.wait_until_visible(self._call.backend, name, positions)
         except AlderError:
             # An error would make the client repeat a request that has succeeded.
@@ -161,6 +162,8 @@ class _Write:
                     else:
                         offsets = range(end[LOG_SOURCE, 0] - count, end[LOG_SOURCE, 0])
                         await self._check(collection, records, first, offsets)
+                if self._waits and collection.settings.transform_sql and first + count >= repeated:
+                    await self._check_transformed(name, unstored[:count], end)
                 unstored = unstored[count:]
         except AlderError as error:
             # More clients retry a request than an item, and nothing is stored twice yet.
@@ -191,6 +194,18 @@ class _Write:
             if error := errors.get(self.actions[item].index_name):
                 self.errors[item] = error
         return [item for item in items if item not in self.errors]
+
+    async def _check_transformed(self, name: str, items: list[int], end: PositionVector) -> None:
+        """Reports the items of one message on which the transformation has failed."""
+        [((_, partition), stop)] = end.offsets.items()
+        offsets = range(stop - len(items), stop)
+        try:
+            quarantined = await read_quarantined(self._call.backend, name, offsets, partition)
+        except AlderError:
+            self._warning = _NOT_CHECKED
+            return
+        error = invalid(f"the transformation failed on it; see `alder quarantine {name} list`")
+        self.errors |= {items[offset - offsets.start]: error for offset in quarantined}
 
     async def _check(
         self, collection: Collection, records: Records, first: int, offsets: range

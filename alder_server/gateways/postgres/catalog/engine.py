@@ -52,7 +52,7 @@ class Engine:
 
     def __init__(self) -> None:
         settings = {"integer_division": "true"}
-        self._database = duckdb_engine.connect(1, MEMORY_BYTES_MAX, settings)
+        self._database = duckdb_engine.connect(1, MEMORY_BYTES_MAX, settings, zones=True)
         self._database.execute(DEFINITIONS).fetchall()
         self._fill("types", list(TYPES.values()))
         for name, acts in (("postgres", False), ("postgres_action", True)):
@@ -123,6 +123,7 @@ class Engine:
             ],
         }
         with self._errors():
+            duckdb_engine.set_zone(self._database, session.zone)
             self._database.begin()
             try:
                 self._context = context

@@ -22,6 +22,7 @@ class SessionInfo:
     database: str
     pid: int
     settings: Mapping[str, str]
+    zone: str = ""
     activity: Sequence[tuple[int, str, int, str]] = ()
     """The running statements that the caller may see: pid, user, start in microseconds, text."""
 

@@ -21,7 +21,7 @@ from alder.conversion import documents, tables
 from alder.sql import duckdb_engine
 from alder.v1 import query_pb2
 from alder_common.records.lengths import check_lengths
-from alder_server.gateways.postgres.copying.local_times import in_zone
+from alder_server.gateways.postgres.copying.local_times import as_instants, in_zone
 from alder_server.gateways.postgres.copying.options import Options
 from alder_server.gateways.postgres.copying.splitting import Splitter
 from alder_server.gateways.postgres.errors import PgError, State
@@ -46,7 +46,8 @@ _DECLARED: Final = {
     "BOOLEAN": pa.bool_(), "SMALLINT": pa.int16(), "INTEGER": pa.int32(), "BIGINT": pa.int64(),
     "FLOAT": pa.float32(), "DOUBLE": pa.float64(), "VARCHAR": pa.string(), "BLOB": pa.binary(),
     "DATE": pa.date32(), "TIME": pa.time64("us"), "TIMESTAMP": pa.timestamp("us"),
-    "INTERVAL": _INTERVAL,
+    "TIMESTAMP_S": pa.timestamp("us"), "TIMESTAMP_MS": pa.timestamp("us"),
+    "TIMESTAMP_NS": pa.timestamp("ns"), "INTERVAL": _INTERVAL,
 }  # fmt: skip
 _MIXED: Final = {
     "DOUBLE": pa.float64(),
@@ -150,14 +151,13 @@ class Reader:
                 f"column {name!r} has NaN or an infinity, which JSON can't represent",
             )
         is_list = pa.types.is_list(kind)
-        if (
-            self._zone
-            and not self.binary
-            and pa.types.is_timestamp(kind.value_type if is_list else kind)
-        ):
+        if not pa.types.is_timestamp(kind.value_type if is_list else kind):
+            return values
+        if self._zone and not self.binary:
             texts = self._converted(name, column, pa.list_(pa.string()) if is_list else pa.string())
-            return in_zone(values, texts, self._zone)
-        return values
+            values = in_zone(values, texts, self._zone)
+        declared = next((one.sql_type for one in self._declared if one.name == name), "")
+        return as_instants(values, SqlType(declared).innermost)
 
     def _converted(self, name: str, column: pa.Array, kind: pa.DataType, oid: int = 0) -> pa.Array:
         """``oid`` is the type in which the values were sent, if it is not that of ``kind``."""

@@ -8,7 +8,21 @@ import pyarrow.compute as pc
 from alder.sql import duckdb_engine
 from alder_server.gateways.postgres.values.reading import HAS_OFFSET
 
+_UNITS: Final = {"TIMESTAMP_S": "second", "TIMESTAMP_MS": "millisecond"}
 _SHIFT_US: Final = "epoch_us(timezone('{}', x::TIMESTAMP)) - epoch_us(x::TIMESTAMP)"
+
+
+def as_instants(times: pa.Array, sql_type: str) -> pa.Array:
+    """Rounds times to their declared type, and marks them as UTC.
+
+    Without the mark, a collection with a time zone would read its event time in that zone.
+    """
+    if pa.types.is_list(times.type):
+        elements = as_instants(times.values, sql_type)
+        return pa.ListArray.from_arrays(times.offsets, elements, mask=times.is_null())
+    if unit := _UNITS.get(sql_type):
+        times = pc.round_temporal(times, unit=unit)
+    return times.cast(pa.timestamp(times.type.unit, "UTC"))
 
 
 def in_zone(times: pa.Array, texts: pa.Array, zone: str) -> pa.Array:

@@ -292,7 +292,7 @@ class Queries:
                     del self._unread[read.collection]
 
     def _info(self) -> SessionInfo:
-        return SessionInfo(*self._who, self.settings.values)
+        return SessionInfo(*self._who, self.settings.values, self.settings.zone)
 
 
 def _incomplete() -> AlderError:

@@ -135,6 +135,23 @@ def test_an_existing_collection_belongs_to_the_first_index_that_writes_keys(serv
     assert rows("made_before") == [(1,)]
 
 
+def test_a_refresh_reports_the_items_that_a_transformation_fails_on(admin, http, rows):
+    transform = "SELECT (_doc ->> ''n'')::INT AS n FROM _input"
+    admin.execute(f"CREATE TABLE some_n WITH (transform = '{transform}')")
+    body = "".join(f'{{"index": {{}}}}\n{{"n": "{n}"}}\n' for n in ("1", "word", "3"))
+    for _ in range(3):  # Each request may go to another partition.
+        answer = http("POST", "/some_n/_bulk?refresh=true", body)
+        assert [one["index"]["status"] for one in answer["items"]] == [201, 400, 201]
+    assert rows("some_n") == [(6,)]
+
+
+def test_a_file_is_not_skipped_after_some_of_its_rows_were_erased(admin, http):
+    path, body = "/v1/collections/erased/files?filename=a.csv", "id,v\n1,a\n2,b\n"
+    assert http("POST", path, body).status == 200
+    admin.execute("ERASE FROM erased WHERE id = 1").fetchall()
+    assert http("POST", path, body).status == 409
+
+
 def test_shippers_cannot_ask_for_another_time_than_the_collection_has(http, rows):
     assert bulk(http, "timed", ("index", None, {}), alder_time_zone="Asia/Tokyo") == [201]
     assert bulk(http, "timed", ("index", None, {}), alder_time_zone="Europe/Berlin") == [400]
