@@ -80,7 +80,8 @@ class Liveness:
 
     async def expire(self, catalog: Catalog) -> None:
         """Removes expired leases, and marks nodes as live or down in the catalog."""
-        self.renew(filter(self.is_running, self._ends_s))
+        if running := [node_id for node_id in self._ends_s if self.is_running(node_id)]:
+            self.renew(running)
         now_s = self._monotonic_s()
         for node_id in sorted(name for name, end_s in self._ends_s.items() if end_s <= now_s):
             del self._ends_s[node_id]

@@ -39,6 +39,7 @@ def test_create_with_every_option(server: tuple[str, Model], model: Model) -> No
             shard_by_path="user",
             shards=3,
             source_urls=["file:///a/*.csv", "file:///b"],
+            owner_proof=model.requests[0].owner_proof or "missing",
             log_partitions=2,
             settings=catalog_pb2.CollectionSettings(
                 cluster_by_paths=["kind", "a.b"],

@@ -288,6 +288,7 @@ def test_catalog_calls(connection: Connection, model: Model) -> None:
         shard_by_path="user",
         shards=3,
         source_urls=["file:///a/*.csv"],
+        owner_proof=request.owner_proof or "missing",
         log_partitions=2,
     )
     assert [collection.name for collection in connection.collections()] == ["gh", "new"]

@@ -56,7 +56,23 @@ def test_any_text_is_one_line() -> None:
         line = JsonLines("n").format(record(text, sql=text))
         assert "\n" not in line
         entry = json.loads(line)
-        assert entry["message"] == entry["sql"] == text.replace("\udce9", "\\udce9")
+        assert entry["message"] == text.replace("\udce9", "\\udce9")
+        assert entry.get("sql", "").split() == entry["message"].split()
+
+
+@pytest.mark.parametrize(
+    ("sql", "logged"),
+    [
+        ("SELECT a1, 'it''s', e'\\'', $$x$$, -1.5e3 -- x", "SELECT a1, ?, ?, ?, -?"),
+        (
+            "SELECT $1, $name /* x */ FROM t WHERE a = 'cut of",
+            "SELECT $1, $name FROM t WHERE a = ?",
+        ),
+        ('SELECT 7 AS "f(7, \'x\')", "a b"', 'SELECT ? AS "f(?, ?)", "a b"'),
+    ],
+)
+def test_statements_are_logged_without_their_values(sql, logged) -> None:
+    assert json.loads(JsonLines("n").format(record("", sql=sql)))["sql"] == logged
 
 
 @pytest.mark.parametrize(
