@@ -215,7 +215,7 @@ def test_a_query_is_traced_from_the_client_to_the_leaves(watched, monkeypatch):
     log = watched.root / "aggregator.log"
     entry = json.loads(eventually(lambda: re.search(f".*{query_id}.*\n", log.read_text()), "it")[0])
     assert {one.trace_id.hex() for one in spans.values()} == {entry["trace_id"]}
-    assert all(part in entry["plan"] for part in ("class partials", "n >= 0", "leaf-1"))
+    assert all(part in entry["plan"] for part in ("class partials", "n >= ?", "leaf-1"))
 
     with pytest.raises(Error) as failed:
         watched.connection.execute("SELECT 'secret' FROM nothing")
