@@ -15,7 +15,7 @@ from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
 from alder.errors import AlderError
 from alder.v1.catalog_pb2 import ClaimIndexRequest
-from alder_server.gateways.backend import sized_work
+from alder_server.gateways.backend import TIMEOUT_S, sized_work
 from alder_server.gateways.http.call import EXPANDED_BYTES_MAX, Call
 from alder_server.gateways.http.elasticsearch.actions import (
     Action,
@@ -178,7 +178,7 @@ class _Write:
         if not owner and collection.key_path and not rules.is_shared(first):
             claim = ClaimIndexRequest(collection=collection.name, index_name=first)
             catalog = self._call.backend.catalog
-            owner = (await catalog.claim_index(claim, collections.TIMEOUT_S)).index_name
+            owner = (await catalog.claim_index(claim, TIMEOUT_S)).index_name
         names = {self.actions[item].index_name for item in items} - {owner} if owner else set()
         errors = {
             name: invalid(
