@@ -16,7 +16,7 @@ from aggregator.functions.allowed import SEARCH
 from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.shapes import Argument, Shape, build_shape
 from aggregator.planning.similar_statements import SimilarStatements
-from aggregator.postgres.syntax import check_precisions, in_postgres_dialect, with_extensions
+from aggregator.postgres.syntax import in_postgres_dialect, with_extensions
 from aggregator.statement import (
     dialect,
     exact_claims,
@@ -225,10 +225,10 @@ class StatementCache:
     def _parse(self, sql: str) -> tuple[Statement, ParsedStatement]:
         """Parses one SELECT and checks the functions that it calls."""
         statement = dialect.parse_dialect(sql)
+        dialect.check_precisions(sql)
         if without_prefix(sql) is None:
             node = with_extensions(statement.node, sql)
         else:
-            check_precisions(sql)
             node = in_postgres_dialect(statement.node)
         nodes = tree.walk(node)
         self._threads.functions.check(nodes)

@@ -13,7 +13,6 @@ from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import Catalog
 from aggregator.values.coercions import spelled_number
 from alder.common_errors import unsupported
-from alder.sql.tokens import Kind, tokens
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     And,
@@ -72,21 +71,12 @@ _ROW_MEMBERS_MAX: Final = 32
 _NO_FUNCTIONS: Final = frozenset({"::", "=", "=any"})
 _FLOAT4_BITS: Final = 24
 _HINT: Final = re.compile(r"#>|@>|<@|'\s*\{|json|substring|to_timestamp|every|_timestamp")
-_PRECISION: Final = re.compile(r"\btimestamp\s*\(\s*[1245]\s*\)", re.IGNORECASE)
 _CALL: Final = re.compile(r"\b(\w+)\s*\(")
 
 
 def in_postgres_dialect(query: Query) -> Query:
     """The query with PostgreSQL's meaning. Raises AlderError(UNSUPPORTED)."""
     return tree.replace_outermost(query, Node, _visit_node).replace(is_postgres=True)
-
-
-def check_precisions(sql: str) -> None:
-    """Refuses ``timestamp(1)`` and the like, for which DuckDB's parser would keep more digits."""
-    if _PRECISION.search(sql) and _PRECISION.search(
-        " ".join(token.text for token in tokens(sql) if token.kind not in (Kind.TEXT, Kind.QUOTED))
-    ):
-        raise unsupported("a timestamp can have 0, 3 or 6 digits; cast to one of these")
 
 
 def with_extensions(query: Query, sql: str) -> Query:

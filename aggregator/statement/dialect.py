@@ -17,12 +17,14 @@ from typing import Final
 from aggregator.statement import open_pivots, postgres_text, tables_read
 from aggregator.statement.table_name import POSITION, TIMESTAMP, AsOf, TableName
 from alder.catalog.field_types import quote
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Kind, Token, name_of, tokens
 from alder_common.sql.postgres_dialect import without_prefix
 from alder_common.syntax.parsing import SQL_BYTES_MAX, Statement, check_size, parse_statement
 
 _MAY_NEED_REWRITE: Final = re.compile(r'[\w"]@\d|\bOF\b', re.IGNORECASE)
+_INEXACT: Final = re.compile(r"\b(timestamp|datetime)\s*\(\s*[124578]\s*\)", re.IGNORECASE)
 _VISIBLE: Final = re.compile(r"[^\n\r]")
 _FIRST_LINE: Final = re.compile(r"[^\n\r]*")
 _BEFORE_TABLES: Final = frozenset(
@@ -188,3 +190,11 @@ def _is_plain(token: Token) -> bool:
     """True for a plain string literal such as ``'text'``."""
     text = token.text
     return token.kind is Kind.TEXT and len(text) > 1 and text[0] == text[-1] == "'"
+
+
+def check_precisions(sql: str) -> None:
+    """Refuses ``timestamp(1)`` and the like, for which DuckDB's parser would keep more digits."""
+    if _INEXACT.search(sql) and _INEXACT.search(
+        " ".join(token.text for token in tokens(sql) if token.kind not in (Kind.TEXT, Kind.QUOTED))
+    ):
+        raise unsupported("a timestamp has 0, 3, 6 or 9 digits; use one of these precisions")

@@ -24,6 +24,7 @@ from aggregator.commands.writes.appending import (
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
+from aggregator.statement.dialect import check_precisions
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
 from alder.catalog.model import COLUMNS_MAX, LOG_SOURCE, RULES_NEWEST, Collection
@@ -57,7 +58,6 @@ _REFUSED: Final = (
 CONSTRAINTS: Final = ("NOT", "PRIMARY", "CONSTRAINT", *_REFUSED)
 _AFTER_TYPE: Final = frozenset({",", ")", ";", "NULL", *CONSTRAINTS})
 _LENGTH: Final = re.compile(r"[a-z ]*char[a-z ]*\(\s*(\d{1,9})\s*\)", re.IGNORECASE)
-_INEXACT_PRECISION: Final = re.compile(r"(timestamp|datetime) \(\s*[124578]\s*\)", re.IGNORECASE)
 """DuckDB would keep more digits than such a type says."""
 _DROP_S_MAX: Final = 10.0
 
@@ -297,8 +297,7 @@ def read_type(reader: TokenReader) -> str:
     while reader.next is not None and reader.next.text.upper() not in _AFTER_TYPE:
         words.append(f"({reader.enclosed()})" if reader.next.text == "(" else reader.take().text)
     sql_type = " ".join(words)
-    if _INEXACT_PRECISION.match(sql_type):
-        raise unsupported(f"a timestamp has 0, 3, 6 or 9 digits; use one of them for {sql_type}")
+    check_precisions(sql_type)
     return sql_type
 
 
