@@ -164,12 +164,14 @@ class Operator:
             await self.start(directory, replace(self.settings, storage=""))
 
     async def fork(self, directory):
-        """An old copy may need objects that no point lists, so it keeps no rows for sure."""
-        await asyncio.to_thread(restoring.fork, self.store, directory.path)
-        directory.rows, rows = None, directory.rows
-        async with running(directory.path, settings=self.settings) as server:
-            if rows is not None:
-                await server.rows("DROP TABLE t")
+        """A fork has all rows of its directory, or is refused because objects were erased."""
+        try:
+            await asyncio.to_thread(restoring.fork, self.store, directory.path)
+        except AlderError as error:
+            if not (self.erased and "so it was not forked" in str(error)):
+                raise
+        else:
+            await self.start(directory)
 
     async def restore(self, _=None, state=None):
         name, topic_id, at_us, rows = state or self.chance.choice(self.states)

@@ -359,6 +359,7 @@ def test_a_hanging_store_does_not_hold_up_a_stop_but_makes_it_fail(tmp_path, pro
         connection,
     ):
         fill(connection)
+        eventually(lambda: not connection.status().saved.unsaved_s, "a round of saving")
         hanging = []
         proxy.fault = lambda *request: hanging.append(request) or Fault.SILENT
         connection.append("t", map(document, range(ROWS, 2 * ROWS)))

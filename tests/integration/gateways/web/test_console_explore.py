@@ -431,7 +431,7 @@ def test_a_view_with_times_without_a_zone_in_local_time(page, server, time: str)
 
 def test_local_time_is_shown_entered_and_searched(page) -> None:
     named(page, "combobox", "Time zone").select_option("Asia/Tokyo")
-    page.evaluate("localStorage.clear()")
+    page.evaluate("localStorage.removeItem('zone')")
     expect(page.locator(".event button").first).to_have_text("2026-03-01 18:59:00.000")
     named(page, "button", "2026-03-01 09:00:00 to 18:59:00 Asia/Tokyo").click()
     expect(named(page, "textbox", "From")).to_have_value("2026-03-01 09:00:00")
