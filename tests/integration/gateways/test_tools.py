@@ -278,6 +278,9 @@ def test_jdbc(server, database):
 
 def test_statements_of_the_kind_that_grafana_sends(ask):
     assert ask("SELECT current_setting('server_version_num')::int / 7") == [(150_000 // 7,)]
+    clocks = "current_date, CURRENT_TIMESTAMP, localtimestamp, localtime"
+    [(day, now, local, time, _)] = ask(f"SELECT {clocks}, current_setting('timezone')")
+    assert (day, local, time) == (now.date(), now.replace(tzinfo=None), now.time())
     assert ask("SELECT extversion FROM pg_extension") == []
     path = "string_to_array(current_setting('search_path'), ',')"
     searched = f"""

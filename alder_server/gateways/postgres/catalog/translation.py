@@ -30,6 +30,14 @@ from alder_server.gateways.postgres.catalog.type_names import TYPE_OIDS
 from alder_server.gateways.postgres.types import ARRAYS
 
 _RENAMED: Final = {"json_build_object": "json_object", "btrim": "trim", "cardinality": "length"}
+_CLOCKS: Final = {
+    "current_date": "today",
+    "current_time": "get_current_time",
+    "current_timestamp": "now",
+    "localtime": "current_localtime",
+    "localtimestamp": "current_localtimestamp",
+}
+"""DuckDB would take such a keyword for the result column that is labelled with it."""
 _LIKE: Final = {"~~": "like", "!~~": "not_like", "~~*": "ilike", "!~~*": "not_ilike"}
 """LIKE operators. In PostgreSQL, unlike DuckDB, a backslash in the pattern is an escape."""
 _TYPES: Final = {
@@ -111,6 +119,8 @@ class Translator:
                 return self._translate_call(node)
             case ColumnRef([name]) if name in BARE:
                 return self._translate_call(Function(name))
+            case ColumnRef([name]) if name.lower() in _CLOCKS:
+                return Function(_CLOCKS[name.lower()])
             case ColumnRef(["pg_catalog" | "information_schema", *_]):
                 return ColumnRef(node.names[-2:])
             case Cast():
