@@ -438,7 +438,7 @@ def _distribution(name: str, collection: Collection) -> Distribution:
     slots = () if _reads_changes(name) else slots_of(collection)
     # The key of a Kafka record may have the shard key although its document lacks that field.
     keyed = collection.keyed and not Sharding.of(collection).is_composite
-    return Distribution(sole, collection.sharded_by, keyed, slots, collection.rules)
+    return Distribution(sole, collection.sharded_by, keyed, slots, collection.key_form)
 
 
 def _layouts(distributions: Sequence[Distribution]) -> Hashable:

@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import Final
 
 from aggregator.statement.names import Field
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
 from alder.v1 import leaf_pb2
 from alder_common.catalog.sharding import hash_name
@@ -56,7 +57,7 @@ class Distribution:
 
     ``sole``: all rows are on one leaf. ``sharded_by``: the path of the sharding field, or "" if
     there is none. ``keyed``: every row has a value in that field. ``slots``: the leaf, begin and
-    end of each range of hash slots. ``rules``: the version of the rules that turn a value into the
+    end of each range of hash slots. ``key_form``: the hash that turns a value into the
     text to hash. ``whole_key``: a group key such that all rows with the same key value are on one
     leaf. Rows whose key is NULL may be on several leaves; ``never_null`` says that there are no
     such rows. ``incremental``: a subscription adds and removes rows later, so no group is final.
@@ -66,7 +67,7 @@ class Distribution:
     sharded_by: str = ""
     keyed: bool = False
     slots: tuple[tuple[str, int, int], ...] = ()
-    rules: int = 0
+    key_form: KeyForm = KeyForm.NORMAL
     field_of: Callable[[str], Field | None] = _no_field
     whole_key: str = ""
     never_null: bool = False
@@ -96,7 +97,7 @@ class Distribution:
 
         That holds if both collections are on the same single leaf. It also holds if they are
         sharded by these columns, give equal values the same hash, and have the same slots on the
-        same leaves. All rules hash integers alike, but not strings.
+        same leaves. All key forms hash integers alike, but not strings.
         """
         if not self.slots or self.slots != other.slots:
             return False
@@ -106,7 +107,7 @@ class Distribution:
         others = other._sharding(tree.column(other_column))
         if own is None or others is None or own.types != others.types:
             return False
-        alike = hash_name(self.rules, self.keyed) == hash_name(other.rules, other.keyed)
+        alike = hash_name(self.key_form, self.keyed) == hash_name(other.key_form, other.keyed)
         return alike or own.types != ("string",)
 
     def _sharding(self, node: Expression) -> Field | None:

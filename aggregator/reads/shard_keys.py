@@ -16,6 +16,7 @@ from typing import Final
 
 from aggregator.reads.plan import Plan, Read, State
 from alder.catalog import sql_types
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
 from alder.v1.leaf_pb2 import Term
 from alder_common.catalog.schema import Schema
@@ -161,7 +162,8 @@ def _hashed_texts(value: object, sharding: Sharding, tags: Set[str]) -> Sequence
         return ()
     if sharding.hashes_normal_form:
         return [text]
-    if is_number and (not sharding.rules or ("string" in tags and not isinstance(value, str))):
+    is_verbatim = sharding.key_form is KeyForm.VERBATIM
+    if is_number and (is_verbatim or ("string" in tags and not isinstance(value, str))):
         return ()  # Each of a number's many spellings has its own slot.
     number = [normal_form(text)] if is_number else []
     if not isinstance(value, str):

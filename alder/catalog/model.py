@@ -13,6 +13,7 @@ from dataclasses import dataclass, field, replace
 from typing import Final
 
 from alder.auth.access_list import AccessList
+from alder.catalog.baseline import Baseline, KeyForm
 from alder.catalog.capabilities import Capabilities, capabilities_of
 from alder.catalog.definitions import Definition
 from alder.catalog.erasures import Erasure
@@ -164,9 +165,9 @@ class Collection:
 
     - ``topic``: the topic of the embedded log to read. This field is set only on the new copy that
       a rebuild creates. Every other collection reads the topic that has the collection's name.
-    - ``rules``: the version of the rules for extracting a document's key, event time and other
-      attributes that decide where the document is stored. Only a rebuild upgrades this version,
-      because a new document must get the same key as the document that it replaces.
+    - ``rules``: the version of this entry. Only the package ``upgrade`` reads it.
+    - ``key_form``: how its keys are written and hashed.
+    - ``baseline``: set if it has rows that were decoded by earlier rules.
     - ``replicas``: the desired number of replicas of each shard.
     - ``in_transit``: replicas that are being added or removed.
     - ``next_shard``: the lowest shard number that a split or merge may assign.
@@ -195,7 +196,9 @@ class Collection:
     epoch: int = 1
     settings: CollectionSettings = CollectionSettings()
     topic: str = ""
-    rules: int = 0
+    rules: int = RULES_NEWEST
+    key_form: KeyForm = KeyForm.NORMAL
+    baseline: Baseline | None = None
     replicas: int = 1
     in_transit: tuple[Replica, ...] = ()
     next_shard: int = 0
@@ -217,6 +220,7 @@ class Collection:
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
         """Converts a protobuf message to a collection."""
+        has_baseline = message.HasField("baseline")
         return from_message(
             cls,
             message,
@@ -234,6 +238,8 @@ class Collection:
             diverged_shards=tuple(message.diverged_shards),
             backup_stores=tuple(message.backup_stores),
             table=TableCopy.from_proto(message.table) if message.HasField("table") else None,
+            key_form=KeyForm(message.key_form),
+            baseline=Baseline.from_proto(message.baseline) if has_baseline else None,
         )
 
     def to_proto(self) -> catalog_pb2.Collection:
@@ -248,6 +254,7 @@ class Collection:
             verdicts=[one.to_proto() for one in self.verdicts],
             erasures=[one.to_proto() for one in self.erasures],
             table=self.table and self.table.to_proto(),
+            baseline=self.baseline and self.baseline.to_proto(),
         )
 
     @property

@@ -2,9 +2,9 @@
 
 Tailers route rows by these rules, leaves split shards by them, and aggregators skip shards by them.
 
-Since rules 8, a value is hashed in a *normal form*, which is the same for all values that a query
-may find equal: `42`, `42.0` and `"042"` share a slot, and so do the spellings of a UUID. Before,
-a key was hashed as its text, and a shard key as its JSON.
+A value is hashed in a *normal form*, which is the same for all values that a query may find equal:
+`42`, `42.0` and `"042"` share a slot, and so do the spellings of a UUID. A collection whose rows
+were placed by another hash keeps that hash (:class:`alder.catalog.baseline.KeyForm`).
 
 With both a key and another shard key, the key is *composite*: a JSON object that has the shard
 key's value as a member. So a deletion, which has only a key, finds its shard too.
@@ -25,7 +25,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog import paths
-from alder.catalog.capabilities import capabilities_of
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
 from alder_common.catalog.slots import slot_of_key, slots_of_keys
 
@@ -86,24 +86,23 @@ def rewrite_where(texts: pa.Array, mask: pa.Array, rewrite: Callable[[str], str]
     return pc.replace_with_mask(texts, mask, rewritten)
 
 
-def hash_name(rules: int, keyed: bool) -> tuple[int, bool]:
+def hash_name(key_form: KeyForm, keyed: bool) -> tuple[KeyForm, bool]:
     """Equal for two collections that give every string the same slot."""
-    can = capabilities_of(rules)
-    return can.slot_hash, keyed or can.hashes_normal_form
+    return key_form, keyed or key_form is KeyForm.NORMAL
 
 
 @dataclass(frozen=True, slots=True)
 class Sharding:
-    """The paths and the version of the rules by which a collection is sharded."""
+    """The paths and the hash by which a collection is sharded."""
 
     key_path: str
     shard_by_path: str
-    rules: int
+    key_form: KeyForm = KeyForm.NORMAL
 
     @classmethod
     def of(cls, collection: Collection) -> "Sharding":
         """The sharding of a collection."""
-        return cls(collection.key_path, collection.shard_by_path, collection.rules)
+        return cls(collection.key_path, collection.shard_by_path, collection.key_form)
 
     @property
     def path(self) -> str:
@@ -113,7 +112,7 @@ class Sharding:
     @property
     def hashes_normal_form(self) -> bool:
         """True if equal values have the same slot, whatever their types and spellings."""
-        return capabilities_of(self.rules).hashes_normal_form
+        return self.key_form is KeyForm.NORMAL
 
     @property
     def hashes_json(self) -> bool:

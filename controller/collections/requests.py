@@ -13,7 +13,6 @@ from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
-    RULES_NEWEST,
     Collection,
     CollectionSettings,
     Snapshot,
@@ -86,7 +85,7 @@ def check_shard_count(shards: int) -> None:
 
 def check_sharding(key_path: str, shard_by_path: str) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if the shard key can't be a part of the key."""
-    if not Sharding(key_path, shard_by_path, RULES_NEWEST).is_composite:
+    if not Sharding(key_path, shard_by_path).is_composite:
         return
     if key_path.startswith(f"{shard_by_path}.") or split(shard_by_path)[0] in RECORD_FIELDS:
         raise invalid(

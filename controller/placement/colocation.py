@@ -57,7 +57,7 @@ def join_group(
                 f"{one.log_topic} can't be colocated, because it has no key and no shard key; "
                 "give it --shard-by, when you create or rebuild it"
             )
-    if hash_name(new.rules, new.keyed) != hash_name(other.rules, other.keyed):
+    if hash_name(new.key_form, new.keyed) != hash_name(other.key_form, other.keyed):
         raise invalid(
             f"{other.name} hashes its keys by the rules of an earlier release; run "
             f"`alder rebuild {other.name}` first"

@@ -132,7 +132,7 @@ class RowBuilder:
         self._tables = TableDecoder(decoder)
         self._engine = decoder.engine
         self._rules = rules_of(spec.rules, spec.envelope, spec.time_zone)
-        self._sharding = Sharding(spec.key_path, spec.shard_by_path, spec.rules)
+        self._sharding = Sharding(spec.key_path, spec.shard_by_path)
         self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
