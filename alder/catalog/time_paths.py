@@ -1,19 +1,15 @@
 """The special values of a collection's time path, and the usual names of time fields.
 
-Rows depend on these names and their order, so a change needs a new version of the rules.
+Rows depend on these names and their order, so a change needs a migration.
 """
 
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from alder.catalog.capabilities import USUAL_TIMES_RULES, Capabilities, capabilities_of
-
 AUTO: Final = "auto"
 """Each document's time is in the first of the usual fields that has a plausible time."""
 LOG_TIME: Final = "_log_time"
 """Asks for the time of arrival, which is stored as an empty path. No field has this path."""
-AUTO_RULES_MIN: Final = USUAL_TIMES_RULES
-"""Kept for programs that import it; use :attr:`Capabilities.finds_time`."""
 _USUAL_NAMES: Final = (
     AUTO,  # Before this word had a meaning, a user could give it as the name of a field.
     "@timestamp", "timestamp", "time", "ts", "time_ns", "eventtime", "event_time", "@t", "datetime",
@@ -30,25 +26,20 @@ def stored_time_path(requested: str) -> str:
     return "" if requested == LOG_TIME else requested
 
 
-def is_auto(time_path: str, rules: int) -> bool:
-    """True if a collection with this time path and rules version searches each document."""
-    return time_path == AUTO and capabilities_of(rules).finds_time
-
-
 def is_usual(path: str) -> bool:
     """True if a path is a usual name of a time field, in any letter case."""
     return path.lower() in _RANKS
 
 
-def joins_parts(time_path: str, can: Capabilities) -> bool:
+def joins_parts(time_path: str) -> bool:
     """True if an event time may be in two fields, which have the names of :data:`PARTS`."""
-    return can.one_time_grammar and (time_path == AUTO or time_path.lower() in PARTS)
+    return time_path == AUTO or time_path.lower() in PARTS
 
 
-def time_sources(time_path: str, rules: int, paths: Collection[str]) -> list[str]:
+def time_sources(time_path: str, paths: Collection[str]) -> list[str]:
     """Those of ``paths``, other than the time path itself, that may hold an event time."""
-    usual = usual_paths(paths) if is_auto(time_path, rules) else []
-    parts = PARTS if joins_parts(time_path, capabilities_of(rules)) else ()
+    usual = usual_paths(paths) if time_path == AUTO else []
+    parts = PARTS if joins_parts(time_path) else ()
     return usual + [path for path in paths if path.lower() in parts]
 
 

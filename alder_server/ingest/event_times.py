@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
 from alder.catalog.model import RULES_NEWEST, Collection
-from alder.catalog.time_paths import AUTO, is_auto, is_usual, stored_time_path, usual_paths
+from alder.catalog.time_paths import AUTO, is_usual, stored_time_path, usual_paths
 from alder.common_errors import conflict
 from alder.conversion.documents import Document, TypedDocument
 from alder_common.sql.zone_names import checked_zone
@@ -71,7 +71,7 @@ def describe_time(collection: Collection) -> str:
     if not path:
         return "_time is the time of arrival"
     source = f"the field {path}"
-    if is_auto(path, collection.rules):
+    if path == AUTO:
         source = "each event's @timestamp, timestamp, time or similar field, else its arrival"
     return f"_time comes from {source}; times without a zone are in {zone}"
 
@@ -112,7 +112,7 @@ class TimeCheck:
         # With these settings, the path refers to another document than the one that is sent.
         is_indirect = settings.converts_records or settings.merge
         self._path = "" if is_indirect else collection.time_path
-        self._is_auto = is_auto(self._path, collection.rules)
+        self._is_auto = self._path == AUTO
         self._name = collection.name
         self._rules = rules_of(min(collection.rules, RULES_NEWEST))
         self._decoder = JsonDecoder()

@@ -68,7 +68,7 @@ def event_times(
             times[is_time] = found[is_time]
             is_missing &= ~is_time
     # The two parts lack a zone, so a search prefers any whole time.
-    may_join = joins_parts(time_path, rules.can) and (is_missing.any() or not searches)
+    may_join = joins_parts(time_path) and (is_missing.any() or not searches)
     if may_join and (joined := _joined_parts(columns, fields)) is not None:
         found, is_time = _filled(rules.text_times(joined, engine))
         if searches:

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from alder.catalog.arrow_types import has_maps
 from alder.catalog.field_types import split_column_name
 from alder.catalog.model import DEBEZIUM_DELETED
-from alder.catalog.time_paths import is_auto, time_sources
+from alder.catalog.time_paths import AUTO, time_sources
 from alder.conversion.arrow_ipc import exceeds
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.sharding import Sharding
@@ -89,7 +89,7 @@ class RowSpec:
         """True if the builder reads the values of a column."""
         path = split_column_name(column)[1]
         paths = self.key_path, self.time_path, self.shard_by_path
-        is_time = bool(time_sources(self.time_path, self.rules, [path]))
+        is_time = bool(time_sources(self.time_path, [path]))
         return is_time or path in (*paths, self.version_path, self.deleted_path)
 
 
@@ -291,7 +291,7 @@ class RowBuilder:
         times = event_times(columns, spec.time_path, log_times, self._rules, self._engine, docs)
         if spec.time_path and len(times) and not self._has_rows and not spec.merge:
             self._has_rows = True
-            if not is_auto(spec.time_path, spec.rules):
+            if spec.time_path != AUTO:
                 warn_if_missing(columns, spec.time_path, spec.collection)
         system: dict[str, pa.Array] = {
             "_offset": pa.array(offsets),
