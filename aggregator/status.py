@@ -16,6 +16,7 @@ from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
+from alder.states.baseline_warning import baseline_warning
 from alder.states.health import State
 from alder.system.machine import clock_ahead_us
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, leaf_pb2, log_pb2, query_pb2, tailer_pb2
@@ -171,6 +172,7 @@ async def status(
     }
     warnings = {(one.log_topic, end.warning) for one, end in zip(collections, ends, strict=True)}
     warnings |= {(one.log_topic, _snapshot_warning(one)) for one in collections}
+    warnings |= {(one.log_topic, _baseline_warning(one)) for one in collections}
     warnings |= {(one.log_topic, lost_rows_warning(one)) for one in collections}
     if controller.controller_id and not controller.HasField("saved"):
         warnings |= {(ALL, _UNSAVED) for one in described if one.HasField("storage")}
@@ -209,19 +211,19 @@ def _snapshot_warning(collection: Collection) -> str:
     filled = [one for one in collection.sources if one.partitions and one.name != LOG_SOURCE]
     files = [one for one in filled if not one.kind.is_stream]
     are_spread = bool(files) and sum(len(one.partitions) for one in filled) > 1
-    if are_spread or (not filled and any(len(one.partitions) > 1 for one in collection.sources)):
-        advice = (
-            "unless all events of a key are in one file or partition, load them in order with "
-            "`alder ingest` into a collection with one log partition"
-        )
-    elif not collection.capabilities.marks_snapshots:
-        advice = f"run `alder rebuild {name}`"
-    else:
+    may_spread = not filled and any(len(one.partitions) > 1 for one in collection.sources)
+    if not (are_spread or may_spread):
         return ""
     return (
         f"{name} may lack the changes of transactions that were open during a Debezium snapshot; "
-        f"{advice}"
+        "unless all events of a key are in one file or partition, load them in order with "
+        "`alder ingest` into a collection with one log partition"
     )
+
+
+def _baseline_warning(collection: Collection) -> str:
+    baseline = collection.baseline
+    return baseline_warning(collection.name, baseline) if baseline else ""
 
 
 def _advise_copies(

@@ -13,8 +13,6 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from alder.moved_modules import MovedModules, load_attribute
-
 if TYPE_CHECKING:
     from alder.catalog.index_settings import IndexSetting
     from alder.catalog.model import CollectionSettings
@@ -87,14 +85,13 @@ _HOMES = dict.fromkeys(__all__, "alder.client") | {
     "IndexSetting": "alder.catalog.index_settings",
 }
 
-sys.meta_path.append(MovedModules())
 
 # Hidden from type checkers, which would otherwise accept any misspelled name.
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         if name not in _HOMES:
-            return load_attribute(__name__, name)
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         return globals().setdefault(name, getattr(import_module(_HOMES[name]), name))
 
 

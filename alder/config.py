@@ -6,7 +6,6 @@ names of that dataclass are the keys of a TOML table.
 
 import dataclasses
 import difflib
-import logging
 import tomllib
 import types
 import typing
@@ -21,41 +20,6 @@ from alder.defaults import SERVER_VARIABLE as SERVER_VARIABLE
 
 SYSTEM_CA: Final = "system"
 """The value that selects the system's public CAs instead of a CA file."""
-WITHOUT_EFFECT: Final[Mapping[str, Mapping[str, str]]] = {
-    "LeafSettings": {
-        "merge_retry_s": "a merge that failed is always tried again after a minute",
-        "rows_per_push_max": "batch_rows_max of the tailers limits the size of a push",
-        "quarantine_list_max": "quarantine lists are paged, so they need no limit",
-        "quarantine_listed_bytes_max": "alder quarantine NAME show prints the whole record",
-        "check_values_max": "how much is checked depends on check_time_s_max",
-    },
-    "TailerSettings": {
-        "redrive_records_max": "records are redriven in pages, so they need no limit",
-        "read_timeout_s": "a read of the log always times out 10 s after its wait time",
-    },
-    "AggregatorSettings": {
-        "plans_max": "the cache of query plans needs no tuning",
-        "quarantine_records_max": "quarantine lists are paged, so they need no limit",
-    },
-    "ControllerSettings": {
-        "leaf_wait_s_default": "the deadline of the call limits the wait for a leaf",
-        "cluster_by_max": "the limit is always 8",
-        "index_settings_max": "the limit is always 1,000",
-        "skipped_ranges_max": "the limit is always 1,000",
-        "text_characters_max": "the limit is always 4,096",
-    },
-    "LogSettings": {
-        "read_bytes_max": "each reader sets its own limit, up to the maximum message size",
-        "wait_s_max": "each reader sets its own wait time",
-        "topics_max": "collections_max of the controller also limits the number of topics",
-        "retention_check_s": "the log always checks for expired records once a minute",
-    },
-}
-"""Obsolete settings and the reason why each has no effect, by class and name.
-
-They are still accepted, so that an upgrade does not require changes to settings files.
-"""
-logger = logging.getLogger(__name__)
 
 
 def is_address(text: str, port_min: int = 1) -> bool:
@@ -191,13 +155,11 @@ T = typing.TypeVar("T")
 def settings_from(kind: type[T], table: Mapping[str, object], where: str) -> T:
     """Makes an instance of the dataclass ``kind`` from a table; missing fields get their defaults.
 
-    Names in ``WITHOUT_EFFECT`` are ignored with a warning. Raises AlderError(INVALID_ARGUMENT) for
-    an unknown name (the message suggests a similar one), a value of a wrong type, or a missing
-    field that has no default.
+    Raises AlderError(INVALID_ARGUMENT) for an unknown name (the message suggests a similar one), a
+    value of a wrong type, or a missing field that has no default.
     """
     if not dataclasses.is_dataclass(kind):
         raise TypeError(f"{kind.__name__} is not a dataclass")
-    table = _with_effect(kind, table, where)
     hints = typing.get_type_hints(kind)
     for name, value in table.items():
         if name not in hints:
@@ -223,13 +185,6 @@ def settings_from(kind: type[T], table: Mapping[str, object], where: str) -> T:
         for name, value in table.items()
     }
     return kind(**values)
-
-
-def _with_effect(kind: type, table: Mapping[str, object], where: str) -> Mapping[str, object]:
-    gone = WITHOUT_EFFECT.get(kind.__name__, {})
-    for name in sorted(table.keys() & gone.keys()):
-        logger.warning("%s: %s has no effect any more: %s", where, name, gone[name])
-    return {name: value for name, value in table.items() if name not in gone}
 
 
 def _fits(value: object, hint: object) -> bool:

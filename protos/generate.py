@@ -28,9 +28,7 @@ def generate(target: Path) -> None:
         raise SystemExit("protoc failed; see its message above")
     package = target / "alder" / "v1"
     (package / "__init__.py").write_text(
-        '"""Generated from `protos/alder/v1`; see `make protos`."""\n\n'
-        "from alder.moved_modules import keep_released_names\n\n"
-        "keep_released_names(__name__)\n"
+        '"""Generated from `protos/alder/v1`; see `make protos`."""\n'
     )
 
 

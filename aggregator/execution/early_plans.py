@@ -24,6 +24,7 @@ from aggregator.gather.scatter import Scatter
 from aggregator.reads.plan import Plan
 from aggregator.reads.shard_keys import has_slots, may_skip_shards, slots_of_plan, with_slots
 from aggregator.statement.table_name import TableName
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError
@@ -173,9 +174,9 @@ class EarlyPlans:
         needed = {
             name: with_slots(one, slots.get(one.collection_id)) for name, one in collections.items()
         }
-        # Under earlier rules, a number skips shards only if they are known to have no strings.
-        has_old_rules = not all(one.capabilities.hashes_normal_form for one in whole)
-        gains = has_old_rules and slots != slots_of_plan(planned, collections, states, True)
+        # If keys are hashed as text, a number skips shards only if they are known to lack strings.
+        hashes_text = any(one.key_form is not KeyForm.NORMAL for one in whole)
+        gains = hashes_text and slots != slots_of_plan(planned, collections, states, True)
         return Outline(needed, Prepared(planned, at), not gains)
 
     async def _survey(self, collections: Iterable[Collection], age_s_max: float) -> bool:

@@ -378,7 +378,7 @@ class PlanCache:
         derived = tuple(
             name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
         )
-        has_whole_maps = not collection.capabilities.maps_are_objects
+        has_whole_maps = collection.baseline is not None
         ignores_flags = collection.keyed and not collection.settings.deleted_path
         key = id(schema), changes, derived, has_whole_maps, ignores_flags
         found = self._names.get(key)

@@ -131,7 +131,7 @@ class Names:
     ``changes``: the collection is read by DIFF, and so has the extra column
     :data:`alder.catalog.paths.CAUSES`. ``derived``: the system columns that are read from the field
     of the same name, as under ``--key _id``. ``shadowed``: the other system columns whose names
-    the documents also use. ``has_whole_maps``: its rules store a map as one JSON value.
+    the documents also use. ``has_whole_maps``: its older rows may store a map as one JSON value.
     ``ignores_flags``: it has a key, but no field that marks deletions.
     """
 

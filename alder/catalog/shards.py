@@ -58,8 +58,7 @@ class Replica:
 class Shard:
     """A range of slots of a collection, ``[slot_begin, slot_end)``, and the leaves that serve it.
 
-    The leaves are ``leaf`` and ``other_leaves``. There is no primary. ``leaf`` is a separate field
-    only for older Alder releases, which have no replication and ignore ``other_leaves``.
+    The leaves are ``leaf`` and ``other_leaves``. There is no primary.
     """
 
     shard: int

@@ -55,7 +55,6 @@ from alder.dbapi_errors import (
     ProgrammingError,
     Warning,
 )
-from alder.moved_modules import keep_released_names
 from alder.states.jobs import Job, JobState
 
 apilevel: Final = "2.0"
@@ -115,5 +114,3 @@ __all__ = [
     "paramstyle",
     "threadsafety",
 ]
-
-keep_released_names(__name__)

@@ -9,7 +9,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, Final, TypeVar
 
 from google.protobuf.message import Message
@@ -144,13 +144,6 @@ class Channel:
                 lambda: _only_reads(method, request),
                 deadline_s,
             )
-
-    def upload(self, method: str, requests: Iterator[Message], timeout_s: float | None) -> Any:
-        """Streams requests to the current address, without retries.
-
-        This method exists only for programs that were written for release 0.1.0.
-        """
-        return self._endpoints[self._current].upload(method, requests, timeout_s)
 
     def at_any(
         self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]

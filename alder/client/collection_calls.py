@@ -4,7 +4,6 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from alder import dbapi_errors as errors
-from alder.catalog.capabilities import capabilities_of
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import Collection, CollectionSettings, Snapshot
 from alder.client.calls import Calls, checked_count
@@ -65,23 +64,6 @@ class CollectionCalls(Calls):
             colocate_with=colocate_with,
         )
         response = self._open_channel().unary("Catalog.create_collection", request, timeout_s)
-        if request.replicas > 1 and not response.collection.replicas:
-            raise errors.NotSupportedError(
-                Reason.UNSUPPORTED,
-                f"{name} was created with only one replica, because the server is too old for "
-                "replication; upgrade the server",
-            )
-        can = capabilities_of(response.collection.rules)
-        for what, is_missing in (
-            ("its time zone", request.settings.time_zone and not can.finds_time),
-            ("colocation", colocate_with and not response.collection.group),
-        ):
-            if is_missing:
-                raise errors.NotSupportedError(
-                    Reason.UNSUPPORTED,
-                    f"{name} was created without {what}, because the server is too old for "
-                    "that; drop the collection, and upgrade the server",
-                )
         return Collection.from_proto(response.collection)
 
     def rebuild(
@@ -135,25 +117,7 @@ class CollectionCalls(Calls):
             collection_id=collection_id,
         )
         response = self._open_channel().unary("Catalog.rebuild", request, timeout_s)
-        made = Collection.from_proto(response.collection)
-        if step == catalog_pb2.REBUILD_STEP_BEGIN and not (
-            retain_us in (None, made.settings.retain_us)
-            and history_us in (None, made.settings.history_us)
-            and (
-                capabilities_of(made.rules).finds_time or (time_path is None and time_zone is None)
-            )
-            and (shard_by_path is None or made.sharded_by == (shard_by_path or made.key_path))
-            and request.shards in (0, len(made.shards))
-            and (not colocate_with or made.group)
-            and set(indexes) <= set(made.settings.indexes)
-            and not made.with_found(remove_sources)
-        ):
-            raise errors.NotSupportedError(
-                Reason.UNSUPPORTED,
-                f"the server is too old for this change, and is rebuilding {name} without it; run "
-                f"`alder rebuild {name} --abort`, and upgrade the server",
-            )
-        return made
+        return Collection.from_proto(response.collection)
 
     def change_sources(
         self,
@@ -196,16 +160,7 @@ class CollectionCalls(Calls):
             remove_sources=remove_sources,
         )
         response = self._open_channel().unary("Catalog.change_sources", request, timeout_s)
-        changed = Collection.from_proto(response.collection)
-        if changed.with_found(remove_sources):
-            raise errors.NotSupportedError(
-                Reason.UNSUPPORTED, "the server is too old to remove sources; upgrade it"
-            )
-        if copy_again and not (changed.table or changed.has_lake_sources):
-            raise errors.NotSupportedError(
-                Reason.UNSUPPORTED, "the server is too old to copy a table again; upgrade it"
-            )
-        return changed
+        return Collection.from_proto(response.collection)
 
     def mirror(
         self,

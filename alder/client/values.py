@@ -8,7 +8,6 @@ from typing import Final
 import pyarrow as pa
 
 from alder.conversion.values import plain_type
-from alder.moved_modules import keep_released_names
 
 
 class TypeObject:
@@ -79,6 +78,3 @@ def TimeFromTicks(ticks: float) -> datetime.time:
 def TimestampFromTicks(ticks: float) -> datetime.datetime:
     """Converts a Unix timestamp in seconds to a local date and time."""
     return datetime.datetime(*time.localtime(ticks)[:6])
-
-
-keep_released_names(__name__)

@@ -64,7 +64,7 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
         return
     kept = collection.settings
     fits = (collection.key_path, kept.envelope, kept.version_path) == (_RECORD_KEY, DEBEZIUM, "")
-    fits &= collection.capabilities.typed_changes and collection.source(LOG_SOURCE).is_sole(0)
+    fits &= collection.source(LOG_SOURCE).is_sole(0)
     if not fits or len(collection.sources) > 2:
         raise invalid(_OWN_COLLECTION)
     for source in (one for one in collection.sources if one.url in urls):

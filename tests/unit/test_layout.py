@@ -24,7 +24,7 @@ def test_no_test_file_is_imported() -> None:
 
 def test_only_the_syntax_package_sees_the_json_of_the_parser() -> None:
     """All other code gets typed nodes, and so can't reach into a tree by key."""
-    using = re.compile(r"json_(de)?serialize_sql|\bsyntax_nodes\b|syntax\.decoding")
+    using = re.compile(r"json_(de)?serialize_sql|syntax\.decoding")
     files = [
         file for package in ROOT.glob("*/__init__.py") for file in package.parent.rglob("*.py")
     ]

@@ -38,8 +38,6 @@ async def report_repeated_members(
     request: EraseRequest,
 ) -> None:
     """Adds to the request what its records leave behind in repeated members."""
-    if not collection.capabilities.repairs_json:
-        return  # Such records are in quarantine, which ERASE searches anyway.
     erased, matches, others = RecordSet.from_proto(request.records), [], []
     until_s = time.monotonic() + server.queries.left_s(run) * TIME_SHARE
     # Files and topics are not searched. If they have erased records, the receipt names them.

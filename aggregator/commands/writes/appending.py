@@ -78,7 +78,7 @@ class Records:
             for batch in documents.batches(rows):
                 yield Part(None, message(target, batch).records, len(batch.values))
 
-        return cls(make, [*warnings, *documents.lost_types(collection, rows)])
+        return cls(make, [*warnings, *documents.lost_types(rows)])
 
     async def check(
         self, run: Run, server: Server, collection: Collection, with_keys: bool = False

@@ -27,7 +27,7 @@ from aggregator.execution.model import Run
 from aggregator.statement.dialect import check_precisions
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
-from alder.catalog.model import COLUMNS_MAX, LOG_SOURCE, RULES_NEWEST, Collection
+from alder.catalog.model import COLUMNS_MAX, LOG_SOURCE, Collection
 from alder.catalog.periods import parse_period
 from alder.catalog.sources import Source
 from alder.common_errors import invalid, over_limit, unsupported
@@ -179,7 +179,6 @@ def _planned(request: CreateCollectionRequest) -> Collection:
         time_path=request.time_path,
         shard_by_path=request.shard_by_path,
         settings=request.settings,
-        rules=RULES_NEWEST,
     )
     return Collection.from_proto(message)
 

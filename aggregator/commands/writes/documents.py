@@ -14,7 +14,7 @@ import pyarrow.compute as pc
 from aggregator.commands.writes.literals import DIGITS_MAX, is_float
 from alder.catalog import paths
 from alder.catalog.model import Collection
-from alder.common_errors import invalid, over_limit, unsupported
+from alder.common_errors import invalid, over_limit
 from alder.conversion import documents, json_type, tables
 from alder.conversion.times import innermost
 from alder.errors import AlderError, Reason
@@ -23,7 +23,6 @@ from alder_common.engine.spill_files import batches_of, note_read
 from alder_common.records.lengths import check_lengths
 
 _LONG_FRACTION: Final = r"^-?[0-9.]{17,}$"
-_FLOAT_DIGITS: Final = 15
 
 
 def batches(rows: pa.Table) -> Iterator[documents.Batch]:
@@ -152,51 +151,26 @@ def check_required(collection: Collection, rows: pa.Table, are_whole: bool = Tru
             raise invalid(f"every row of {collection.name} needs a value for {name}")
 
 
-def lost_types(collection: Collection, rows: pa.Table) -> list[str]:
-    """Warns of values that become strings, where only JSON's types can be stored.
-
-    That is so in lists of objects or lists. Under earlier rules it is also so in maps and merge
-    patches. Raises AlderError(UNSUPPORTED) for such a patch if queries could not read a value as
-    before.
-    """
-    can, warnings = collection.capabilities, set()
-    is_patch = collection.settings.merge and not can.typed_patches
-    nested = "a list of objects or lists"
-    where = (
-        "a merge patch" if is_patch else nested if can.maps_are_objects else f"a map or {nested}"
-    )
+def lost_types(rows: pa.Table) -> list[str]:
+    """Warns of values that become strings in lists of objects or lists, which are plain JSON."""
+    warnings = set()
     for at, name in enumerate(() if _are_documents(rows) else rows.column_names):
         for batch in batches_of(rows.select([at])):
-            leaves = (
-                innermost(batch[0]) if is_patch else _stored_as_json(batch[0], can.maps_are_objects)
-            )
-            present = [one for one in leaves if one.null_count < len(one)]
-            if is_patch and (
-                any(map(_needs_its_type, present)) or any(_with_long_decimals(batch, ""))
-            ):
-                raise unsupported(
-                    f"{collection.name} has merge patches, so it can't keep the bytes, intervals "
-                    f"or long decimals of {name}; write them as strings, or run "
-                    f"`alder rebuild {collection.name}` first"
-                )
+            present = [one for one in _stored_as_json(batch[0]) if one.null_count < len(one)]
             if any(pa.types.is_temporal(one.type) or one.type == pa.binary() for one in present):
-                warnings.add(f"values of {name} became strings, as {where} has only JSON's types")
+                warnings.add(
+                    f"values of {name} became strings, as a list of objects or lists has only "
+                    "JSON's types"
+                )
     return sorted(warnings)
 
 
-def _stored_as_json(values: pa.Array, maps_are_objects: bool) -> Iterator[pa.Array]:
+def _stored_as_json(values: pa.Array) -> Iterator[pa.Array]:
     """Yields the scalars that have no path of their own, and so can't be declared."""
     if pa.types.is_struct(values.type):
         for member in values.flatten():
-            yield from _stored_as_json(member, maps_are_objects)
-    elif pa.types.is_map(values.type) and maps_are_objects:
-        yield from _stored_as_json(values.items, maps_are_objects)
+            yield from _stored_as_json(member)
+    elif pa.types.is_map(values.type):
+        yield from _stored_as_json(values.items)
     elif pa.types.is_nested(values.type) and pa.types.is_nested(values.type.field(0).type):
         yield from innermost(values)
-
-
-def _needs_its_type(values: pa.Array) -> bool:
-    if pa.types.is_decimal(values.type) and values.type.scale:
-        digits = pc.replace_substring_regex(values.cast(pa.string()), r"^[-0.]+|\.|0+$", "")
-        return (pc.max(pc.binary_length(digits)).as_py() or 0) > _FLOAT_DIGITS
-    return bool(pa.types.is_binary(values.type) or pa.types.is_interval(values.type))

@@ -98,9 +98,7 @@ class RowFormat:
             )
         # The general path declares types row by row if the values of a column differ in form.
         is_mixed = len(forms) > len({at for at, _ in forms})
-        collection = self._collection
-        loses_types = collection.settings.merge and not collection.capabilities.typed_patches
-        if declared and (is_mixed or loses_types):
+        if declared and is_mixed:
             raise NotPlain
         tags = {self._paths[at]: declared[at] for at in sorted(declared)}
         made.types = [orjson.dumps(tags).decode() if tags else None] * len(rows)
@@ -128,7 +126,6 @@ class RowFormat:
             len(document) > DOCUMENT_BYTES_MAX
             or len(row) + nested.count(":") > KEYS_MAX
             or nested.count("{") + nested.count("[") > DEPTH_MAX
-            or (nested and not collection.capabilities.repairs_json)
         ):
             raise NotPlain
         return document

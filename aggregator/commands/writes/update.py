@@ -115,7 +115,7 @@ class Update:
         )
         named = [".".join(paths.split(path)) for path in changed]
         documents.check_required(collection, values.rename_columns(named), are_whole=False)
-        warnings += documents.lost_types(collection, values)
+        warnings += documents.lost_types(values)
         warnings += [
             f'some documents have {path} as the key "{other}", which stays as it is; set that too'
             for path in changed
@@ -286,7 +286,7 @@ class _Changes:
         if not collection.settings.merge:
             return after
         needed = *collection.required_paths, collection.time_path
-        times = time_sources(collection.time_path, collection.rules, after)
+        times = time_sources(collection.time_path, after)
         sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import click
 
 from alder.catalog.index_settings import KINDS, IndexSetting
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from alder.catalog.periods import period_text
 from alder.cli.connecting import connect
 from alder.cli.new_sources import checked_url, warn_of_unreadable
@@ -20,6 +20,7 @@ from alder.cli.options import (
     text_or_file,
     time_options,
 )
+from alder.states.baseline_warning import baseline_warning
 
 
 @click.group()
@@ -254,7 +255,6 @@ def show(name: str, form: str, server: str | None) -> None:
             ("retain", _period_text(entry.settings.retain_us)),
             ("history", _period_text(entry.settings.history_us)),
             ("transform", entry.settings.transform_sql),
-            ("rules", _rules_text(entry.rules)),
             ("shards", len(entry.shards)),
             ("replicas", entry.replicas),
             ("sources", ", ".join(source.shown_url for source in entry.sources)),
@@ -266,6 +266,8 @@ def show(name: str, form: str, server: str | None) -> None:
     )
     if description.overflow:
         click.echo("(some paths have no column; read them as JSON from _doc)")
+    if entry.baseline and (warning := baseline_warning(entry.name, entry.baseline)):
+        click.echo(f"warning: {warning}")
 
 
 @collection.command()
@@ -283,12 +285,6 @@ def drop(name: str, yes: bool, server: str | None) -> None:
 
 def _period_text(period_us: int) -> str:
     return period_text(period_us) if period_us else ""
-
-
-def _rules_text(rules: int) -> str:
-    if rules >= RULES_NEWEST:
-        return str(rules)
-    return f"{rules} (alder rebuild moves it to {RULES_NEWEST})"
 
 
 def _paths(text: str | None) -> tuple[str, ...]:
@@ -320,5 +316,5 @@ def _as_json(entry: Collection) -> dict[str, object]:
             for source in entry.sources
         ],
         "epoch": entry.epoch,
-        "rules": entry.rules,
+        "baseline": entry.baseline and plain(entry.baseline),
     }

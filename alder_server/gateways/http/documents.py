@@ -25,8 +25,8 @@ _FORM: Final = "application/x-www-form-urlencoded"
 _MEDIA_TYPES: Final = re.compile(rf"|text/plain|.*json.*|application/octet-stream|{_FORM}")
 """Includes the defaults of curl and of HTTP libraries."""
 _Messages = list[tuple[log_pb2.AppendRequest, int]]
-_Parser = Callable[[bool], list[Record]]
-"""Returns the records of a piece of the body. Its argument says whether JSON may have NaN."""
+_Parser = Callable[[], list[Record]]
+"""Returns the records of a piece of the body."""
 
 
 class _Packer:
@@ -115,15 +115,14 @@ class _Body:
         """Chooses the time path for a new collection from the first records that arrive."""
         self.is_sampled = True
         while not self._sample and (piece := await anext(self._pieces, None)):
-            # The rules of a new collection allow NaN.
-            self._sample = await sized_work(*piece, True)
+            self._sample = await sized_work(*piece)
         return await asyncio.to_thread(choose_time_path, self._sample)
 
     async def messages(self, packer: _Packer) -> AsyncIterator[_Messages]:
         """Yields the messages for each piece of the body."""
 
         def pack(parse: _Parser) -> _Messages:
-            return packer.pack(parse(packer.checks.allows_nan))
+            return packer.pack(parse())
 
         if self._sample:
             yield await asyncio.to_thread(packer.pack, self._sample)
@@ -136,11 +135,11 @@ class _Body:
         call, kind = self._call, self.kind
         if kind == JSON:
             text = await call.text(DOCUMENT_BYTES_MAX)
-            yield len(text), lambda nan: [one.encode() for one in json_documents(text, nan)]
+            yield len(text), lambda: [one.encode() for one in json_documents(text)]
             return
         layout = AnyLayout(is_lines="ndjson" in kind or "jsonl" in kind, may_be_form=kind == _FORM)
 
-        def feed(piece: bytes, is_last: bool, _: bool) -> list[Record]:
+        def feed(piece: bytes, is_last: bool) -> list[Record]:
             return layout.feed(piece) + (layout.end() if is_last else [])
 
         async for piece, held_bytes, is_last in call.pieces():

@@ -17,14 +17,14 @@ from alder.conversion.documents import (
     TruncatedDocument,
 )
 from alder.errors import AlderError
-from alder_server.gateways.intake.checks import LIMITS, refuse_constant
+from alder_server.gateways.intake.checks import LIMITS
 
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 _BETWEEN_ELEMENTS: Final = re.compile(r"[ \t\r\n,]*")
 _FORM: Final = re.compile(rb"[\w%][^\s=&{\"]*+=[^\n]*+\s*+")
 _SPACE: Final = re.compile(rb"[\s\xef\xbb\xbf]*")
 """Includes the bytes of a byte-order mark."""
-_DECODERS: Final = json.JSONDecoder(parse_constant=refuse_constant), json.JSONDecoder()
+_DECODER: Final = json.JSONDecoder()
 Record = bytes | TruncatedDocument
 
 
@@ -96,7 +96,7 @@ class AnyLayout:
             with suppress(AlderError, ValueError):
                 text = self._held.decode("utf-8-sig")
                 is_form = self._is_form(self._held)
-                found = _form_documents(text) if is_form else json_documents(text, True)
+                found = _form_documents(text) if is_form else json_documents(text)
                 if all(one[0] == "{" for one in found):
                     return [one.encode() for one in found]
         return self._lines.feed(bytes(self._held) + b"\n")
@@ -119,14 +119,13 @@ class AnyLayout:
         return self._may_be_form and bool(_FORM.fullmatch(data))
 
 
-def json_documents(text: str, allows_nan: bool = False) -> list[str]:
+def json_documents(text: str) -> list[str]:
     """Splits text into one string per JSON value. A top-level array is split into its elements."""
-    decoder = _DECODERS[allows_nan]
 
     def values(part: str, between: re.Pattern[str]) -> list[str]:
         found, end = [], 0
         while (gap := between.match(part, end)) and gap.end() < len(part):
-            end = decoder.raw_decode(part, gap.end())[1]
+            end = _DECODER.raw_decode(part, gap.end())[1]
             found.append(part[gap.end() : end])
         return found
 
@@ -152,6 +151,6 @@ def _form_documents(text: str) -> list[str]:
     fields = parse_qs(text.rstrip(), keep_blank_values=True, errors="strict", max_num_fields=limit)
     # Webhooks that post forms put their JSON into this field.
     if list(fields) == ["payload"] and fields["payload"][0].startswith("{"):
-        return json_documents("\n".join(fields["payload"]), True)
+        return json_documents("\n".join(fields["payload"]))
     document = {name: values if len(values) > 1 else values[0] for name, values in fields.items()}
     return [orjson.dumps(document).decode()]

@@ -7,7 +7,6 @@ import json
 import re
 import threading
 from collections.abc import Sequence
-from functools import cache
 from itertools import compress
 from operator import itemgetter
 from typing import Any, Final
@@ -21,7 +20,7 @@ from alder_common.records.key_count import key_count
 from tailer.decode.engine import Engine
 from tailer.decode.model import DecodeLimits
 from tailer.rows.debezium import no_version
-from tailer.rows.rules import rules_of
+from tailer.rows.text_versions import ordered_versions
 from tailer.rows.versions import NUMBER_MIN
 
 LIMITS: Final = DecodeLimits()
@@ -41,6 +40,11 @@ _USUAL_VERSION: Final = re.compile(
     re.ASCII,
 )
 """Only the other strings are parsed as by a tailer, which takes DuckDB a millisecond a call."""
+_DECODER: Final = json.JSONDecoder(
+    parse_int=lambda digits: int(digits) if len(digits) <= _INTEGER_CHARACTERS else digits,
+    parse_constant=lambda _: None,
+)
+"""Long integers stay text, because Python refuses to convert those with thousands of digits."""
 Object = dict[str, Any]
 
 
@@ -59,8 +63,7 @@ class Checks:
         settings = collection.settings
         wanted = () if settings.converts_records else collection.required_paths
         self.required: Final = {path: paths.split(path) for path in wanted}
-        self.allows_nan: Final = collection.capabilities.repairs_json
-        self._version_path, self._rules = settings.version_path, collection.rules
+        self._version_path = settings.version_path
 
     def problems(self, texts: Sequence[bytes]) -> dict[int, str]:
         """The reason for each record that would go to quarantine, by its index."""
@@ -76,7 +79,7 @@ class Checks:
         if not unusual:
             return found
         strings = pa.array(unusual.values(), pa.string())
-        numbers = rules_of(self._rules).text_versions(strings, _ENGINES.own)
+        numbers = ordered_versions(strings, _ENGINES.own)
         refused = compress(unusual, numbers.is_null().to_pylist())
         found |= dict.fromkeys(refused, no_version(self._version_path, "document"))
         return dict(sorted(found.items()))
@@ -99,7 +102,7 @@ class Checks:
 
     def _check(self, text: bytes) -> str | None:
         """Returns the document's version if that is a string that remains to be checked."""
-        document, unusual = parsed(text, self.allows_nan), None
+        document, unusual = parsed(text), None
         for path, keys in self.required.items():
             if (value := value_at(document, keys)) is None:
                 raise ValueError(f"the document has no value at {path}, which the collection needs")
@@ -110,12 +113,12 @@ class Checks:
         return unusual
 
 
-def version_numbers(collection: Collection, values: Sequence[object]) -> list[int | None]:
-    """The numbers by which the collection orders these versions; None for what is no version."""
+def version_numbers(values: Sequence[object]) -> list[int | None]:
+    """The numbers by which a collection orders these versions; None for what is no version."""
     numbers = [one if type(one) is int else None for one in values]
     if texts := {at: one for at, one in enumerate(values) if type(one) is str}:
         strings = pa.array(texts.values(), pa.string())
-        found = rules_of(collection.rules).text_versions(strings, _ENGINES.own).to_pylist()
+        found = ordered_versions(strings, _ENGINES.own).to_pylist()
         for at, number in zip(texts, found, strict=True):
             numbers[at] = number
     return numbers
@@ -128,7 +131,7 @@ def _are_usual_versions(values: list[Any]) -> bool:
     return kinds == {str} and all(map(_USUAL_VERSION.fullmatch, values))
 
 
-def parsed(text: bytes, allows_nan: bool = True) -> Object:
+def parsed(text: bytes) -> Object:
     """Parses a stripped JSON object within the limits. Raises ValueError with the reason."""
     size_bytes = len(text)
     if size_bytes > LIMITS.document_size_bytes_max:
@@ -138,7 +141,7 @@ def parsed(text: bytes, allows_nan: bool = True) -> Object:
     try:
         document: Object = orjson.loads(text)
     except orjson.JSONDecodeError:
-        document = _parsed_slowly(text, allows_nan)
+        document = _parsed_slowly(text)
     if _may_be_deep(text):
         _check_depth(document)
     limit = LIMITS.document_fields_max
@@ -155,30 +158,16 @@ def value_at(value: Any, keys: list[str]) -> Any:
     return value
 
 
-def refuse_constant(name: str) -> None:
-    """A ``parse_constant`` for Python's JSON decoder that refuses NaN and the infinities."""
-    raise ValueError(f"{name} is not a valid JSON value")
-
-
-def _parsed_slowly(text: bytes, allows_nan: bool) -> Any:
+def _parsed_slowly(text: bytes) -> Any:
     """Unlike orjson, a tailer accepts numbers beyond the range of floats."""
     try:
-        value = _decoder(allows_nan).decode(text.decode())
+        value = _DECODER.decode(text.decode())
         json.dumps(value, ensure_ascii=False).encode()  # fails for a lone surrogate
     except ValueError as error:
         raise ValueError(f"not valid JSON: {error}") from None
     except RecursionError:
         raise ValueError(_TOO_DEEP) from None
     return value
-
-
-@cache
-def _decoder(allows_nan: bool) -> json.JSONDecoder:
-    """Long integers stay text, because Python refuses to convert those with thousands of digits."""
-    return json.JSONDecoder(
-        parse_int=lambda digits: int(digits) if len(digits) <= _INTEGER_CHARACTERS else digits,
-        parse_constant=(lambda _: None) if allows_nan else refuse_constant,
-    )
 
 
 def _may_be_deep(texts: bytes) -> bool:

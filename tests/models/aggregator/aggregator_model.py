@@ -29,6 +29,7 @@ import pyarrow as pa
 
 from aggregator.service import Aggregator, AggregatorSettings
 from alder.catalog import paths
+from alder.catalog.baseline import KeyForm
 from alder.catalog.field_types import (
     EMPTY_LIST,
     NULL_TYPE,
@@ -656,7 +657,7 @@ class Cluster:
         settings: AggregatorSettings | None = None,
         shard_by: Mapping[str, str] | None = None,
         leaves: int = 2,
-        rules: int = 0,
+        key_form: KeyForm = KeyForm.VERBATIM,
     ) -> None:
         """``shard_by``: top-level fields by whose values the rows of collections are sharded."""
         self._runner = asyncio.Runner()
@@ -667,7 +668,7 @@ class Cluster:
         for index, (name, documents) in enumerate(collections.items()):
             models = [ShardModel(number) for number in range(shards)]
             for offset, document in enumerate(documents):
-                slot = _slot_of(document, Sharding("", (shard_by or {}).get(name, ""), rules))
+                slot = _slot_of(document, Sharding("", (shard_by or {}).get(name, ""), key_form))
                 place = offset * 7 % shards if slot is None else slot * shards // SLOTS
                 models[place].rows.append((offset, document))
                 ends[name] = offset + 1
@@ -682,7 +683,7 @@ class Cluster:
                 name,
                 index + 1,
                 shard_by_path=(shard_by or {}).get(name, ""),
-                rules=rules,
+                key_form=key_form,
                 sources=(Source(LOG_SOURCE, "log", "t", (SourcePartition(0),)),),
                 shards=tuple(
                     Shard(number, begin, end, placed[number])

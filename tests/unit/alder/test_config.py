@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from aggregator.service import AggregatorSettings
-from alder.config import WITHOUT_EFFECT, NodeConfig, check_listen, load_node, settings_from
+from alder.config import NodeConfig, check_listen, load_node, settings_from
 from alder.errors import AlderError
 from alder_log import LogSettings
 from controller.settings import ControllerSettings
@@ -75,17 +75,6 @@ def test_an_unreadable_file_is_an_error(tmp_path: Path, text: str | None, words:
         path.write_text(text)
     with pytest.raises(AlderError, match=words):
         load_node(path)
-
-
-def test_obsolete_settings_are_accepted_with_a_warning(caplog) -> None:
-    for kind, gone in WITHOUT_EFFECT.items():
-        settings = {one.__name__: one for one in TIERS}[kind]
-        assert not gone.keys() & settings.__dataclass_fields__.keys()
-        caplog.clear()
-        assert settings_from(settings, dict.fromkeys(gone, 1), "a.toml") == settings()
-        assert sorted(caplog.messages) == sorted(
-            f"a.toml: {name} has no effect any more: {why}" for name, why in gone.items()
-        )
 
 
 @pytest.mark.parametrize(

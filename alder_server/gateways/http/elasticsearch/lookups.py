@@ -49,7 +49,7 @@ async def read_rows(
         table = arrow_ipc.join_chunks(pieces)
         found, digests, offsets, texts = (one.to_pylist() for one in table.columns)
         values = list(map(orjson.loads, texts))
-        versions = await sized_work(table.nbytes, version_numbers, collection, values)
+        versions = await sized_work(table.nbytes, version_numbers, values)
         rows.update(zip(found, map(Row, digests, offsets, versions), strict=True))
     return rows
 

@@ -116,7 +116,7 @@ class Records:
             versions.append(_field(document, settings.version_path))
         if not settings.version_path:
             return changes
-        numbers = zip(changes, version_numbers(collection, versions), strict=True)
+        numbers = zip(changes, version_numbers(versions), strict=True)
         return [change._replace(version=number) for change, number in numbers]
 
     def _new_id(self, item: int, source: bytes) -> str:
@@ -154,8 +154,6 @@ class Records:
             )
         if action.kind == "delete":
             return [b""]
-        if merges and not self._collection.capabilities.patch_modes:
-            raise ValueError(f"{name} can only apply plain patches; run `alder rebuild {name}`")
         if not merges:
             if action.kind == "update" or (action.kind == "create" and action.id is not None):
                 raise ValueError(

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from aggregator.execution import early_plans
-from alder.catalog.model import RULES_NEWEST
+from alder.catalog.baseline import KeyForm
 from alder.catalog.positions import PositionVector
 from alder.conversion.parameters import to_proto
 from alder.errors import AlderError, Reason
@@ -28,7 +28,7 @@ def cluster(monkeypatch):
     monkeypatch.setattr(early_plans, "SURVEY_EVERY_S", 1e3)
     monkeypatch.setattr(early_plans, "SURVEY_AGE_S_MAX", 2e3)
     shard_by = {"ev": "tenant", "plans": "name"}
-    made = Cluster({"ev": EVENTS, "plans": PLANS}, 8, None, shard_by, 8, RULES_NEWEST)
+    made = Cluster({"ev": EVENTS, "plans": PLANS}, 8, None, shard_by, 8, KeyForm.NORMAL)
     yield made
     made.close()
 
@@ -233,11 +233,11 @@ def test_a_split_changes_the_shards_that_a_key_needs(cluster):
     assert calls_of(cluster, sql) == ([(6, 606)], 0, 1)
 
 
-@pytest.mark.parametrize(("rules", "calls"), [(7, (8, 1)), (RULES_NEWEST, (0, 1))])
-def test_a_number_finds_the_first_string_that_equals_it(monkeypatch, rules, calls):
+@pytest.mark.parametrize(("form", "calls"), [(KeyForm.TEXT, (8, 1)), (KeyForm.NORMAL, (0, 1))])
+def test_a_number_finds_the_first_string_that_equals_it(monkeypatch, form, calls):
     monkeypatch.setattr(early_plans, "SURVEY_EVERY_S", 1e3)
     monkeypatch.setattr(early_plans, "SURVEY_AGE_S_MAX", 2e3)
-    with closing(Cluster({"ev": EVENTS}, 8, None, {"ev": "n"}, 8, rules)) as cluster:
+    with closing(Cluster({"ev": EVENTS}, 8, None, {"ev": "n"}, 8, form)) as cluster:
         sql = "select count(*) from ev where n = 42"
         cluster.rows(sql)
         assert calls_of(cluster, sql) == ([(1,)], *calls)

@@ -7,6 +7,7 @@ import pytest
 from aggregator.planning.join_strategy import SMALL_ROWS, JoinLimits, Size, may_colocate
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.statement.names import Field
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection, Shard
 from alder.v1 import leaf_pb2
 from alder_common.syntax import tree
@@ -27,8 +28,10 @@ def collection(*leaves: str) -> Collection:
     return Collection("c", 1, shards=shards)
 
 
-def distribution(*leaves: str, keyed: bool = False, rules: int = 0) -> Distribution:
-    return Distribution(False, "k", keyed, slots_of(collection(*leaves)), rules, FIELDS.get)
+def distribution(
+    *leaves: str, keyed: bool = False, form: KeyForm = KeyForm.VERBATIM
+) -> Distribution:
+    return Distribution(False, "k", keyed, slots_of(collection(*leaves)), form, FIELDS.get)
 
 
 def test_adjacent_slot_ranges_of_a_leaf_are_merged() -> None:
@@ -52,8 +55,7 @@ def test_key_strings_are_hashed_without_quotes() -> None:
     assert not own.together("s", keyed, "s")
     assert keyed.together("s", keyed, "s")
     assert own.together("n", keyed, "n")
-    assert distribution("a", "b", rules=3).together("s", distribution("a", "b", rules=4), "s")
-    later = distribution("a", "b", keyed=True, rules=1)
+    later = distribution("a", "b", keyed=True, form=KeyForm.TEXT)
     assert not keyed.together("s", later, "s")
     assert keyed.together("n", later, "n")
 

@@ -4,17 +4,14 @@ import base64
 import json
 import random
 from contextlib import suppress
-from datetime import datetime
 
-import numpy as np
-import pyarrow as pa
 import pytest
 import volume
 from google.protobuf.json_format import MessageToDict, Parse
 
 from alder.auth.tokens import in_header
 from alder.catalog import CollectionSettings
-from alder.catalog.model import RULES_NEWEST, Collection
+from alder.catalog.model import Collection
 from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import Records
@@ -25,10 +22,6 @@ from alder_server.gateways.otlp.json_encoding import JsonEncoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
-from leaf.rows.merge_patches import KeyDocument, Patches
-from leaf.rows.pushed_rows import PushedRows
-from tailer.decode import DecodeLimits
-from tailer.rows.patched_documents import MergedDocuments
 
 BULK = b"""{"index":{"_id":"a"}}
 {"n": 1.10}
@@ -44,11 +37,9 @@ SPANS_AS_PROTOBUF = Parse(SPANS, TRACES.request()).SerializeToString()
 JSON, PROTOBUF = JsonEncoding(), ProtobufEncoding()
 
 
-def records_of(body: bytes, rules: int = RULES_NEWEST) -> list[bytes]:
+def records_of(body: bytes) -> list[bytes]:
     actions, sources = split(body, "t")
-    records = Records(
-        Collection("t", 1, ID_PATH, settings=CollectionSettings(merge=True), rules=rules)
-    )
+    records = Records(Collection("t", 1, ID_PATH, settings=CollectionSettings(merge=True)))
     records.add([at for at, one in enumerate(actions) if not one.problem], actions, sources)
     return records.values
 
@@ -92,16 +83,6 @@ def test_a_document_cannot_override_its_action(source) -> None:
 def test_one_bad_document_among_many_is_found(key, text) -> None:
     good = [b'{"a":{"b":0}}'] * 300
     assert list(Checks(Collection("t", 1, key)).problems([*good, text, *good])) == [300]
-
-
-def test_earlier_rules_have_no_patch_modes() -> None:
-    assert records_of(BULK, rules=5) == [b""]
-    documents = MergedDocuments(DecodeLimits(), Collection("t", 1, "id", rules=5), ())
-    patches = Patches(documents, lambda _: [KeyDocument(0, b'{"a":1}').value()], versioned=False)
-    row = {"_key": "k", "_doc": '{"$patch":"replace","b":2}', "_log_time": datetime(2024, 1, 1)}
-    zero = np.zeros(1, np.int64)
-    patched = patches.apply(0, PushedRows(zero, pa.Table.from_pylist([row]), zero))
-    assert patched.rows.table["_doc"].to_pylist() == ['{"a":1,"$patch":"replace","b":2}']
 
 
 def test_a_span_from_json() -> None:

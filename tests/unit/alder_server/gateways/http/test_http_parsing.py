@@ -76,9 +76,8 @@ def test_completion_knows_all_functions_of_alder() -> None:
     assert OWN_FUNCTIONS == OWN
 
 
-def test_nan_is_not_valid_json() -> None:
-    with pytest.raises(AlderError, match="NaN is not a valid JSON value"):
-        json_documents('[{"a": NaN}]')
+def test_a_document_with_nan_is_left_to_the_tailer() -> None:
+    assert json_documents('[{"a": NaN}]') == ['{"a": NaN}']
 
 
 @pytest.mark.parametrize(
