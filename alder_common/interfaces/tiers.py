@@ -13,7 +13,6 @@ import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.catalog.capabilities import Capabilities
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.v1 import (
@@ -54,11 +53,6 @@ class DocumentColumns(Protocol):
     @property
     def fields_max(self) -> int:
         """The maximum number of keys in a document, counting all nesting levels."""
-        ...
-
-    @property
-    def can(self) -> Capabilities:
-        """The capabilities of the collection's rules."""
         ...
 
     def columns(

@@ -64,7 +64,7 @@ class Placeholders:
     """The values that Debezium writes instead of a large value that the database did not send.
 
     ``texts`` has their compact JSON. The regular expression ``pattern`` matches every document that
-    contains one. A leaf rewrites all matching documents, so both belong to a version of the rules.
+    contains one.
     """
 
     texts: frozenset[bytes]
@@ -84,27 +84,22 @@ def _compact(*values: object) -> frozenset[bytes]:
     return frozenset(map(orjson.dumps, values))
 
 
-FIRST_PLACEHOLDERS: Final = Placeholders(
-    _compact(_TEXT, _BASE64, _BASE64.rstrip("="), _BYTES.hex())
-    | _compact([_TEXT], [_BASE64], [_UUID], list(_BYTES))
-    | _compact({_TEXT: _TEXT}, f'{{"{_TEXT}":"{_TEXT}"}}'),
-    "|".join((_TEXT, _BASE64.rstrip("="), _BYTES.hex(), _UUID, "95, ?95, ?100, ?101, ?98")),
-)
-"""The placeholders of rules 1 and 2: text, bytes, maps, and arrays of those and of integers."""
 _DIGITS: Final = [[f"{byte:.{scale}f}" for byte in _BYTES] for scale in _SCALES]
 _UNSCALED: Final = [[_unscaled(byte * 10**scale) for byte in _BYTES] for scale in _SCALES]
 PLACEHOLDERS: Final = Placeholders(
-    FIRST_PLACEHOLDERS.texts
+    _compact(_TEXT, _BASE64, _BASE64.rstrip("="), _BYTES.hex())
+    | _compact([_TEXT], [_BASE64], [_UUID], list(_BYTES))
+    | _compact({_TEXT: _TEXT}, f'{{"{_TEXT}":"{_TEXT}"}}')
     | _compact([_BASE64.rstrip("=")], [_BYTES.hex()], [{"key": _TEXT, "value": _TEXT}])
     | _compact(*_DIGITS, *(list(map(orjson.Fragment, numbers)) for numbers in _DIGITS))
     | _compact(*_UNSCALED, [{"scale": 0, "value": value} for value in _UNSCALED[0]]),
     "|".join(
         (
-            FIRST_PLACEHOLDERS.pattern,
+            *(_TEXT, _BASE64.rstrip("="), _BYTES.hex(), _UUID),
             r'(\.0+)?"?, ?"?'.join(map(str, _BYTES[:5])),
             *(rf'\["{re.escape(first)}", ?"{re.escape(first)}"' for first, *_ in _UNSCALED),
             rf'"value": ?"{_UNSCALED[0][0]}"',
         )
     ),
 )
-"""The placeholders since rules 3, which add arrays of floats and of decimals in each encoding."""
+"""Text, bytes, maps, and arrays of those, of numbers, and of decimals in each encoding."""

@@ -17,9 +17,7 @@ from typing import Final, cast
 import pyarrow as pa
 import xxhash
 
-from alder.catalog.capabilities import capabilities_of
 from alder.catalog.file_blocks import time_us_of
-from alder.catalog.model import RULES_NEWEST
 from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
 from alder.conversion.documents import (
@@ -208,7 +206,7 @@ class DocumentInput:
         )
         types = batch.types
         if batch.schemas is not None:
-            types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))
+            types = types_by_schemas(batch.schemas, value_schema)
         if types is not None:
             pairs = zip(records.cast(pa.binary()).to_pylist(), types.to_pylist(), strict=True)
             documents = [TypedDocument(text.decode(), one) if one else text for text, one in pairs]

@@ -11,7 +11,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
-from alder.catalog.model import RULES_NEWEST, Collection
+from alder.catalog.model import Collection
 from alder.catalog.time_paths import AUTO, is_usual, stored_time_path, usual_paths
 from alder.common_errors import conflict
 from alder.conversion.documents import Document, TypedDocument
@@ -19,7 +19,6 @@ from alder_common.sql.zone_names import checked_zone
 from tailer.decode import JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.rows.event_time import DAY_US, event_times, is_recent
-from tailer.rows.rules import rules_of
 
 SAMPLE_ROWS: Final = 100
 _SAMPLE_BYTES: Final = 1 << 20
@@ -57,7 +56,7 @@ def choose_time_path(documents: Sequence[Document]) -> str:
 
     A usual name gives ``auto``, because later documents may come from a logger with another one.
     """
-    columns = _decode_sample(documents, JsonDecoder(), repairs=True)
+    columns = _decode_sample(documents, JsonDecoder())
     every = dict.fromkeys(split_column_name(name)[1] for name in columns.column_names)
     paths = [path for path in every if not _OTHER_TIME_NAME.search(path)]
     named_first = sorted(paths, key=lambda path: not (is_usual(path) or _TIME_NAME.search(path)))
@@ -81,12 +80,12 @@ def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
 
     ``auto`` comes first if the rows have their times under several of the usual names.
     """
-    columns, rules, engine = columns.slice(0, SAMPLE_ROWS), rules_of(RULES_NEWEST), Engine()
+    columns, engine = columns.slice(0, SAMPLE_ROWS), Engine()
     missing = np.full(len(columns), _NO_TIME)
     tags = {path: tag for tag, path in map(split_column_name, columns.column_names)}
     usual, ranks, counts = usual_paths(paths), {}, {}
     for path in paths:
-        times = event_times(columns, path, missing, rules, engine)
+        times = event_times(columns, path, missing, engine)
         is_time, is_named = times != _NO_TIME, path in usual or bool(_TIME_NAME.search(path))
         tag = tags.get(path, "")
         if not tag.startswith(("timestamp", "date")):
@@ -99,7 +98,7 @@ def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
                 has_only_dates,
                 not is_named,
             )
-    found = (event_times(columns, AUTO, missing, rules, engine) != _NO_TIME).sum()
+    found = (event_times(columns, AUTO, missing, engine) != _NO_TIME).sum()
     is_mixed = 2 * found > len(columns) and all(counts[path] < found for path in usual)
     return [AUTO] * bool(is_mixed) + sorted(ranks, key=ranks.__getitem__)
 
@@ -114,7 +113,6 @@ class TimeCheck:
         self._path = "" if is_indirect else collection.time_path
         self._is_auto = self._path == AUTO
         self._name = collection.name
-        self._rules = rules_of(min(collection.rules, RULES_NEWEST))
         self._decoder = JsonDecoder()
         self._engine = Engine()
 
@@ -146,19 +144,19 @@ class TimeCheck:
         )
 
     def _columns(self, documents: Sequence[Document]) -> pa.Table:
-        return _decode_sample(documents, self._decoder, self._rules.can.repairs_json)
+        return _decode_sample(documents, self._decoder)
 
     def _has_time(self, columns: pa.Table) -> bool:
         missing = np.full(len(columns), _NO_TIME)
-        times = event_times(columns, self._path, missing, self._rules, self._engine)
+        times = event_times(columns, self._path, missing, self._engine)
         return bool((times != _NO_TIME).any())
 
 
-def _decode_sample(documents: Sequence[Document], decoder: JsonDecoder, repairs: bool) -> pa.Table:
+def _decode_sample(documents: Sequence[Document], decoder: JsonDecoder) -> pa.Table:
     """Decodes the first documents: at least one, and no more than a server can afford."""
     sample = (
         one.text if isinstance(one, TypedDocument) else one for one in documents[:SAMPLE_ROWS]
     )
     texts = [one for one in sample if isinstance(one, bytes | str)]
     count = sum(size_bytes <= _SAMPLE_BYTES for size_bytes in accumulate(map(len, texts)))
-    return decoder.decode(pa.array(texts[: count or 1], pa.binary()), repairs=repairs).batch
+    return decoder.decode(pa.array(texts[: count or 1], pa.binary())).batch

@@ -23,14 +23,14 @@ _FILE_BYTES: Final = 64 << 10
 """Opening a file takes about as long as reading this much."""
 
 
-def files_of(listed: catalog_pb2.FileList, may_share: bool) -> list[ListedFile]:
+def files_of(listed: catalog_pb2.FileList) -> list[ListedFile]:
     """The files of a request. Raises AlderError(INVALID_ARGUMENT)."""
     columns = listed.names, listed.identities, listed.rules, listed.offsets
     is_valid = all(map(_IDENTITY.match, listed.identities)) and min(listed.offsets, default=0) >= 0
     if not is_valid or any(len(column) != len(listed.names) for column in columns):
         raise invalid("each new file needs a name, an identity, rules and a number of offsets")
     return [
-        ListedFile(name, identity, rules, 0, offsets if may_share else UNCOUNTED)
+        ListedFile(name, identity, rules, 0, offsets)
         for name, identity, rules, offsets in zip(*columns, strict=True)
     ]
 

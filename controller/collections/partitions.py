@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 
 from alder.catalog.file_url import FileUrl
 from alder.catalog.lake_url import LakeUrl
-from alder.catalog.model import PROTOCOL_ARCHIVES, Collection, Snapshot, next_name
+from alder.catalog.model import Collection, Snapshot, next_name
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
@@ -18,7 +18,6 @@ from controller.changes import Change, PutCollection
 from controller.collections import connectors
 from controller.collections.file_assignment import files_of, with_files
 from controller.collections.requests import TEXT_CHARACTERS_MAX, found_source
-from controller.nodes import older_nodes
 from controller.settings import ControllerSettings
 
 
@@ -26,26 +25,24 @@ def registered(
     source: Source,
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
-    may_share: bool = True,
 ) -> Source:
     """Adds the partitions that a tailer has discovered to a source, and returns the new source.
 
-    Returns the source unchanged if no partition is new. Without ``may_share``, each file gets a
-    partition to itself.
+    Returns the source unchanged if no partition is new.
 
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, CONFLICT, LIMIT).
     """
     found = [SourcePartition.from_proto(entry) for entry in request.found]
     if source.kind.is_stream:
         return registered_topic(source, request.topic_id, found, settings.files_max)
-    files = files_of(request.files, may_share)
+    files = files_of(request.files)
     names = [*(entry.name for entry in found), *request.files.names]
     if any(not 0 < len(name) <= TEXT_CHARACTERS_MAX for name in names):
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
     # Blocks are not searched for names, so the tailer must have compared with all of them.
     must_be_current = files or any(entry.blocks for entry in source.partitions)
     if must_be_current and request.known_files != source.file_count:
-        raise conflict(f"the tailer lacks files of {source.name}; if this lasts, upgrade it")
+        raise conflict(f"the tailer lacks files of {source.name}")
     after = registered_files(source, found, reread=request.reread)
     after = with_files(after, files) if files else after
     if after.file_count > settings.files_max:
@@ -66,7 +63,7 @@ def registration(
     before = found_source(collection, request.source)
     if request.table_format:
         return _with_table(snapshot, collection, before, request)
-    after = registered(before, request, settings, not older_nodes(snapshot, PROTOCOL_ARCHIVES))
+    after = registered(before, request, settings)
     if after is before:
         return ()
     names = {collection.name}

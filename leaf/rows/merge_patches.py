@@ -135,7 +135,7 @@ class Patches:
 
     def _replaces(self, patches: pa.Array) -> Mask:
         """The rows that replace or delete their key's document, whatever it is."""
-        if self.versioned or not self.documents.can.patch_modes:
+        if self.versioned:
             return np.zeros(len(patches), np.bool_)
         return np.asarray(pc.starts_with(patches, REPLACE).fill_null(True))
 
@@ -243,7 +243,7 @@ class _RefusedError(ValueError):
 class KeyDocument:
     """The current document of a key in one partition, and its version number.
 
-    ``snapshot`` is the position of the last Debezium snapshot that had the key (rules 8), and
+    ``snapshot`` is the position of the last Debezium snapshot that had the key, and
     ``is_changed`` says whether a streamed change has followed it. ``types`` is the document's
     declaration of types, or empty.
     """
@@ -297,7 +297,7 @@ class KeyDocument:
         if patch is None:
             self.number, self.text, self.types, self._document = number, None, "", None
             return
-        if patch.startswith(MODES) and limits.can.patch_modes:
+        if patch.startswith(MODES):
             mode = next(filter(patch.startswith, MODES))
             patch = "{" + patch.removeprefix(mode)
             if mode == (UPDATE if self.text is None else CREATE):
@@ -374,7 +374,7 @@ def document_text(document: Json, limits: DocumentColumns) -> bytes:
     # The count is an upper bound, because strings may contain the same characters.
     if text.count(_FIELD) <= limits.fields_max:
         return text
-    if (found := key_count(document, distinct_paths=limits.can.distinct_paths)) > limits.fields_max:
+    if (found := key_count(document)) > limits.fields_max:
         raise _RefusedError(
             f"{_TOO_LARGE} {found} fields, which exceeds the limit of "
             f"{limits.fields_max}; remove some first"

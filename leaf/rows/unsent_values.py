@@ -3,9 +3,8 @@
 Debezium writes a placeholder if the database does not send such a value (see "Toasted values" in
 https://debezium.io/documentation/reference/stable/connectors/postgresql.html). The placeholder is
 replaced by the field's value in the previous document with the same key. If that value is unknown,
-it is taken from the event's row before the change, or else the row goes to quarantine. Before
-rules 8, the field is omitted instead. Likewise, MongoDB's description of an update is applied to
-the previous document.
+it is taken from the event's row before the change, or else the row goes to quarantine.
+Likewise, MongoDB's description of an update is applied to the previous document.
 
 For this purpose, the current document of each key is stored in the same way as for merge patches
 (:mod:`leaf.rows.merge_patches`). The stored document depends only on its partition's log (invariant
@@ -16,7 +15,7 @@ snapshot lacks its changes. So a change that is newer than the key's other chang
 version of the key's snapshot, and then wins because it is later in the log.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from itertools import repeat
 from math import inf
@@ -34,12 +33,10 @@ from alder.catalog.paths import RECORD_FIELDS
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.change_events import (
     BEFORE,
-    FIRST_PLACEHOLDERS,
     PLACEHOLDERS,
     SNAPSHOT,
     TYPES,
     UPDATE,
-    Placeholders,
 )
 from leaf.rows import merge_patches
 from leaf.rows.document_types import types_after_update
@@ -73,11 +70,9 @@ _UNKNOWN: Final = (
     f"{NOT_UPDATED}: Debezium has left out the large value of {{!r}}, and its earlier value was "
     "not found; set REPLICA IDENTITY FULL on the table, and update the row or take a new snapshot"
 )
-_TAGS: Final = ("date", "time", "timestamp", "float")
+_SCALAR_TAGS: Final = ("date", "time", "timestamp", "timestamp_ns", "float")
+_TAGS: Final = (*_SCALAR_TAGS, *(f"list<{tag}>" for tag in _SCALAR_TAGS))
 """The types whose values a change event can have as strings."""
-_SCHEMA_TAGS: Final = [
-    form.format(tag) for tag in (*_TAGS, "timestamp_ns") for form in ("{}", "list<{}>")
-]
 _EMPTY: Final[tuple[Json, ...]] = (None, "", [], {})
 """What Debezium writes into ``before`` for a column that the database did not send."""
 
@@ -101,8 +96,7 @@ class UnsentValues:
         """
         rows = with_numbered_keys(rows, lambda keys: self.read(stored_names(stream, keys)))
         documents = rows.table.column("_doc").combine_chunks()
-        forms = PLACEHOLDERS if self.documents.can.exact_changes else FIRST_PLACEHOLDERS
-        lacks = pc.fill_null(pc.match_substring_regex(documents, forms.pattern), False)
+        lacks = pc.fill_null(pc.match_substring_regex(documents, PLACEHOLDERS.pattern), False)
         keys, owners = distinct_keys(rows.table.column("_key").combine_chunks())
         names = stored_names(stream, keys)
         states = KeyDocuments(self.read, names, owners)
@@ -147,9 +141,9 @@ class UnsentValues:
                 continue
             elif is_part:
                 earlier = None if is_late else state.text
-                whole, unknown = _completed(document, earlier, change, forms)
+                whole, unknown = _completed(document, earlier, change)
                 is_own = (change or "").startswith(_OWN)
-                if unknown and self.documents.can.keeps_large_values and not (is_late or is_own):
+                if unknown and not (is_late or is_own):
                     refusals[place] = _UNKNOWN.format(min(unknown)[:100]), document
                     state.text, state.types = None, ""  # Its other values may be outdated now.
                     continue
@@ -199,12 +193,10 @@ class UnsentValues:
         rows, and a flag that is True if some fields got no column.
         """
         own = [name for name in rows.table.column_names if _is_of_record(name)]
-        places, can = np.array(list(completed)), self.documents.can
+        places = np.array(list(completed))
         documents, declared = zip(*completed.values(), strict=True)
-        changed, types = rows.taken(places), None
-        if can.exact_changes:
-            tags = _SCHEMA_TAGS if can.schema_types else _TAGS if can.typed_changes else ()
-            types = _declared_types(changed.table, tags)
+        changed = rows.taken(places)
+        types = _declared_types(changed.table)
         if any(declared):
             pushed = pa.array([one or None for one in declared], pa.string())
             types = pushed if types is None else pc.coalesce(pushed, types)
@@ -257,12 +249,12 @@ def _is_of_record(name: str) -> bool:
     return name in SYSTEM_COLUMNS or split_column_name(name)[1] in RECORD_FIELDS
 
 
-def _declared_types(table: pa.Table, tags: Sequence[str]) -> pa.Array | None:
-    """Declares each row's decimals and values with these tags, so that decoding keeps the types."""
+def _declared_types(table: pa.Table) -> pa.Array | None:
+    """Declares each row's decimals and other typed values, so that decoding keeps the types."""
     pieces = []
     for name in table.column_names:
         tag, path = split_column_name(name)
-        if "decimal(" in tag or tag in tags:
+        if "decimal(" in tag or tag in _TAGS:
             entry = f'{orjson.dumps(path).decode()}:"{tag}",'
             pieces.append(pc.if_else(table.column(name).combine_chunks().is_valid(), entry, ""))
     if not pieces:
@@ -272,7 +264,7 @@ def _declared_types(table: pa.Table, tags: Sequence[str]) -> pa.Array | None:
 
 
 def _completed(
-    document: bytes, earlier: bytes | None, change: str | None, forms: Placeholders
+    document: bytes, earlier: bytes | None, change: str | None
 ) -> tuple[bytes, set[str]]:
     """Replaces Debezium's placeholders in a document with values from the ``earlier`` document.
 
@@ -280,14 +272,14 @@ def _completed(
     Also returns the members that are left out because their values are unknown.
     """
     members, known = _members(document.decode()), _members((earlier or b"{}").decode())
-    unsent = forms.names_in(members)
-    known = _sent_before(change, forms) | known
+    unsent = PLACEHOLDERS.names_in(members)
+    known = _sent_before(change) | known
     unknown = unsent.difference(known)
     values = members | {name: known[name] for name in unsent - unknown}
     return orjson.dumps({name: values[name] for name in values if name not in unknown}), unknown
 
 
-def _sent_before(change: str | None, forms: Placeholders) -> dict[str, Json]:
+def _sent_before(change: str | None) -> dict[str, Json]:
     """The values that the database sent of the row before the change."""
     try:
         before = _members(change or "{}").get("before")
@@ -298,7 +290,7 @@ def _sent_before(change: str | None, forms: Placeholders) -> dict[str, Json]:
     return {
         name: value
         for name, value in (before.items() if isinstance(before, dict) else ())
-        if value not in _EMPTY and orjson.dumps(value) not in forms.texts
+        if value not in _EMPTY and orjson.dumps(value) not in PLACEHOLDERS.texts
     }
 
 

@@ -35,7 +35,7 @@ def connect_schema(schema: object, named: Mapping[str, object]) -> str:
 def avro_types_schema(schema: object) -> str:
     """Like :func:`connect_schema`, but with only Avro's own logical types.
 
-    It declares types and converts nothing, so rules without that capability ignore it.
+    It declares types and converts nothing.
     """
     text = connect_schema(schema, {})
     return text.replace('"name":', '"connect.name":') if DECLARED in text else ""
@@ -63,7 +63,7 @@ def _described(schema: object, named: dict[str, object], inside: frozenset[str])
         case {"type": "array", "items": items}:
             return {"type": "array", "items": _described(items, named, inside), **_named(schema)}
         case {"type": "map", "values": values}:
-            # Released rules don't convert records that are defined in a map and used outside.
+            # Records that are defined in a map are not converted where they are used outside.
             items = _described(values, dict(named), inside)
             return {"type": "map", MAP_VALUES: items, **_named(schema)}
         case {"type": str(kind)}:

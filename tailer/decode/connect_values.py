@@ -5,8 +5,6 @@ declares the logical type in the schema
 (https://debezium.io/documentation/reference/stable/connectors/postgresql.html, "Data type
 mappings"). This module converts them to ISO 8601 strings and to exact numbers, and declares their
 types. A value that does not match its schema is left unchanged.
-
-The argument ``exact`` is :attr:`alder.catalog.capabilities.Capabilities.exact_changes`.
 """
 
 import base64
@@ -22,7 +20,6 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
-from alder.catalog.capabilities import Capabilities
 from alder.catalog.paths import child, json_pointer
 from alder.conversion.sent_types import is_declarable
 from alder_common.records.change_events import INTEGER_PLACEHOLDER
@@ -38,9 +35,7 @@ _UNCHANGED: Final = "NULL"
 _ZONED: Final = '"io.debezium.time.ZonedTimestamp"'
 _MAY_BE_INFINITE: Final = "alder.MayBeInfinite"
 """Replaces the name of ZonedTimestamp in the few records in which this type needs converting."""
-_JSON: Final = '"io.debezium.data.Json"'
-_EMBEDDED_JSON: Final = "alder.Json"
-"""Replaces that name if the collection's rules convert such strings."""
+_EMBEDDED_JSON: Final = "io.debezium.data.Json"
 DECLARED: Final = "alder.declared"
 """The member of a schema that has the type of values which need no conversion."""
 MAP_VALUES: Final = "alder.values"
@@ -123,7 +118,7 @@ _ANY_SCALE: Final = 9
 """The scale for decimals that have no fixed one. A product of two still has 20 integer digits."""
 
 
-def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = False) -> pa.Array:
+def convert(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     """Converts JSON values to the logical type that their shared schema declares.
 
     Nulls stay null.
@@ -131,7 +126,7 @@ def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = Fals
     name, kind = schema.get("name"), schema.get("type")
     if name in _TIMES:
         texts = engine.map(f"'\"' || TRY({_TIMES[name]})::VARCHAR || '\"'", values)
-        if exact and (infinities := _INFINITIES.get(_TIMES[name])):
+        if infinities := _INFINITIES.get(_TIMES[name]):
             places = pc.index_in(values, pa.array(map(str, infinities), pa.string()))
             named = pa.array(list(infinities.values())).take(places)
             texts = pc.coalesce(named, texts.cast(pa.string()))
@@ -144,67 +139,56 @@ def convert(values: pa.Array, schema: Schema, engine: Engine, exact: bool = Fals
         return _decimals(values, schema, _DECIMALS[name])
     if not _has_logical_type(schema):
         return values
-    return (_items if kind == "array" else _members)(values, schema, engine, exact)
+    return (_items if kind == "array" else _members)(values, schema, engine)
 
 
 def convert_by_schemas(
-    values: pa.Array,
-    schemas: pa.Array,
-    parse: Callable[[str], Schema],
-    engine: Engine,
-    can: Capabilities,
+    values: pa.Array, schemas: pa.Array, parse: Callable[[str], Schema], engine: Engine
 ) -> pa.Array:
     """Converts JSON values to their logical types, using a separate schema for each value.
 
     Each schema is given as JSON text, and is null for a value without a schema.
     """
-    exact = can.exact_changes
-    if exact and (is_infinite := pc.match_substring(values, 'infinity"')).true_count:
+    if (is_infinite := pc.match_substring(values, 'infinity"')).true_count:
         renamed = pc.replace_substring(schemas, _ZONED, f'"{_MAY_BE_INFINITE}"')
         schemas = pc.if_else(pc.fill_null(is_infinite, False), renamed, schemas)
     distinct = schemas.dictionary_encode()
     for code, text in enumerate(distinct.dictionary.to_pylist()):
-        schema = parse(text.replace(_JSON, f'"{_EMBEDDED_JSON}"') if can.schema_types else text)
+        schema = parse(text)
         if _has_logical_type(schema):
             chosen = pc.fill_null(pc.equal(distinct.indices, code), False)
-            converted = convert(values.filter(chosen), schema, engine, exact)
+            converted = convert(values.filter(chosen), schema, engine)
             values = pc.replace_with_mask(values, chosen, converted)
     return values
 
 
-def types_by_schemas(
-    schemas: pa.Array, parse: Callable[[str], Schema], can: Capabilities
-) -> pa.Array | None:
+def types_by_schemas(schemas: pa.Array, parse: Callable[[str], Schema]) -> pa.Array | None:
     """Declares the types of each schema's fields (:mod:`alder.conversion.sent_types`).
 
     Returns None if no schema has any. A decimal's precision is always the highest, so that a field
     keeps its type when its column is widened in the database.
     """
-    if not can.exact_changes:
-        return None
-    distinct, tag_of = schemas.dictionary_encode(), _tag if can.schema_types else _decimal_tag
-    found = [dict(_tags(parse(text), "", tag_of)) for text in distinct.dictionary.to_pylist()]
+    distinct = schemas.dictionary_encode()
+    found = [dict(_tags(parse(text), "")) for text in distinct.dictionary.to_pylist()]
     if not any(found):
         return None
     texts = [orjson.dumps(types).decode() if types else None for types in found]
     return take_rows(pa.array(texts, pa.string()), distinct.indices)
 
 
-def _tags(
-    schema: object, path: str, tag_of: Callable[[Schema], str], depth: int = 0
-) -> Iterator[tuple[str, str]]:
+def _tags(schema: object, path: str, depth: int = 0) -> Iterator[tuple[str, str]]:
     if not _is_schema(schema) or depth > _DEPTH_MAX:
         return
     kind, items, fields = schema.get("type"), schema.get("items"), schema.get("fields")
-    if path and (tag := tag_of(schema)):
+    if path and (tag := _tag(schema)):
         yield path, tag
-    elif path and kind == "array" and _is_schema(items) and (tag := tag_of(items)):
+    elif path and kind == "array" and _is_schema(items) and (tag := _tag(items)):
         yield path, f"list<{tag}>"
     elif kind == "struct" and isinstance(fields, list):
         for field in filter(_is_schema, fields):
-            yield from _tags(field, child(path, str(field.get("field"))), tag_of, depth + 1)
+            yield from _tags(field, child(path, str(field.get("field"))), depth + 1)
     elif path and kind == "map":
-        inside = list(_tags(schema.get(MAP_VALUES), child(path, "*"), tag_of, depth + 1))
+        inside = list(_tags(schema.get(MAP_VALUES), child(path, "*"), depth + 1))
         yield from [(path, "json"), *inside] if inside else ()
 
 
@@ -277,7 +261,7 @@ def _has_logical_type(schema: object, depth: int = 0) -> bool:
     )
 
 
-def _members(values: pa.Array, schema: Schema, engine: Engine, exact: bool) -> pa.Array:
+def _members(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     """Converts the members of JSON objects to their logical types.
 
     The order of the members is preserved. A member without a schema is left unchanged.
@@ -295,17 +279,13 @@ def _members(values: pa.Array, schema: Schema, engine: Engine, exact: bool) -> p
         chosen = values.take(pa.array(rows))
         keys = orjson.loads(text)
         places.append(rows)
-        found.append(_object(chosen, keys, schemas, engine, exact) if keys else chosen)
+        found.append(_object(chosen, keys, schemas, engine) if keys else chosen)
     order = np.argsort(np.concatenate(places), kind="stable")
     return pa.concat_arrays(found).take(pa.array(order))
 
 
 def _object(
-    values: pa.Array,
-    keys: Sequence[str],
-    schemas: Mapping[str, Schema],
-    engine: Engine,
-    exact: bool,
+    values: pa.Array, keys: Sequence[str], schemas: Mapping[str, Schema], engine: Engine
 ) -> pa.Array:
     pointers = ", ".join(sql_text(json_pointer([key])) for key in keys)
     flat = engine.map(f"json_extract(v, [{pointers}])", values).flatten().cast(pa.string())
@@ -313,22 +293,21 @@ def _object(
     for place, key in enumerate(keys):
         member = flat.take(pa.array(np.arange(place, len(flat), len(keys))))
         if key in schemas:
-            member = convert(member, schemas[key], engine, exact)
+            member = convert(member, schemas[key], engine)
         pieces += [f"{',' if place else '{'}{orjson.dumps(key).decode()}:", member]
     return pc.binary_join_element_wise(*pieces, "}", "")
 
 
-def _items(values: pa.Array, schema: Schema, engine: Engine, exact: bool) -> pa.Array:
+def _items(values: pa.Array, schema: Schema, engine: Engine) -> pa.Array:
     lists = engine.map("from_json(IF(json_type(v) = 'ARRAY', v, NULL), '[\"JSON\"]')", values)
     items = pc.fill_null(lists.flatten().cast(pa.string()), "null")
     lengths = pc.fill_null(pc.list_value_length(lists), 0).to_numpy()
     ends = np.concatenate([[0], np.cumsum(lengths)]).astype(np.int32)
-    items = convert(items, schema["items"], engine, exact)
+    items = convert(items, schema["items"], engine)
     converted = pa.ListArray.from_arrays(pa.array(ends), items)
     texts = pc.binary_join_element_wise("[", pc.binary_join(converted, ","), "]", "")
-    if exact:
-        # As a list of times, the placeholder of an omitted value would not be recognised.
-        texts = pc.if_else(pc.equal(values, INTEGER_PLACEHOLDER), values, texts)
+    # As a list of times, the placeholder of an omitted value would not be recognised.
+    texts = pc.if_else(pc.equal(values, INTEGER_PLACEHOLDER), values, texts)
     return pc.if_else(lists.is_valid(), texts, values)
 
 

@@ -95,7 +95,7 @@ def _tags(structure: object, path: str, wanted: dict[str, str]) -> Iterator[tupl
             pending += [(member, child(path, key)) for key, member in element.items()]
 
 
-def plain_json(texts: pa.Array, engine: Engine, decimals_are_numbers: bool = True) -> pa.Array:
+def plain_json(texts: pa.Array, engine: Engine) -> pa.Array:
     """Converts extended JSON to plain JSON; null for a text that is not JSON."""
     texts = pc.if_else(pc.match_substring(texts, _MARK), None, pc.utf8_trim_whitespace(texts))
     if pc.any(pc.match_substring_regex(texts, "NaN|Infinity")).as_py():
@@ -103,8 +103,7 @@ def plain_json(texts: pa.Array, engine: Engine, decimals_are_numbers: bool = Tru
         pattern = r'("(?:[^"\\]|\\.)*")|(NaN|-?Infinity)'
         texts = pc.replace_substring_regex(texts, pattern, rf"\1{_MARK}\2{_MARK}")
         texts = pc.replace_substring(pc.replace_substring(texts, 2 * _MARK, ""), _MARK, '"')
-    if decimals_are_numbers:
-        texts = pc.replace_substring_regex(texts, _DECIMAL, r"\1")
+    texts = pc.replace_substring_regex(texts, _DECIMAL, r"\1")
     for pattern, replacement in _WRAPPERS:
         texts = pc.replace_substring_regex(texts, pattern, replacement)
     pieces = pc.split_pattern(texts, _MARK)

@@ -7,7 +7,7 @@ import pyarrow.compute as pc
 from alder.catalog.paths import split
 from alder_common.catalog.sharding import Sharding, rewrite_where
 from tailer.decode.engine import Engine
-from tailer.rows.rules import Rules
+from tailer.decode.equal_values import canonical_nested, text_at
 
 
 def paired_keys(sharding: Sharding, keys: pa.Array, shard_by: pa.Array) -> pa.Array:
@@ -20,7 +20,7 @@ def paired_keys(sharding: Sharding, keys: pa.Array, shard_by: pa.Array) -> pa.Ar
     return pc.binary_join_element_wise(*parts, "")
 
 
-def paired_in(sharding: Sharding, objects: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def paired_in(sharding: Sharding, objects: pa.Array, engine: Engine) -> pa.Array:
     """The key that each JSON text names; null unless that is an object with both fields.
 
     The object may be a document, the key of a Kafka record, or an `_id`.
@@ -31,15 +31,15 @@ def paired_in(sharding: Sharding, objects: pa.Array, rules: Rules, engine: Engin
 
     def texts_at(path: str) -> pa.Array:
         places = dict.fromkeys([("payload", *split(path)), (*split(path),), (path,)])
-        return rules.same_keys(pc.coalesce(*(rules.text_at(at, objects, engine) for at in places)))
+        return canonical_nested(pc.coalesce(*(text_at(at, objects, engine) for at in places)))
 
     return paired_keys(sharding, texts_at(sharding.key_path), texts_at(sharding.shard_by_path))
 
 
-def shard_values_in(sharding: Sharding, keys: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def shard_values_in(sharding: Sharding, keys: pa.Array, engine: Engine) -> pa.Array:
     """The text of the shard key in each composite key; null if the key lacks it."""
     objects = engine.map("IF(starts_with(v, '{') AND json_valid(v), v, NULL)", keys)
-    return rules.same_keys(rules.text_at(sharding.member, objects.cast(pa.string()), engine))
+    return canonical_nested(text_at(sharding.member, objects.cast(pa.string()), engine))
 
 
 def missing_shard_key(sharding: Sharding) -> str:

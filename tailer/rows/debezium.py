@@ -17,6 +17,7 @@ A record's key holds the key columns of its table; a schema wrapper around the k
 """
 
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import numpy as np
@@ -36,13 +37,13 @@ from alder_common.records.change_events import (
     precedes_commit,
 )
 from alder_common.records.lsn import NO_VERSION
-from tailer.decode.connect_values import convert_by_schemas, row_schema, types_by_schemas
+from tailer.decode.connect_values import convert_by_schemas, types_by_schemas
 from tailer.decode.engine import Engine, sql_text
+from tailer.decode.key_forms import keep_decimal_keys, key_reader, row_schema_without
 from tailer.rows.composite_keys import paired_in
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.mongodb import decimal_types, documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
-from tailer.rows.rules import Rules
 from tailer.rows.versions import numbers_in
 from tailer.sources.model import Quarantined, RawBatch
 
@@ -53,10 +54,6 @@ NO_ENVELOPE: Final = (
 NO_DOCUMENT: Final = (
     "the envelope's op says that there is a row, but after is no object; have the connector send "
     "whole rows as JSON objects"
-)
-TRUNCATED: Final = (
-    "the table was truncated, which names no key; create the collection again to be rid of all "
-    "documents, or delete them by their keys"
 )
 UNORDERED_TRUNCATE: Final = (
     "the table was truncated, but the order of records in different partitions or files is "
@@ -72,15 +69,16 @@ def unwrapped(
     sharding: Sharding,
     version_path: str,
     is_sole: bool,
-    rules: Rules,
     engine: Engine,
-    copy: int = 0,
+    copy: int,
+    unconverted: str,
 ) -> Split:
     """Extracts the documents and deletions from a batch of Debezium envelopes.
 
     ``version_path`` is the path of the document's version within an envelope. It is empty if the
     collection does not use versions. ``is_sole`` is true if the partition is its whole source.
-    ``copy`` identifies the collection's copy of a followed table.
+    ``copy`` identifies the collection's copy of a followed table. For ``unconverted``, see
+    :func:`tailer.decode.key_forms.unconverted_column`.
     """
     if not len(raw.records):
         return Split(raw)
@@ -91,36 +89,39 @@ def unwrapped(
     after = _with_exact_rows(after, raw.records, copy)
     if raw.schemas is not None:
         schemas = pc.coalesce(raw.schemas, schemas)
-    if rules.can.logical_types:
-        after, before = (
-            convert_by_schemas(rows, schemas, row_schema, engine, rules.can)
-            for rows in (after, before)
+    parse = partial(row_schema_without, unconverted)
+    after, before = (
+        keep_decimal_keys(
+            convert_by_schemas(rows, schemas, parse, engine),
+            sharding.key_path,
+            sharding.key_form,
+            engine,
         )
-    changes, types, leaf_types = pa.nulls(len(op), pa.string()), None, None
-    if rules.can.exact_changes:
-        types = types_by_schemas(schemas, row_schema, rules.can)
-        if rules.can.schema_types:
-            leaf_types = _leaf_types(after, update, types, engine)
-        after, before = documents_in(after, rules, engine), documents_in(before, rules, engine)
-        after, changes = _changes(raw, op, after, before, update, rules, engine)
-        sent = raw.types if rules.can.typed_changes else None
-        if declared := [one for one in (types, leaf_types, sent) if one is not None]:
-            types = pc.coalesce(*declared)
+        for rows in (after, before)
+    )
+    id_keys = raw.keys
+    if id_keys is not None and split(sharding.key_path)[0] == "_id":
+        id_keys = keep_decimal_keys(id_keys, "", sharding.key_form, engine)
+    types = types_by_schemas(schemas, parse)
+    leaf_types = _leaf_types(after, update, types, engine)
+    after, before = documents_in(after, engine), documents_in(before, engine)
+    after, changes = _changes(id_keys, op, after, before, update, engine)
+    if declared := [one for one in (types, leaf_types, raw.types) if one is not None]:
+        types = pc.coalesce(*declared)
     is_tombstone = is_delete(raw)
     has_row = _is_in(op, "c", "u", "r") & ~is_tombstone
     is_deletion = _is_in(op, "d")
     has_object = _flags(pc.starts_with(after, "{"))
-    keys = _keys(raw, before, is_deletion, sharding, rules, engine)
-    numbers = numbers_in("$", version[0], rules, engine) if version else None
+    keys = _keys(raw.keys, id_keys, before, is_deletion, sharding, engine)
+    numbers = numbers_in("$", version[0], engine) if version else None
     has_number = np.ones(len(op), dtype=bool)
     if numbers is not None:
         has_number = _flags(numbers.is_valid()) | is_tombstone
-        if rules.can.exact_changes:
-            # An incremental snapshot reads rows from the table, so they have no log position.
-            has_number |= _is_in(op, "r") & ~_flags(pc.not_equal(version[0], "null"))
-        if rules.can.marks_snapshots and precedes_commit(version_path):
+        # An incremental snapshot reads rows from the table, so they have no log position.
+        has_number |= _is_in(op, "r") & ~_flags(pc.not_equal(version[0], "null"))
+        if precedes_commit(version_path):
             changes = pc.if_else(_is_in(op, "r") & _flags(numbers.is_valid()), SNAPSHOT, changes)
-    is_truncate = _is_in(op, "t") & rules.can.exact_changes
+    is_truncate = _is_in(op, "t")
     truncates = is_truncate & has_number & (is_sole or numbers is not None)
     has_key = _flags(keys.is_valid())
     is_document = has_row & has_object & has_number
@@ -128,7 +129,7 @@ def unwrapped(
     reasons = np.full(len(op), NO_ENVELOPE, dtype=object)
     others = _flags(pc.is_valid(op)) & ~has_row & ~is_deletion
     reasons[others] = "the envelope's op is none of c, r, u, d; keep such records out of the topic"
-    reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE if rules.can.exact_changes else TRUNCATED
+    reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE
     reasons[has_row & ~has_object] = NO_DOCUMENT
     named = f"'{sharding.key_path}'" + f" or '{sharding.path}'" * sharding.is_paired
     reasons[(is_deletion | is_tombstone) & ~has_key] = (
@@ -237,12 +238,11 @@ def _leaf_types(
 
 
 def _changes(
-    raw: RawBatch,
+    id_keys: pa.Array | None,
     op: pa.Array,
     after: pa.Array,
     before: pa.Array,
     update: pa.Array,
-    rules: Rules,
     engine: Engine,
 ) -> tuple[pa.Array, pa.Array]:
     """Returns the documents, and what a leaf needs to complete them (the column ``CHANGE``)."""
@@ -256,38 +256,39 @@ def _changes(
     if not is_partial.any():
         return after, changes
     mask = pa.array(is_partial)
-    updates = updates_of(update.filter(mask), rules, engine)
+    updates = updates_of(update.filter(mask), engine)
     ids = pa.nulls(len(updates), pa.string())
-    if raw.keys is not None:
-        ids = id_documents(raw.keys.filter(mask), rules, engine)
+    if id_keys is not None:
+        ids = id_documents(id_keys.filter(mask), engine)
     ids = pc.if_else(updates.is_valid(), pc.fill_null(ids, "{}"), None)
     return pc.replace_with_mask(after, mask, ids), pc.replace_with_mask(changes, mask, updates)
 
 
 def _keys(
-    raw: RawBatch,
+    record_keys: pa.Array | None,
+    id_keys: pa.Array | None,
     before: pa.Array,
     is_deletion: Mask,
     sharding: Sharding,
-    rules: Rules,
     engine: Engine,
 ) -> pa.Array:
     """Returns the document key that each record refers to, or null if it has none.
 
     A deletion takes the key from the envelope's ``before``, if present. In all other cases the key
-    comes from the Kafka record's key.
+    comes from the Kafka record's key. ``id_keys`` has those keys as MongoDB's ids are read.
     """
     own, key_path = pc.if_else(pa.array(is_deletion), before, None), sharding.key_path
     if sharding.is_paired:
-        objects = [own] if raw.keys is None else [own, raw.keys]
-        return pc.coalesce(*(paired_in(sharding, one, rules, engine) for one in objects))
-    keys = own if own.null_count == len(own) else rules.text_at(split(key_path), own, engine)
-    if raw.keys is not None:
-        keys = pc.coalesce(keys, document_keys(key_path, raw.keys, rules, engine))
-        if rules.can.exact_changes and split(key_path)[0] == "_id" and keys.null_count:
-            ids = id_documents(raw.keys, rules, engine)
-            keys = pc.coalesce(keys, rules.text_at(split(key_path), ids, engine))
-    return rules.same_keys(keys)
+        objects = [own] if record_keys is None else [own, record_keys]
+        return pc.coalesce(*(paired_in(sharding, one, engine) for one in objects))
+    reader = key_reader(sharding.key_form)
+    keys = own if own.null_count == len(own) else reader.text_at(split(key_path), own, engine)
+    if record_keys is not None:
+        keys = pc.coalesce(keys, document_keys(key_path, record_keys, engine, reader.text_at))
+        if split(key_path)[0] == "_id" and keys.null_count:
+            ids = id_documents(id_keys, engine)
+            keys = pc.coalesce(keys, reader.text_at(split(key_path), ids, engine))
+    return reader.normalize(keys)
 
 
 def _refused(raw: RawBatch, mask: Mask, reasons: np.ndarray) -> tuple[Quarantined, ...]:

@@ -17,9 +17,9 @@ from alder.catalog.paths import RECORD_FIELDS
 from alder.conversion.log_records import EMPTY_KEY
 from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
+from tailer.decode.key_forms import key_reader
 from tailer.rows.composite_keys import missing_shard_key, paired_in
 from tailer.rows.record_keys import document_keys
-from tailer.rows.rules import Rules
 from tailer.sources.model import Offsets, Quarantined, RawBatch, TimesUs
 
 Mask = NDArray[np.bool_]
@@ -47,26 +47,22 @@ class Split:
     types: pa.Array | None = None
 
 
-def split_deletes(raw: RawBatch, sharding: Sharding, rules: Rules, engine: Engine) -> Split:
+def split_deletes(raw: RawBatch, sharding: Sharding, engine: Engine) -> Split:
     """Separates the records with a key and an empty value from the documents."""
     deletes, key_path = is_delete(raw), sharding.key_path
     if not deletes.any():
         return Split(raw)
     assert raw.keys is not None
-    places = np.flatnonzero(deletes)
+    places, reader = np.flatnonzero(deletes), key_reader(sharding.key_form)
     own = raw.keys.take(pa.array(places))
     if raw.columns is None:
         own = pc.if_else(pc.equal(own, EMPTY_KEY), b"", own)
     keys = engine.map("TRY(decode(v))", own).cast(pa.string())
     reason = "the key of a delete is not valid UTF-8"
     if sharding.is_paired:
-        keys, reason = paired_in(sharding, own, rules, engine), missing_shard_key(sharding)
+        keys, reason = paired_in(sharding, own, engine), missing_shard_key(sharding)
     elif raw.columns is not None and key_path not in RECORD_FIELDS:
-        named = document_keys(key_path, own, rules, engine)
-        if rules.can.strict_record_keys:
-            keys, reason = named, _no_key(key_path)
-        else:
-            keys = pc.coalesce(named, keys)
+        keys, reason = document_keys(key_path, own, engine, reader.text_at), _no_key(key_path)
     has_key = keys.is_valid().to_numpy(zero_copy_only=False)
     refused = tuple(
         Quarantined(offset, reason, key, len(key))
@@ -77,7 +73,7 @@ def split_deletes(raw: RawBatch, sharding: Sharding, rules: Rules, engine: Engin
         )
     )
     where = places[has_key]
-    keys = rules.same_keys(keys.filter(pa.array(has_key)))
+    keys = reader.normalize(keys.filter(pa.array(has_key)))
     rows = delete_rows(raw.offsets[where], raw.log_times_us[where], keys)
     return Split(raw.where(~deletes), rows if len(where) else None, refused)
 

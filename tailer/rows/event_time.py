@@ -1,7 +1,7 @@
 """Finds each row's event time: the value at the collection's time path, else the log time.
 
 The result depends only on the document. Typed times are used as they are; strings and numbers are
-parsed by the collection's rules. Any other value, or a time out of range, counts as missing.
+parsed. Any other value, or a time out of range, counts as missing.
 """
 
 import logging
@@ -17,8 +17,9 @@ from alder.catalog import paths
 from alder.catalog.field_types import split_column_name
 from alder.catalog.time_paths import AUTO, PARTS, joins_parts, usual_paths
 from tailer.decode.engine import Engine
-from tailer.rows.epochs import Times
-from tailer.rows.rules import Rules
+from tailer.decode.equal_values import text_at
+from tailer.rows.epochs import Times, database_times, epoch_times
+from tailer.rows.zoned_times import times_in_any_format
 from tailer.sources.model import TimesUs
 
 logger = logging.getLogger(__name__)
@@ -35,33 +36,35 @@ def event_times(
     columns: pa.Table,
     time_path: str,
     log_times_us: TimesUs,
-    rules: Rules,
     engine: Engine,
     docs: pa.Array | None = None,
+    zone: str = "",
+    of_database: bool = False,
 ) -> TimesUs:
     """Returns the event time of each decoded row, in microseconds since 1970 UTC (int64).
 
-    ``docs`` has the JSON text of each row. Without it, typed times ignore the rules' time zone.
+    ``docs`` has the JSON text of each row. Without it, typed times ignore ``zone``, which is the
+    zone of times that have none. ``of_database`` is true if the rows come from change events.
     """
     if not time_path:
         return log_times_us
     fields = [(*split_column_name(name), name) for name in columns.column_names]
-    searches = time_path == AUTO and rules.can.finds_time
+    searches = time_path == AUTO
     times, is_missing = log_times_us.copy(), np.ones(len(log_times_us), np.bool_)
     for wanted in usual_paths(path for _, path, _ in fields) if searches else [time_path]:
         is_open = is_missing.copy()
         own = [one for one in fields if one[1] == wanted]
-        if rules.can.finds_time and "." in wanted:  # As in SQL, a key with a dot is found too.
+        if "." in wanted:  # As in SQL, a key with a dot is found too.
             own[:0] = sorted(
                 one for one in fields if one[1].replace("\\.", ".") == wanted != one[1]
             )
         for tag, path, name in own if is_open.any() else ():
             column = columns.column(name).combine_chunks()
-            found, is_time = _times_of(tag, column, rules, engine)
-            if rules.time_zone and tag in _TYPED and docs is not None:
+            found, is_time = _times_of(tag, column, zone, of_database, engine)
+            if zone and tag in _TYPED and docs is not None:
                 # A typed column does not tell whether its values had a zone, but their text does.
-                texts = rules.text_at(paths.split(path), docs, engine)
-                local, is_local = _filled(rules.text_times(texts, engine))
+                texts = text_at(paths.split(path), docs, engine)
+                local, is_local = _filled(times_in_any_format(texts, engine, zone))
                 found = np.where(is_local, local, found)
             if searches:
                 is_time = is_time & is_open & _is_plausible(tag, column, found)
@@ -70,7 +73,7 @@ def event_times(
     # The two parts lack a zone, so a search prefers any whole time.
     may_join = joins_parts(time_path) and (is_missing.any() or not searches)
     if may_join and (joined := _joined_parts(columns, fields)) is not None:
-        found, is_time = _filled(rules.text_times(joined, engine))
+        found, is_time = _filled(times_in_any_format(joined, engine, zone))
         if searches:
             is_time = is_time & is_missing & _is_plausible("string", joined, found)
         times[is_time] = found[is_time]
@@ -124,13 +127,14 @@ def _warn_once(time_path: str, collection: str) -> None:
     )
 
 
-def _times_of(tag: str, column: pa.Array, rules: Rules, engine: Engine) -> Times:
+def _times_of(tag: str, column: pa.Array, zone: str, of_database: bool, engine: Engine) -> Times:
+    number_times = database_times if of_database else epoch_times
     if tag == "int":
-        return rules.number_times(column)
+        return number_times(column)
     if tag == "float" or tag.startswith("decimal("):
-        return rules.number_times(column.cast(pa.float64()))
+        return number_times(column.cast(pa.float64()))
     if tag == "string":
-        return _filled(rules.text_times(column, engine))
+        return _filled(times_in_any_format(column, engine, zone))
     if tag == "timestamp":
         return _filled(column.cast(pa.int64()))
     if tag == "timestamp_ns":

@@ -6,12 +6,12 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import RECORD_FIELDS
 from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
+from tailer.decode.key_forms import unconverted_column
 from tailer.rows.erased_records import WithoutErased, erased_records
 from tailer.rows.failing_records import QuarantiningBuilder
 from tailer.rows.lake_records import LakeRecords
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
-from tailer.rows.rules import rules_of
 from tailer.rows.table_copies import OfOneCopy
 from tailer.rows.transformed import TransformingBuilder
 from tailer.settings import TailerSettings
@@ -41,13 +41,13 @@ def builder_of(
         kept.deleted_path,
         kept.merge,
         kept.envelope,
-        collection.rules,
+        collection.key_form,
         any(one.name == source and one.is_sole(partition) for one in collection.sources),
         collection.name,
         kept.time_zone,
         collection.copy_begin,
+        unconverted_column(collection, source),
     )
-    can = rules_of(collection.rules).can
     transformation = None
     if kept.transform_sql:
         transformation = Transformation(
@@ -60,14 +60,14 @@ def builder_of(
 
     def make_builder(known_paths: Iterable[str]) -> Builder:
         known = sorted(set(known_paths).difference(RECORD_FIELDS))
-        decoder = JsonDecoder(settings.decode, known, distinct_paths=can.distinct_paths)
+        decoder = JsonDecoder(settings.decode, known)
         rows = RowBuilder(spec, settings, decoder)
         if transformation is None:
             return rows
         numbered = kept.ordinal_bits > 0
-        checker = JsonDecoder(settings.decode, distinct_paths=can.distinct_paths)
+        checker = JsonDecoder(settings.decode)
         return TransformingBuilder(
-            source, partition, transformation, settings, checker, rows, numbered, can.repairs_json
+            source, partition, transformation, settings, checker, rows, numbered
         )
 
     name = f"{collection.name}/{source}/{partition}"

@@ -10,9 +10,9 @@ import pyarrow.compute as pc
 from alder_common.catalog.sharding import Sharding
 from alder_common.records.change_events import PLACEHOLDERS
 from tailer.decode.engine import Engine
+from tailer.decode.key_forms import key_reader
 from tailer.rows.composite_keys import paired_in
 from tailer.rows.record_keys import document_keys
-from tailer.rows.rules import Rules
 
 HAS_PLACEHOLDER: Final = (
     "Debezium has left out a large value that did not change; to keep such values, create the "
@@ -42,7 +42,6 @@ def deletable_keys(
     record_keys: pa.Array,
     types: pa.Array,
     sharding: Sharding,
-    rules: Rules,
     engine: Engine,
 ) -> pa.Array:
     """The keys, with null for each that a schema has converted in the value but not in the key."""
@@ -53,7 +52,8 @@ def deletable_keys(
         return keys
     objects = pc.if_else(is_checked, record_keys, None)
     if sharding.is_paired:
-        named = paired_in(sharding, objects, rules, engine)
+        named = paired_in(sharding, objects, engine)
     else:
-        named = rules.same_keys(document_keys(sharding.key_path, objects, rules, engine))
+        reader = key_reader(sharding.key_form)
+        named = reader.normalize(document_keys(sharding.key_path, objects, engine, reader.text_at))
     return pc.if_else(pc.not_equal(keys, named).fill_null(False), None, keys)

@@ -12,10 +12,9 @@ from alder_common.records.change_events import UPDATE
 from tailer.decode.engine import Engine
 from tailer.decode.extended_json import declare_types, plain_json
 from tailer.rows.record_keys import document_keys
-from tailer.rows.rules import Rules
 
 
-def documents_in(values: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def documents_in(values: pa.Array, engine: Engine) -> pa.Array:
     """Replaces each JSON string by the document in it, or by null if it has no valid JSON.
 
     All other values are unchanged.
@@ -24,22 +23,22 @@ def documents_in(values: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
     if not is_string.true_count:
         return values
     texts = engine.map("v ->> '$'", values.filter(is_string)).cast(pa.string())
-    return pc.replace_with_mask(values, is_string, _plain(texts, rules, engine))
+    return pc.replace_with_mask(values, is_string, plain_json(texts, engine))
 
 
-def id_documents(record_keys: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def id_documents(record_keys: pa.Array, engine: Engine) -> pa.Array:
     """Builds ``{"_id": ...}`` from each record's key, whose field ``id`` has the id as a string."""
-    ids = _plain(document_keys("id", record_keys, rules, engine), rules, engine)
+    ids = plain_json(document_keys("id", record_keys, engine), engine)
     return pc.binary_join_element_wise('{"_id":', ids, "}", "")
 
 
-def updates_of(descriptions: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def updates_of(descriptions: pa.Array, engine: Engine) -> pa.Array:
     """Converts each ``updateDescription`` to the change that a leaf applies; null if invalid."""
     names = ("updatedFields", "removedFields", "truncatedArrays")
     parts = engine.project([f"coalesce(v -> '/{name}', 'null')" for name in names], descriptions)
     updated, removed, truncated = (part.cast(pa.string()) for part in parts)
     return pc.binary_join_element_wise(
-        *(UPDATE + '{"updatedFields":', documents_in(updated, rules, engine)),
+        *(UPDATE + '{"updatedFields":', documents_in(updated, engine)),
         *(',"removedFields":', removed, ',"truncatedArrays":', truncated, "}}", ""),
     )
 
@@ -65,7 +64,3 @@ def _decimal_types(values: pa.Array, pointer: str, engine: Engine) -> pa.Array:
     texts = engine.map(f"v ->> '{pointer}'", values.filter(is_chosen)).cast(pa.string())
     declared = declare_types(texts, engine, is_update)
     return pc.replace_with_mask(types, is_chosen, declared)
-
-
-def _plain(texts: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
-    return plain_json(texts, engine, rules.can.schema_types)

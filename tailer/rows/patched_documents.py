@@ -23,9 +23,9 @@ from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.failures import is_temporary
 from tailer.decode.json.sent_types import with_sent_types
+from tailer.decode.key_forms import key_reader
 from tailer.rows.event_time import event_times
 from tailer.rows.path_values import key_texts, shard_by_texts
-from tailer.rows.rules import rules_of
 
 logger = logging.getLogger(__name__)
 
@@ -41,13 +41,12 @@ class MergedDocuments:
     ) -> None:
         self.size_bytes_max: Final = limits.document_size_bytes_max
         self.fields_max: Final = limits.document_fields_max
-        self.can: Final = collection.capabilities
         self._time_path = collection.time_path
         self._sharding = Sharding.of(collection)
-        settings = collection.settings
-        self._rules = rules_of(collection.rules, settings.envelope, settings.time_zone)
+        self._zone = collection.settings.time_zone
+        self._of_database = bool(collection.settings.envelope)
         known = set(known_paths).difference(RECORD_FIELDS)
-        self._decoder = JsonDecoder(limits, known, distinct_paths=self.can.distinct_paths)
+        self._decoder = JsonDecoder(limits, known)
         self._engine = Engine()
 
     def columns(
@@ -83,14 +82,20 @@ class MergedDocuments:
         decoded = self._decoder.decode(documents)
         if types is not None:
             kept = documents.take(pa.array(decoded.kept))
-            decoded = with_sent_types(decoded, kept, types, self._engine, self.can.maps_are_objects)
+            decoded = with_sent_types(decoded, kept, types, self._engine)
         fields = decoded.batch
         if len(decoded.kept) < len(documents):
             places = np.full(len(documents), -1)
             places[decoded.kept] = np.arange(len(decoded.kept))
             fields = take_table_rows(fields, pa.array(places, mask=places < 0))
         times = event_times(
-            fields, self._time_path, log_times_us, self._rules, self._engine, documents
+            fields,
+            self._time_path,
+            log_times_us,
+            self._engine,
+            documents,
+            self._zone,
+            self._of_database,
         )
         table = pa.table(
             [pa.array(times).view(pa.timestamp("us")), *fields.columns],
@@ -103,10 +108,10 @@ class MergedDocuments:
 
         The text is null for a row that has no such value.
         """
-        docs, rules = rows.column("_doc").combine_chunks(), self._rules
-        if (texts := shard_by_texts(self._sharding, rows, docs, rules, self._engine)) is not None:
+        docs, reader = rows.column("_doc").combine_chunks(), key_reader(self._sharding.key_form)
+        if (texts := shard_by_texts(self._sharding, rows, docs, self._engine)) is not None:
             return texts
-        return rules.same_keys(key_texts(self._sharding.path, rows, docs, rules, self._engine))
+        return reader.normalize(key_texts(self._sharding.path, rows, docs, reader, self._engine))
 
 
 def merged_documents(

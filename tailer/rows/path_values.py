@@ -13,48 +13,51 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import take_rows
+from alder.catalog.baseline import KeyForm
 from alder.catalog.field_types import column_name
 from alder.catalog.paths import RECORD_FIELDS, split
 from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
+from tailer.decode.key_forms import KeyReader, Read, key_reader
 from tailer.decode.model import Mask
-from tailer.rows.rules import Read, Rules
 
 _SIMPLE_TAGS: Final = ("string", "int", "bool")
+_DELETING: Final = ("true", '"true"', "1", '"1"')
+"""The lowercase JSON texts that mark a deletion."""
 
 
 def key_texts(
-    path: str, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
+    path: str, columns: pa.Table, docs: pa.Array, reader: KeyReader, engine: Engine
 ) -> pa.Array:
     """The value at a path: strings unquoted, other values as JSON; null if absent or null."""
     texts = pa.nulls(len(docs), pa.string())
     for tag in _SIMPLE_TAGS:
         texts = pc.coalesce(texts, _column(columns, tag, path))
-    return _completed(texts, path, docs, rules.text_at, engine)
+    return _completed(texts, path, docs, reader.text_at, engine)
 
 
 def json_texts(
-    path: str, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
+    path: str, columns: pa.Table, docs: pa.Array, reader: KeyReader, engine: Engine
 ) -> pa.Array:
     """The value at a path as JSON text, so ``1`` and ``"1"`` differ; null if absent or null."""
     texts = _quoted(_column(columns, "string", path))
     for tag in _SIMPLE_TAGS[1:]:
         texts = pc.coalesce(texts, _column(columns, tag, path))
-    return _completed(texts, path, docs, rules.value_at, engine)
+    return _completed(texts, path, docs, reader.value_at, engine)
 
 
 def shard_by_texts(
-    sharding: Sharding, columns: pa.Table, docs: pa.Array, rules: Rules, engine: Engine
+    sharding: Sharding, columns: pa.Table, docs: pa.Array, engine: Engine
 ) -> pa.Array | None:
     """The value of the shard key as it is hashed; None if there is none besides the key."""
     if sharding.path == sharding.key_path:
         return None
     read = json_texts if sharding.hashes_json else key_texts
-    return read(sharding.path, columns, docs, rules, engine)
+    return read(sharding.path, columns, docs, key_reader(sharding.key_form), engine)
 
 
 def deletes_key(
-    path: str, columns: pa.Table, docs: pa.Array, overflow: bool, rules: Rules, engine: Engine
+    path: str, columns: pa.Table, docs: pa.Array, overflow: bool, engine: Engine
 ) -> pa.Array:
     """Returns a mask of the documents whose deletion flag, at ``path``, is set.
 
@@ -62,12 +65,12 @@ def deletes_key(
     column, so the flag is also looked up in the document texts.
     """
     if overflow:
-        flags = json_texts(path, columns, docs, rules, engine)
+        flags = json_texts(path, columns, docs, key_reader(KeyForm.NORMAL), engine)
     else:
         flags = _quoted(_column(columns, "string", path))
         for tag in ("bool", "int", "float"):
             flags = pc.coalesce(flags, _column(columns, tag, path))
-    return pc.is_in(pc.utf8_lower(flags), pa.array(sorted(rules.deleting)))
+    return pc.is_in(pc.utf8_lower(flags), pa.array(_DELETING))
 
 
 def has_simple_value(path: str, columns: pa.Table) -> Mask:

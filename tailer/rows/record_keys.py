@@ -13,7 +13,8 @@ import pyarrow.compute as pc
 
 from alder.catalog.paths import RECORD_FIELDS, split
 from tailer.decode.engine import Engine
-from tailer.rows.rules import Rules
+from tailer.decode.equal_values import text_at
+from tailer.decode.key_forms import Read
 
 _JSON: Final = "try_cast(TRY(decode(v)) AS JSON)"
 _SIMPLE: Final = f"IF(json_type({_JSON}) = 'VARCHAR', {_JSON} ->> '$', TRY(decode(v)))"
@@ -46,7 +47,7 @@ def bare_keys(keys: pa.Array, engine: Engine) -> pa.Array:
     return engine.map(expression, keys).cast(pa.string())
 
 
-def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa.Array:
+def document_keys(path: str, keys: pa.Array, engine: Engine, read: Read = text_at) -> pa.Array:
     """Derives each document's key (string) from the key of its Kafka record; null if it has none.
 
     If the record's key is a JSON object, the document's key is the value at ``path`` in that
@@ -54,15 +55,14 @@ def document_keys(path: str, keys: pa.Array, rules: Rules, engine: Engine) -> pa
     """
     if path in RECORD_FIELDS:
         return bare_keys(keys, engine)
-    if rules.can.strict_record_keys:
-        keys = engine.map(_UNWRAPPED_TEXT, keys)
+    keys = engine.map(_UNWRAPPED_TEXT, keys)
     is_object = f"coalesce(json_type({_JSON}) = 'OBJECT', false)"
     texts, objects = engine.project(
         [f"IF({is_object}, NULL, {_SIMPLE})", f"IF({is_object}, decode(v), NULL)"], keys
     )
     if objects.null_count == len(objects):
         return texts.cast(pa.string())
-    found = (rules.text_at(at, objects, engine) for at in (["payload", *split(path)], split(path)))
+    found = (read(at, objects, engine) for at in (["payload", *split(path)], split(path)))
     return pc.coalesce(texts.cast(pa.string()), *found)
 
 

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.arrow_types import has_maps
+from alder.catalog.baseline import KeyForm
 from alder.catalog.field_types import split_column_name
 from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.time_paths import AUTO, time_sources
@@ -30,6 +31,7 @@ from alder_common.records.template_hashes import TEMPLATE_HASHES
 from tailer.decode import Decoded, JsonDecoder, TableDecoder
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.decode.json.sent_types import with_sent_types
+from tailer.decode.key_forms import key_reader
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
 from tailer.rows.composite_keys import missing_shard_key, paired_keys, shard_values_in
@@ -44,7 +46,6 @@ from tailer.rows.flat_changes import (
 )
 from tailer.rows.path_values import deletes_key, has_simple_value, key_texts, shard_by_texts
 from tailer.rows.routing import EVERY_SLOT, Slots, slots_of_rows, take_rows
-from tailer.rows.rules import rules_of
 from tailer.rows.versions import version_numbers
 from tailer.settings import TailerSettings
 from tailer.sources.model import Quarantined, Range, RawBatch, TimesUs
@@ -67,7 +68,8 @@ class RowSpec:
     """What a row builder needs to know: the source partition, and the paths of special fields.
 
     ``is_sole`` is :meth:`alder.catalog.sources.Source.is_sole`, and ``copy`` is
-    :attr:`alder.catalog.model.Collection.copy_begin`.
+    :attr:`alder.catalog.model.Collection.copy_begin`. ``unconverted`` is
+    :func:`tailer.decode.key_forms.unconverted_column`.
     """
 
     source: str
@@ -79,11 +81,12 @@ class RowSpec:
     deleted_path: str = ""
     merge: bool = False
     envelope: str = ""
-    rules: int = 0
+    key_form: KeyForm = KeyForm.NORMAL
     is_sole: bool = False
     collection: str = ""
     time_zone: str = ""
     copy: int = 0
+    unconverted: str = ""
 
     def is_special(self, column: str) -> bool:
         """True if the builder reads the values of a column."""
@@ -131,8 +134,8 @@ class RowBuilder:
         self._decoder = decoder
         self._tables = TableDecoder(decoder)
         self._engine = decoder.engine
-        self._rules = rules_of(spec.rules, spec.envelope, spec.time_zone)
-        self._sharding = Sharding(spec.key_path, spec.shard_by_path)
+        self._keys = key_reader(spec.key_form)
+        self._sharding = Sharding(spec.key_path, spec.shard_by_path, spec.key_form)
         self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -143,7 +146,7 @@ class RowBuilder:
         decoded, docs = self._decode(raw)
         quarantined.extend(self._rejected(raw, decoded, split.originals))
         table = self._table(raw, decoded, docs)
-        hashed = shard_by_texts(self._sharding, decoded.batch, docs, self._rules, self._engine)
+        hashed = shard_by_texts(self._sharding, decoded.batch, docs, self._engine)
         if self._spec.key_path:
             table, hashed, refused_rows = self._with_keys(table, decoded, docs, split, hashed)
             quarantined.extend(refused_rows)
@@ -173,13 +176,12 @@ class RowBuilder:
         A table becomes documents if its fields can differ from row to row. That is so for the
         members of maps, and for documents that result from patches.
         """
-        table, can = raw.records, self._rules.can
-        if raw.schemas is not None and can.schema_types and not self._spec.envelope:
-            return replace(raw, types=types_by_schemas(raw.schemas, value_schema, can))
+        table = raw.records
+        if raw.schemas is not None and not self._spec.envelope:
+            return replace(raw, types=types_by_schemas(raw.schemas, value_schema))
         if not isinstance(table, pa.Table) or not len(table):
             return raw
-        is_patch = self._spec.merge and can.typed_patches
-        if not (is_patch or (can.maps_are_objects and any(map(has_maps, table.schema.types)))):
+        if not (self._spec.merge or any(map(has_maps, table.schema.types))):
             return raw
         texts, declared = self._tables.typed_documents(table)
         types = None if declared is None else pa.repeat(declared, len(texts))
@@ -191,9 +193,7 @@ class RowBuilder:
         if not spec.key_path:
             return Split(raw)
         if not spec.envelope:
-            return self._with_routable_deletes(
-                split_deletes(raw, self._sharding, self._rules, self._engine)
-            )
+            return self._with_routable_deletes(split_deletes(raw, self._sharding, self._engine))
         if isinstance(raw.records, pa.Table):
             texts = _one_array(self._tables.documents(raw.records), pa.string())
             raw = replace(raw, records=texts.cast(pa.binary()))
@@ -202,9 +202,9 @@ class RowBuilder:
             self._sharding,
             spec.version_path,
             spec.is_sole,
-            self._rules,
             self._engine,
             spec.copy,
+            spec.unconverted,
         )
         return self._with_routable_deletes(split)
 
@@ -228,19 +228,18 @@ class RowBuilder:
         """The part of each key that decides its slot."""
         if not self._sharding.is_composite:
             return keys
-        return shard_values_in(self._sharding, keys, self._rules, self._engine)
+        return shard_values_in(self._sharding, keys, self._engine)
 
     def _decode(self, raw: RawBatch) -> tuple[Decoded, pa.Array]:
         if isinstance(raw.records, pa.Table):
             return self._decode_typed(raw.records)
         spec = self._spec
-        can, is_plain = self._rules.can, not spec.key_path and raw.types is None
+        is_plain = not spec.key_path and raw.types is None
         decoded = self._decoder.decode(
             raw.records,
-            repairs=can.repairs_json,
             # A leaf reads the columns of a change event, to restore the values that it omits.
             packs=not spec.envelope,
-            templates=can.template_hashes and is_plain and len(raw.records) >= _HASHED_ROWS_MIN,
+            templates=is_plain and len(raw.records) >= _HASHED_ROWS_MIN,
         )
         decoded = replace(decoded, batch=unpack(decoded.batch, spec.is_special))
         docs = decoded.texts(raw.records)
@@ -249,8 +248,7 @@ class RowBuilder:
         docs = docs.cast(pa.string())
         # With patches, the leaf decodes the merged document, and applies the types.
         if raw.types is not None and not spec.merge:
-            are_objects = self._rules.can.maps_are_objects
-            decoded = with_sent_types(decoded, docs, raw.types, self._engine, are_objects)
+            decoded = with_sent_types(decoded, docs, raw.types, self._engine)
         if raw.columns is not None:
             decoded = replace(decoded, batch=_beside(decoded, raw.columns))
         return decoded, docs
@@ -270,7 +268,7 @@ class RowBuilder:
     def _layouts(self, records: pa.Table, decoded: Decoded) -> pa.DictionaryArray | None:
         spec = self._spec
         reads_texts = spec.merge or spec.version_path or spec.deleted_path or spec.time_zone
-        if reads_texts or not self._rules.can.row_layouts or has_json_columns(records):
+        if reads_texts or has_json_columns(records):
             return None
         wanted = np.ones(len(decoded.kept), np.bool_)
         for path in filter(None, {spec.key_path, spec.shard_by_path}):
@@ -288,7 +286,15 @@ class RowBuilder:
         """Returns the table of rows without its key columns."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
-        times = event_times(columns, spec.time_path, log_times, self._rules, self._engine, docs)
+        times = event_times(
+            columns,
+            spec.time_path,
+            log_times,
+            self._engine,
+            docs,
+            spec.time_zone,
+            bool(spec.envelope),
+        )
         if spec.time_path and len(times) and not self._has_rows and not spec.merge:
             self._has_rows = True
             if spec.time_path != AUTO:
@@ -322,10 +328,10 @@ class RowBuilder:
         """
         spec, columns = self._spec, decoded.batch
         kept = pa.array(decoded.kept)
-        keys = key_texts(spec.key_path, columns, docs, self._rules, self._engine)
-        keys, named = self._rules.same_keys(keys), f"'{spec.key_path}'"
+        keys = key_texts(spec.key_path, columns, docs, self._keys, self._engine)
+        keys, named = self._keys.normalize(keys), f"'{spec.key_path}'"
         if shard_by is not None:
-            shard_by = self._rules.same_keys(shard_by)
+            shard_by = self._keys.normalize(shard_by)
         if is_paired := self._sharding.is_paired:
             keys = paired_keys(self._sharding, keys, shard_by)
             named += f" or '{spec.shard_by_path}'"
@@ -349,14 +355,14 @@ class RowBuilder:
         if split.numbers is not None:
             added["_version"] = split.numbers.take(kept)
         elif spec.version_path:
-            numbers = version_numbers(spec.version_path, columns, docs, self._rules, self._engine)
+            numbers = version_numbers(spec.version_path, columns, docs, self._engine)
             required.append((numbers, no_version(spec.version_path, "document")))
             added["_version"] = numbers
         for name, values in added.items():
             table = table.append_column(name, values)
         if spec.deleted_path:
             is_deleted = deletes_key(
-                spec.deleted_path, columns, docs, decoded.overflow, self._rules, self._engine
+                spec.deleted_path, columns, docs, decoded.overflow, self._engine
             )
             table = _without_deleted(table, is_deleted)
         refused: list[Quarantined] = []
@@ -374,9 +380,9 @@ class RowBuilder:
 
     def _leaf_types(self, split: Split, kept: pa.Array) -> pa.Array | None:
         """The declared types of the rows from which a leaf builds documents."""
-        spec, can, raw = self._spec, self._rules.can, split.raw
-        types = raw.types if spec.merge and can.typed_patches else split.types
-        if raw.types is not None and can.keeps_large_values and self._is_flat_change():
+        spec, raw = self._spec, split.raw
+        types = raw.types if spec.merge else split.types
+        if raw.types is not None and self._is_flat_change():
             lacks = pc.match_substring_regex(raw.records, PLACEHOLDERS.pattern)
             types = pc.if_else(lacks, raw.types, None)
         return None if types is None else types.take(kept)
@@ -389,12 +395,12 @@ class RowBuilder:
     ) -> Iterator[tuple[pa.Array, str]]:
         """Yields values that are null for the Kafka records to refuse, each with the reason."""
         assert raw.keys is not None
-        rules, own = self._rules, raw.keys.take(kept)
-        if rules.can.keeps_large_values and not self._is_flat_change():
+        own = raw.keys.take(kept)
+        if not self._is_flat_change():
             yield without_placeholders(docs, own), HAS_PLACEHOLDER
-        if rules.can.typed_record_keys and raw.types is not None:
+        if raw.types is not None:
             types = raw.types.take(kept)
-            yield deletable_keys(keys, own, types, self._sharding, rules, self._engine), OTHER_KEY
+            yield deletable_keys(keys, own, types, self._sharding, self._engine), OTHER_KEY
 
     def _rejected(
         self, raw: RawBatch, decoded: Decoded, originals: pa.Array | None
@@ -419,14 +425,13 @@ class RowBuilder:
             return {}
         rows = np.asarray([one.row for one in decoded.first_seen], dtype=np.int64)
         stored = np.isin(raw.offsets[rows], table.column("_offset").to_numpy())
-        has_modes = self._spec.merge and self._rules.can.patch_modes
         origin = self._spec.source, self._spec.partition
         return {
             one.path: FirstSeen(
                 int(raw.log_times_us[one.row]), *origin, int(raw.offsets[one.row]), one.place
             )
             for one, is_stored in zip(decoded.first_seen, stored.tolist(), strict=True)
-            if is_stored and not (has_modes and one.path == patch_modes.MEMBER)
+            if is_stored and not (self._spec.merge and one.path == patch_modes.MEMBER)
         }
 
     def _slots(self, table: pa.Table, hashed: pa.Array | None) -> Slots:

@@ -1,4 +1,4 @@
-"""Converts versions in strings to 64-bit numbers of the same order, as of rules 3."""
+"""Converts versions in strings to 64-bit numbers of the same order."""
 
 from typing import Final
 

@@ -38,12 +38,11 @@ class TransformingBuilder:
         checker: JsonDecoder,
         then: Builder,
         numbered: bool = False,
-        repairs: bool = False,
     ) -> None:
         """Set the flag ``numbered`` if one record may produce several documents.
 
         Each row then gets an ``_ordinal``, its index among the rows of the same record. Records
-        that ``checker`` rejects are not transformed; ``repairs`` is passed to it.
+        that ``checker`` rejects are not transformed.
         """
         self._origin = source, partition
         self._transformation = transformation
@@ -51,7 +50,6 @@ class TransformingBuilder:
         self._then = then
         self._numbered = numbered
         self._checker = checker
-        self._repairs = repairs
         self._tables = TableDecoder()
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -65,7 +63,7 @@ class TransformingBuilder:
             records = self._tables.documents(records).combine_chunks().cast(pa.binary())
         raw, good = replace(raw, records=records), np.arange(len(records))
         if not is_valid:
-            checked = self._checker.decode(records, repairs=self._repairs)
+            checked = self._checker.decode(records)
             records, good = checked.texts(records), checked.kept
         if not len(good):
             return [self._finished(rows, raw, good) for rows in self._then.build(raw)]

@@ -48,7 +48,7 @@ class Trials:
         """Returns why the first refused record would go to quarantine, or else the keys."""
         # A collection that is about to be created has no id.
         paths = collection.key_path, collection.time_path, collection.shard_by_path
-        identity = collection.name, collection.rules, collection.settings, paths
+        identity = collection.name, collection.key_form, collection.settings, paths
         with self._lock:
             builder = self._idle.pop(identity, None)
         builder = builder or builder_of(

@@ -146,7 +146,7 @@ def parsed(text: bytes) -> Object:
         _check_depth(document)
     limit = LIMITS.document_fields_max
     may_be_wide = size_bytes > _NARROW_BYTES and text.count(b":") > limit
-    if may_be_wide and key_count(document, distinct_paths=True) > limit:
+    if may_be_wide and key_count(document) > limit:
         raise ValueError(f"the document has more than {limit:,} fields")
     return document
 

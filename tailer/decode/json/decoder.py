@@ -42,8 +42,7 @@ class JsonDecoder:
 
     The number of columns is limited. ``known_paths`` are the dotted paths that already have
     columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
-    fewer than ``fast_rows_min`` rows go to the reference decoder. ``distinct_paths`` is the rule of
-    that name in :class:`alder.catalog.capabilities.Capabilities`.
+    fewer than ``fast_rows_min`` rows go to the reference decoder.
     """
 
     _slow_bytes: ClassVar[int] = 0
@@ -53,14 +52,11 @@ class JsonDecoder:
         limits: DecodeLimits | None = None,
         known_paths: Iterable[str] = (),
         fast_rows_min: int = 1,
-        *,
-        distinct_paths: bool = True,
     ) -> None:
         self._limits = limits or DecodeLimits()
-        self._distinct_paths = distinct_paths
         self._fast_rows_min = fast_rows_min
         self._tree = KeyTree(self._limits.collection_fields_max, known_paths)
-        self._parser = StrictParser(self._limits, distinct_paths)
+        self._parser = StrictParser(self._limits)
         self.engine: Final = Engine()
         """The decoder's connection to DuckDB, which its thread may use between two calls."""
 
@@ -68,15 +64,14 @@ class JsonDecoder:
         self,
         values: pa.Array | pa.ChunkedArray,
         *,
-        repairs: bool = False,
         packs: bool = False,
         templates: bool = False,
     ) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
         A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
-        for a column of another type. With ``repairs``, documents with NaN or a repeated key are
-        accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
+        for a column of another type. Documents with NaN or a repeated key are
+        repaired, so the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
         the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
         With ``templates``, it has the hashes of the documents' templates.
         """
@@ -87,7 +82,7 @@ class JsonDecoder:
         repaired: dict[int, str] = {}
         start, hashes = 0, np.zeros(len(values), np.int64) if templates else None
         for piece, is_scanned in self._pieces(values):
-            reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
+            reference, cells = Reference(self._parser, self._tree, piece, start), None
             if is_scanned:
                 own = None if hashes is None else hashes[start:]
                 cells = self._scanner.scan(piece, reference.decode, own)
@@ -113,7 +108,7 @@ class JsonDecoder:
 
     @cached_property
     def _scanner(self) -> Scanner:
-        return Scanner(self._tree, self._limits, self._distinct_paths)
+        return Scanner(self._tree, self._limits)
 
     def _pieces(self, values: pa.Array | pa.ChunkedArray) -> Iterator[tuple[pa.Array, bool]]:
         """Slices the input into pieces, and says for each whether the loops can scan it."""

@@ -44,9 +44,7 @@ A list is followed by its SIZE elements.
 """
 NEXT_ROW, CELLS, USED, OVERFLOW, LEFT, PROGRESS = range(6)
 """The progress of a scan: how many rows, cells and bytes of text it has, and rows left."""
-SEED, SERIAL, INDEXED, NODES, SLOTS, IS_FULL, DEPTH_MAX, KEYS_MAX, PATHS, DISTINCT, STATE = range(
-    11
-)
+SEED, SERIAL, INDEXED, NODES, SLOTS, IS_FULL, DEPTH_MAX, KEYS_MAX, PATHS, STATE = range(10)
 """What lasts from scan to scan. SLOTS and PATHS are the sizes of hash tables, less one."""
 DONE, INVALID, NEW_PATH, NO_SPACE = range(4)
 """How the scan of a document ends."""
@@ -233,7 +231,7 @@ def _document(data: Pointer, at: Number, end: Number, tree: Any, work: Any, room
         at = skip_space(data, at + 1, end)
         path = text_hash(path, text, used, size, state[SEED])
         is_repeated = _is_repeated(paths, state, path)
-        keys += 0 if is_repeated and state[DISTINCT] else 1
+        keys += 0 if is_repeated else 1
         if keys > state[KEYS_MAX] or (is_repeated and not list_top):
             return INVALID
         if not list_top:

@@ -46,12 +46,11 @@ Array = NDArray[Any]
 class Scanner:
     """Decodes the documents whose paths are in a key tree, one piece of input at a time."""
 
-    def __init__(self, tree: KeyTree, limits: DecodeLimits, distinct_paths: bool) -> None:
+    def __init__(self, tree: KeyTree, limits: DecodeLimits) -> None:
         self._tree = tree
         self._size_max = limits.document_size_bytes_max
         self._state = state = np.zeros(scan_source.STATE, np.int64)
         state[scan_source.SEED] = _SEED
-        state[scan_source.DISTINCT] = distinct_paths
         state[scan_source.DEPTH_MAX] = min(limits.depth_max, _DEPTH_MAX)
         state[scan_source.KEYS_MAX] = keys_max = max(0, min(limits.document_fields_max, _KEYS_MAX))
         state[scan_source.PATHS] = (1 << (3 * (keys_max + 2) // 2).bit_length()) - 1

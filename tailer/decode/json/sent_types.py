@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name, split_column_name
-from alder.catalog.paths import json_pointer, split
+from alder.catalog.paths import split
 from alder.conversion.sent_types import BASE64, KeyPattern, declared_types, key_patterns
 from alder_common.records.sparse_columns import (
     entries_of,
@@ -25,9 +25,9 @@ from alder_common.records.sparse_columns import (
     packed_tag,
     unpack,
 )
-from tailer.decode.engine import Engine, one_array, sql_text
+from tailer.decode.engine import Engine, one_array
 from tailer.decode.json.sent_decimals import decimals
-from tailer.decode.model import Decoded, Mask, NewPath, make_table
+from tailer.decode.model import Decoded, Mask, make_table
 
 _INTERVAL: Final = (
     r"(-?\d+ years? ?)?(-?\d+ months? ?)?(-?\d+ days? ?)?(-?\d+:\d\d:\d\d(\.\d{{1,6}})?)?"
@@ -64,33 +64,28 @@ _TEXTS: Final = {EMPTY_LIST: _FROM_JSON, "json": _FROM_JSON, "list<string>": "v"
 
 
 def with_sent_types(
-    decoded: Decoded,
-    documents: pa.Array,
-    types: pa.Array,
-    engine: Engine,
-    maps_are_objects: bool = False,
+    decoded: Decoded, documents: pa.Array, types: pa.Array, engine: Engine
 ) -> Decoded:
     """Converts decoded columns to the types that were declared for each document.
 
     ``types`` has one entry per record: null, or a declaration in the format of
     :mod:`alder.conversion.sent_types`. ``documents`` has the texts of the records that were
-    decoded. ``maps_are_objects`` is the collection's capability of that name.
+    decoded.
     """
     columns, declared = decoded.batch, []
     for path, keys, tag, rows in _declared(types.take(pa.array(decoded.kept))):
         if None not in keys:
             declared.append((path, tag, rows))
-        elif maps_are_objects:
+        else:
             columns = _with_packed_members(columns, keys, tag, rows, documents, engine)
             names = set(columns.column_names).difference(packed_names(columns))
             members = _matching(keys, {split_column_name(name)[1] for name in names})
             declared += [(member, tag, rows) for member in members]
-    columns = _typed_columns(columns, documents, declared, engine, maps_are_objects)
+    columns = _typed_columns(columns, documents, declared, engine)
     for column in columns.columns:
         if pa.types.is_temporal(column.type) or pa.types.is_decimal(column.type):
             column.validate(full=True)  # A leaf would refuse the whole batch for one invalid value.
-    first_seen = decoded.first_seen if maps_are_objects else _whole_paths(decoded.first_seen, types)
-    return replace(decoded, batch=columns, first_seen=tuple(first_seen))
+    return replace(decoded, batch=columns)
 
 
 def _matching(pattern: KeyPattern, paths: Iterable[str]) -> list[str]:
@@ -140,38 +135,14 @@ def _with_packed_members(
     return make_table(list(held), list(held.values()), columns.num_rows)
 
 
-def _whole_paths(first_seen: Sequence[NewPath], types: pa.Array) -> Iterator[NewPath]:
-    """Yields the newly seen paths, but treats an object declared as ``json`` as a single value.
-
-    A path inside such an object is replaced by the path of the object.
-    """
-    found = set()
-    for one in first_seen:
-        told = types[one.row].as_py()
-        objects = (
-            [path for path, tag in declared_types(told).items() if tag == "json"] if told else ()
-        )
-        path = next((path for path in objects if one.path.startswith(f"{path}.")), one.path)
-        if path not in found:
-            found.add(path)
-            yield one._replace(path=path)
-
-
 def _typed_columns(
     columns: pa.Table,
     documents: pa.Array,
     declared: Sequence[tuple[str, str, Mask]],
     engine: Engine,
-    maps_are_objects: bool,
 ) -> pa.Table:
     wanted = {path for path, _, _ in declared}
-    maps = () if maps_are_objects else tuple(f"{path}." for path in wanted)
-
-    def is_wanted(name: str) -> bool:
-        path = split_column_name(name)[1]
-        return path in wanted or path.startswith(maps)
-
-    columns = unpack(columns, is_wanted)
+    columns = unpack(columns, lambda name: split_column_name(name)[1] in wanted)
     held = {name: one_array(columns.column(name)) for name in columns.column_names}
     by_path: defaultdict[str, dict[str, str]] = defaultdict(dict)
     for name in columns.column_names:
@@ -179,8 +150,6 @@ def _typed_columns(
         if path:
             by_path[path][tag] = name
     for path, tag, rows in declared:
-        if tag == "json" and not maps_are_objects:
-            _keep_objects(path, rows, held, by_path, documents, engine)
         if path not in by_path:
             continue
         stored = tag.replace(BASE64, "binary")
@@ -198,29 +167,6 @@ def _typed_columns(
         held[name] = pc.coalesce(made, held[name]) if name in held else made
     names = sorted(name for name, column in held.items() if column.null_count < len(column))
     return make_table(names, [held[name] for name in names], columns.num_rows)
-
-
-def _keep_objects(
-    path: str,
-    rows: Mask,
-    held: dict[str, pa.Array],
-    by_path: dict[str, dict[str, str]],
-    documents: pa.Array,
-    engine: Engine,
-) -> None:
-    """Stores each object at ``path`` as one JSON value, and sets its members' columns to null."""
-    pointer = sql_text(json_pointer(split(path)))
-    text = f"IF(json_type(v, {pointer}) = 'OBJECT', json_extract(v, {pointer}), NULL)"
-    objects = engine.map(text, _only(documents, rows)).cast(pa.string())
-    if objects.null_count == len(objects):
-        return
-    is_object = objects.is_valid()
-    for inside, names in by_path.items():
-        if inside.startswith(f"{path}."):
-            for name in names.values():
-                held[name] = pc.if_else(is_object, pa.scalar(None, held[name].type), held[name])
-    name = by_path[path].setdefault("json", column_name("json", path))
-    held[name] = pc.coalesce(objects, held[name]) if name in held else objects
 
 
 def _declared(types: pa.Array) -> Iterator[tuple[str, KeyPattern, str, Mask]]:

@@ -34,7 +34,6 @@ _KINDS: Final = {list: "an array", str: "a string", Number: "a number", bool: "a
 _JOINED_MAX: Final = 4_096
 _SPACE: Final = " \t\r\n"
 _SURROGATE: Final = re.compile(r"\\u[dD][89a-fA-F]")
-_KEY_OR_STRING: Final = re.compile(rb'"[^"]*+"(?:[ \t\r\n]{0,64}(:))?')
 _DEPTH_STEPS: Final = np.array([(byte in b"[{") - (byte in b"]}") for byte in range(256)], np.int8)
 _NO_BRACKETS: Final = bytes(set(range(256)) - set(b'[]{}"'))
 _EMPTY_REASON: Final = "empty record"
@@ -51,9 +50,8 @@ class RepairableError(RefusedError):
 class StrictParser:
     """Parses JSON documents and enforces the decode limits. Keeps no state between documents."""
 
-    def __init__(self, limits: DecodeLimits, distinct_paths: bool) -> None:
+    def __init__(self, limits: DecodeLimits) -> None:
         self._limits = limits
-        self._distinct_paths = distinct_paths
         self._keys = 0
         self._decoder = json.JSONDecoder(
             object_pairs_hook=self._members,
@@ -91,9 +89,6 @@ class StrictParser:
                 raise RefusedError(_deep_reason(limits))
         if quotes % 2:
             raise RefusedError("not valid JSON: a string has no closing quote")
-        is_counted = not self._distinct_paths and quotes // 2 > limits.document_fields_max
-        if is_counted and _KEY_OR_STRING.findall(document).count(b":") > limits.document_fields_max:
-            raise RefusedError(_fields_reason(limits))
         return text
 
     def parse(self, text: str) -> Members:
@@ -119,24 +114,18 @@ class StrictParser:
         if not isinstance(value, Members):
             raise RefusedError(f"not a JSON object but {_KINDS.get(type(value), 'null')}")
         keys_max = self._limits.document_fields_max
-        if self._keys > keys_max and key_count(value, distinct_paths=True) > keys_max:
-            raise RefusedError(_fields_reason(self._limits))
+        if self._keys > keys_max and key_count(value) > keys_max:
+            raise RefusedError(f"more than {keys_max} fields in one document")
         _refuse_duplicates(value)
         return value
 
     def _members(self, pairs: list[tuple[str, Json]]) -> Members:
         self._keys += len(pairs)
-        if self._keys > self._limits.document_fields_max and not self._distinct_paths:
-            raise RefusedError(_fields_reason(self._limits))
         return Members(pairs)
 
 
 def _deep_reason(limits: DecodeLimits) -> str:
     return f"nested deeper than {limits.depth_max} levels"
-
-
-def _fields_reason(limits: DecodeLimits) -> str:
-    return f"more than {limits.document_fields_max} fields in one document"
 
 
 def text_of(value: Json) -> str:

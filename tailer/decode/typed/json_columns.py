@@ -3,8 +3,7 @@
 A JSON column has Arrow's extension type ``arrow.json``, which is how Arrow reads Parquet's logical
 type JSON. A query result of Alder may show it only by the SQL type in the column's metadata.
 
-Earlier reading rules treat these columns as strings. So they count as JSON only in a table whose
-metadata says so, which :func:`with_json_columns` adds.
+These columns count as JSON in a table whose metadata says so, which :func:`with_json_columns` adds.
 """
 
 import re
@@ -50,8 +49,8 @@ def has_json_columns(table: pa.Table) -> bool:
 def json_documents(table: pa.Table, engine: Engine, writes_maps: bool = False) -> pa.Array:
     """The JSON text of each row. A value of a JSON column that is not valid stays a string.
 
-    With ``writes_maps``, all maps are written a column at a time. Earlier rules write those without
-    JSON value by value, which gives a few keys and values another text.
+    With ``writes_maps``, all maps are written a column at a time. Otherwise those without JSON are
+    written value by value, which gives a few keys and values another text.
     """
     parses_json = has_json_columns(table) or not writes_maps
     writer = _Writer(engine, parses_json, writes_maps)

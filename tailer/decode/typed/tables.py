@@ -79,7 +79,7 @@ class TableDecoder:
     def _parsed(self, table: pa.Table) -> Decoded:
         texts = json_documents(table, self._engine)
         decoded = self._json_decoder.decode(texts)
-        # Maps and lists of structs that contain JSON are stored like those that don't.
+        # Lists of structs that contain JSON are stored like those that don't.
         types = types_of(table.column_names, list(map(one_array, table.columns)), "binary")
         if types is None:
             return decoded

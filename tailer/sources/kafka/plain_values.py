@@ -1,7 +1,7 @@
 """Converts Kafka values in formats that need no schema registry to JSON documents.
 
-The result depends only on the value, the source's URL and the collection's rules, never on other
-records of the batch (invariant I1).
+The result depends only on the value, the source's URL and the collection, never on other records of
+the batch (invariant I1).
 """
 
 from codecs import BOM_UTF8
@@ -16,7 +16,6 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.capabilities import capabilities_of
 from alder.catalog.kafka_url import TopicUrl
 from alder.catalog.model import Collection
 from tailer.decode.connect_values import convert_by_schemas, types_by_schemas, value_schema
@@ -79,7 +78,6 @@ class ConnectValues:
     """Extracts the ``payload`` of each Kafka Connect value, and converts its logical types."""
 
     def __init__(self, collection: Collection | None) -> None:
-        self._can = capabilities_of(0 if collection is None else collection.rules)
         self._has_envelope = collection is not None and bool(collection.settings.envelope)
         self._engine = Engine()
 
@@ -90,12 +88,12 @@ class ConnectValues:
         schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
         payloads = pc.if_else(schemas.is_valid(), payloads, None)
         payloads = pc.if_else(pc.equal(payloads, "null"), "", payloads)
-        if self._can.exact_changes and self._has_envelope:
+        if self._has_envelope:
             # Rows are converted after they are unwrapped, which would round long decimals.
             return replace(_texts(given, payloads, _NOT_CONNECT), schemas=schemas)
         schemas = pc.if_else(pc.equal(payloads, ""), None, schemas)
-        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._can)
-        types = types_by_schemas(schemas, value_schema, self._can)
+        payloads = convert_by_schemas(payloads, schemas, value_schema, engine)
+        types = types_by_schemas(schemas, value_schema)
         return replace(_texts(given, payloads, _NOT_CONNECT), types=types)
 
 
@@ -105,8 +103,7 @@ class ConnectKeys:
     Otherwise a tombstone would not find a document whose key is a date or a decimal.
     """
 
-    def __init__(self, collection: Collection) -> None:
-        self._can = collection.capabilities
+    def __init__(self) -> None:
         self._engine = Engine()
 
     def convert(self, keys: pa.Array) -> pa.Array:
@@ -118,7 +115,7 @@ class ConnectKeys:
         schemas, payloads = (pc.list_element(both, at).cast(pa.string()) for at in (0, 1))
         payloads = pc.if_else(schemas.is_valid(), payloads, None)
         schemas = pc.if_else(payloads.is_valid(), schemas, None)
-        payloads = convert_by_schemas(payloads, schemas, value_schema, engine, self._can)
+        payloads = convert_by_schemas(payloads, schemas, value_schema, engine)
         bare = "IF(starts_with(v, '\"'), nullif(v ->> '$', ''), nullif(v, 'null'))"
         return pc.coalesce(engine.map(bare, payloads).cast(pa.binary()), keys)
 

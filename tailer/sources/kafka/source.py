@@ -26,6 +26,7 @@ from alder.catalog.sources import SourcePartition
 from alder.errors import AlderError, Reason
 from alder_common.cluster.log_reach import seek_past_gap
 from alder_common.kafka.brokers import unreadable
+from tailer.decode.key_forms import converts_record_keys
 from tailer.sources.kafka.clients import KafkaClients
 from tailer.sources.kafka.future_times import FutureTimes
 from tailer.sources.kafka.key_changes import KeyChanges
@@ -41,7 +42,7 @@ from tailer.sources.kafka.records import (
     times_of,
     values_of,
 )
-from tailer.sources.kafka.values import JsonValues, decode_values
+from tailer.sources.kafka.values import decode_values
 from tailer.sources.model import (
     PartitionSource,
     Quarantined,
@@ -71,12 +72,7 @@ class KafkaSource(PartitionSource):
         added_us: int = 0,
         collection: Collection | None = None,
     ) -> None:
-        """``added_us`` is the time at which the source was added to its collection.
-
-        ``added_us`` is 0 if an earlier release added the source. The records of such a source must
-        decode as they did in that release: JSON is not checked here, and a missing timestamp
-        becomes 0. The rules of ``collection`` decide how the values of databases are converted.
-        """
+        """``added_us`` is when the source was added to its collection; 0 if that is unknown."""
         self._clients = clients
         self._url = url
         self._topic_id = topic_id
@@ -86,14 +82,11 @@ class KafkaSource(PartitionSource):
         self._queue_bytes_max = queue_bytes_max
         self._thread = ThreadPoolExecutor(1, f"kafka-{url.topic}-{partition.partition}")
         self._format, self._key_format = clients.formats(url, collection)
-        if url.value_format == "json" and not added_us:
-            self._format = JsonValues()
         self._connect_keys, self._key_changes = None, None
         if collection and collection.keyed:
-            can, kept = collection.capabilities, collection.settings
-            if can.typed_record_keys and (kept.envelope or url.value_format == "connect"):
-                self._connect_keys = ConnectKeys(collection)
-            if can.keeps_large_values and collection.builds_on_earlier and not kept.merge:
+            if converts_record_keys(collection, url):
+                self._connect_keys = ConnectKeys()
+            if collection.builds_on_earlier and not collection.settings.merge:
                 formats = self._format, self._key_format
                 self._key_changes = KeyChanges(clients, url, self._partition, collection, formats)
         self._added_us = added_us
@@ -230,8 +223,6 @@ class KafkaSource(PartitionSource):
 
     def _times(self, records: Sequence[Message]) -> TimesUs:
         times = times_of(records)
-        if not self._added_us:
-            return np.maximum(times, 0)
         if times.min() < 0:
             before_us = self._last_time_us
             if before_us is None and times[0] < 0:

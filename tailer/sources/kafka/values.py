@@ -85,14 +85,6 @@ def decode_values(value_format: ValueFormat, values: Sequence[bytes]) -> Texts:
     )
 
 
-class JsonValues:
-    """Passes values through as JSON, without any check."""
-
-    def texts(self, values: Sequence[bytes]) -> Texts:
-        """Returns the values unchanged."""
-        return Texts(values, {})
-
-
 class SchemaValues:
     """Decodes values that begin with the id of a registry schema. Caches one decoder per schema."""
 

@@ -12,10 +12,8 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
-from alder.catalog.capabilities import capabilities_of
 from alder.catalog.file_blocks import ListedFile
 from alder.catalog.file_url import FileUrl
-from alder.catalog.model import RULES_NEWEST
 from alder.catalog.sources import Source
 from alder.common_errors import over_limit, unavailable
 from tailer.decode.connect_values import types_by_schemas, value_schema
@@ -98,7 +96,7 @@ def _texts(batch: RawBatch) -> Iterator[pa.RecordBatch]:
         texts = pa.array(map(_valid_text, batch.records.to_pylist()), pa.string())
     types = batch.types
     if batch.schemas is not None:
-        types = types_by_schemas(batch.schemas, value_schema, capabilities_of(RULES_NEWEST))
+        types = types_by_schemas(batch.schemas, value_schema)
     if types is None:
         yield pa.record_batch({JSON_ROWS: texts})
         return

@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 from alder.catalog.model import Collection
 from tailer.decode.engine import Engine
 from tailer.decode.extended_json import declare_types, plain_json
+from tailer.decode.key_forms import keys_have_wrappers
 from tailer.sources.model import RawBatch
 
 _NAME: Final = r"\$(?:oid|date|binary|number(?:Int|Long|Double|Decimal))"
@@ -23,11 +24,11 @@ def names_wrapper(text: str) -> bool:
 
 
 def keeps_wrappers(collection: Collection) -> bool:
-    """True if a collection may already have wrappers, or its definition refers to one."""
+    """True if a collection has keys with wrappers, or its definition refers to one."""
     kept = collection.settings
     texts = *collection.required_paths, collection.time_path, collection.shard_by_path
     is_named = any(map(names_wrapper, (*texts, kept.transform_sql)))
-    return is_named or not collection.capabilities.plain_exports
+    return is_named or keys_have_wrappers(collection)
 
 
 def without_wrappers(batch: RawBatch, engine: Engine) -> RawBatch:

@@ -6,13 +6,13 @@ import tracemalloc
 import awkward
 import pyarrow as pa
 from allocations import arrow_peak_below
+from tailer.rows.rules import rules_of
 
 from alder.catalog.model import RULES_NEWEST
 from tailer.decode.json.decoder import JsonDecoder
 from tailer.decode.json.strict_parser import StrictParser, text_of
 from tailer.decode.model import DecodeLimits
 from tailer.rows.path_values import key_texts
-from tailer.rows.rules import rules_of
 
 
 def texts_of(documents):

@@ -10,6 +10,7 @@ import pytest
 import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tailer.rows.rules import rules_of
 
 from alder.catalog.model import Shard
 from alder.conversion.arrow_ipc import from_bytes
@@ -21,7 +22,6 @@ from tailer.rows.event_time import event_times
 from tailer.rows.path_values import json_texts, key_texts
 from tailer.rows.routing import rows_by_shard, take_rows
 from tailer.rows.row_builder import RowBuilder, Rows, RowSpec
-from tailer.rows.rules import rules_of
 from tailer.settings import TailerSettings
 from tailer.sources.model import Quarantined, RawBatch
 

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tailer.decode.engine import Engine
-from tailer.rows.equal_values import canonical_nested, equal_text, text_at, value_at
+from tailer.decode.equal_values import canonical_nested, equal_text, text_at, value_at
 
 ENGINE = Engine()
 SCALARS = (
