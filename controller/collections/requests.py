@@ -272,9 +272,7 @@ def new_source(
     names = (f"{HISTORY if is_history else kind.prefix}{number}" for number in itertools.count(1))
     added_us = time.time_ns() // 1_000 if kind.is_stream else 0
     name = next(name for name in names if name not in taken)
-    return Source(
-        name, url, added_us=added_us, confined=url.startswith("file://"), within=tuple(within)
-    )
+    return Source(name, url, added_us=added_us, within=tuple(within))
 
 
 def already_exists(name: str) -> AlderError:
