@@ -19,14 +19,22 @@ from alder.v1 import catalog_pb2
 
 BLOCK_FILES_MAX: Final = 1_024
 UNCOUNTED: Final = 0
+EARLIER_FORMAT: Final = "earlier"
+"""The format of a file that an earlier release has read. It is detected, but only gzip, zstd and
+zip are unpacked, because the file's offsets would change otherwise."""
+CSV_WITH_HEADER: Final = "csv-with-header"
+"""The format of a CSV file whose header is its first line, whatever that looks like."""
 
 
 class ListedFile(NamedTuple):
-    """A registered file, with its offsets ``[begin, end)`` if it has been counted."""
+    """A registered file, with its offsets ``[begin, end)`` if it has been counted.
+
+    ``format`` is what the tailer detected when it registered the file; empty if that is unknown.
+    """
 
     name: str
     identity: str
-    rules: int
+    format: str = ""
     begin: int = 0
     end: int = UNCOUNTED
 
@@ -62,7 +70,7 @@ def list_of(files: Sequence[ListedFile]) -> catalog_pb2.FileList:
     return catalog_pb2.FileList(
         names=[file.name for file in files],
         identities=[file.identity for file in files],
-        rules=[file.rules for file in files],
+        formats=[file.format for file in files],
         offsets=[file.end - file.begin for file in files],
     )
 
@@ -81,7 +89,8 @@ def decoded(block: FileBlock) -> tuple[ListedFile, ...]:
 
     listed = catalog_pb2.FileList.FromString(zstandard.decompress(block.data))
     bounds = list(accumulate(listed.offsets, initial=block.begin))
-    return tuple(map(ListedFile, listed.names, listed.identities, listed.rules, bounds, bounds[1:]))
+    formats = listed.formats or [""] * block.count
+    return tuple(map(ListedFile, listed.names, listed.identities, formats, bounds, bounds[1:]))
 
 
 def appended(blocks: Sequence[FileBlock], files: Sequence[ListedFile]) -> tuple[FileBlock, ...]:

@@ -23,9 +23,8 @@ class SkippedRange:
 class SourcePartition:
     """A partition of a log, or a file. Only files have a ``name`` and an ``identity``.
 
-    Offsets before ``begin_offset`` and in ``skipped`` are not read. ``rules`` is the version of the
-    rules for detecting a file's format and numbering its records. A file keeps that version
-    permanently. A partition with ``blocks`` is a sequence of files; see
+    Offsets before ``begin_offset`` and in ``skipped`` are not read. ``format`` is that of
+    :class:`ListedFile`. A partition with ``blocks`` is a sequence of files; see
     :mod:`alder.catalog.file_blocks`.
     """
 
@@ -34,7 +33,7 @@ class SourcePartition:
     identity: str = ""
     begin_offset: int = 0
     skipped: tuple[SkippedRange, ...] = ()
-    rules: int = 0
+    format: str = ""
     blocks: tuple[FileBlock, ...] = ()
 
     def files(self, offset: int = 0) -> Iterator[ListedFile]:
@@ -42,7 +41,7 @@ class SourcePartition:
         if self.blocks:
             yield from files_from(self.blocks, offset)
         elif self.name:
-            yield ListedFile(self.name, self.identity, self.rules)
+            yield ListedFile(self.name, self.identity, self.format)
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.SourcePartition) -> "SourcePartition":
@@ -54,7 +53,7 @@ class SourcePartition:
             message.identity,
             message.begin_offset,
             skipped,
-            message.rules,
+            message.format,
             tuple(from_message(FileBlock, block) for block in message.blocks),
         )
 
@@ -66,7 +65,7 @@ class SourcePartition:
             identity=self.identity,
             begin_offset=self.begin_offset,
             skipped=[catalog_pb2.SkippedRange(begin=s.begin, end=s.end) for s in self.skipped],
-            rules=self.rules,
+            format=self.format,
             blocks=[to_message(catalog_pb2.FileBlock, block) for block in self.blocks],
         )
 
@@ -83,9 +82,9 @@ class Source:
       ``added_us``, this flag determines where ``start=latest`` begins.
     - ``first_partitions``: how many partitions a log or topic had when the collection began to read
       it; 0 if that is unknown.
-    - ``confined``: True if symbolic links may not lead out of the source's folder.
     - ``copies_requested``: how often users have asked for a new copy of a table.
     - ``within``: the folders that its local files must stay in; empty for no such limit.
+    - ``has_old_offsets``: an earlier release may have grouped its logs' lines into other records.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -100,9 +99,9 @@ class Source:
     listed: bool = False
     found_by: str = ""
     first_partitions: int = 0
-    confined: bool = False
     copies_requested: int = 0
     within: tuple[str, ...] = ()
+    has_old_offsets: bool = False
 
     @property
     def kind(self) -> SourceKind:

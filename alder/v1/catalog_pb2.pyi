@@ -87,7 +87,7 @@ class Node(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ..., unprotected: _Optional[bool] = ...) -> None: ...
 
 class SourcePartition(_message.Message):
-    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules", "blocks")
+    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules", "blocks", "format")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
@@ -95,6 +95,7 @@ class SourcePartition(_message.Message):
     SKIPPED_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
+    FORMAT_FIELD_NUMBER: _ClassVar[int]
     partition: int
     name: str
     identity: str
@@ -102,7 +103,8 @@ class SourcePartition(_message.Message):
     skipped: _containers.RepeatedCompositeFieldContainer[SkippedRange]
     rules: int
     blocks: _containers.RepeatedCompositeFieldContainer[FileBlock]
-    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[FileBlock, _Mapping]]] = ...) -> None: ...
+    format: str
+    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[FileBlock, _Mapping]]] = ..., format: _Optional[str] = ...) -> None: ...
 
 class FileBlock(_message.Message):
     __slots__ = ("data", "count", "begin", "end", "time_us")
@@ -119,16 +121,18 @@ class FileBlock(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., count: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class FileList(_message.Message):
-    __slots__ = ("names", "identities", "rules", "offsets")
+    __slots__ = ("names", "identities", "rules", "offsets", "formats")
     NAMES_FIELD_NUMBER: _ClassVar[int]
     IDENTITIES_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    FORMATS_FIELD_NUMBER: _ClassVar[int]
     names: _containers.RepeatedScalarFieldContainer[str]
     identities: _containers.RepeatedScalarFieldContainer[str]
     rules: _containers.RepeatedScalarFieldContainer[int]
     offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, names: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[str]] = ..., rules: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    formats: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[str]] = ..., rules: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., formats: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class SkippedRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -139,7 +143,7 @@ class SkippedRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class Source(_message.Message):
-    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "confined", "copies_requested", "within")
+    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "copies_requested", "within", "has_old_offsets")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -149,9 +153,9 @@ class Source(_message.Message):
     LISTED_FIELD_NUMBER: _ClassVar[int]
     FOUND_BY_FIELD_NUMBER: _ClassVar[int]
     FIRST_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
-    CONFINED_FIELD_NUMBER: _ClassVar[int]
     COPIES_REQUESTED_FIELD_NUMBER: _ClassVar[int]
     WITHIN_FIELD_NUMBER: _ClassVar[int]
+    HAS_OLD_OFFSETS_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     topic_id: str
@@ -161,10 +165,10 @@ class Source(_message.Message):
     listed: bool
     found_by: str
     first_partitions: int
-    confined: bool
     copies_requested: int
     within: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., confined: _Optional[bool] = ..., copies_requested: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
+    has_old_offsets: bool
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., copies_requested: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ..., has_old_offsets: _Optional[bool] = ...) -> None: ...
 
 class Shard(_message.Message):
     __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "other_leaves")

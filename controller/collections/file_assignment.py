@@ -25,13 +25,13 @@ _FILE_BYTES: Final = 64 << 10
 
 def files_of(listed: catalog_pb2.FileList) -> list[ListedFile]:
     """The files of a request. Raises AlderError(INVALID_ARGUMENT)."""
-    columns = listed.names, listed.identities, listed.rules, listed.offsets
+    columns = listed.names, listed.identities, listed.formats, listed.offsets
     is_valid = all(map(_IDENTITY.match, listed.identities)) and min(listed.offsets, default=0) >= 0
     if not is_valid or any(len(column) != len(listed.names) for column in columns):
-        raise invalid("each new file needs a name, an identity, rules and a number of offsets")
+        raise invalid("each new file needs a name, an identity, a format and a number of offsets")
     return [
-        ListedFile(name, identity, rules, 0, offsets)
-        for name, identity, rules, offsets in zip(*columns, strict=True)
+        ListedFile(name, identity, file_format, 0, offsets)
+        for name, identity, file_format, offsets in zip(*columns, strict=True)
     ]
 
 
@@ -54,7 +54,7 @@ def with_files(source: Source, files: Sequence[ListedFile]) -> Source:
         entry = None if may_open or file.end == UNCOUNTED else _shortest(partitions, run[0].time_us)
         if entry is None:
             number, head = max(partitions, default=-1) + 1, run[0]
-            entry = SourcePartition(number, head.name, head.identity, rules=head.rules)
+            entry = SourcePartition(number, head.name, head.identity, format=head.format)
             shared += file.end != UNCOUNTED
         if file.end != UNCOUNTED:
             entry = replace(entry, blocks=appended(entry.blocks, run))

@@ -129,7 +129,7 @@ def registered_files(
             )
         if (entry.name, entry.identity) not in generations:
             number += 1
-            added.append(SourcePartition(number, entry.name, entry.identity, rules=entry.rules))
+            added.append(SourcePartition(number, entry.name, entry.identity, format=entry.format))
             known[entry.name] = added[-1]
             generations.add((entry.name, entry.identity))
     if not added:

@@ -35,47 +35,27 @@ _REGION: Final = (
     r"(?:Africa|America|Asia|Atlantic|Australia|Europe|Indian|Pacific)/[A-Z][A-Za-z_/-]+"
 )
 _ZONE: Final = (
-    r"(?P<zone>(?: ?(?i:[AP]M|[AP]\.M\.))?(?:(?: ?(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?"
+    "(?P<zone>(?:[ \u202f]?"
+    r"(?i:[AP]M|[AP]\.M\.))?(?:(?: ?(?:UTC|GMT)[+-]\d\d?(?::?\d\d)?"
     rf"| ?[+-](?:\d\d:?\d\d|0\d|1[0-4]))(?: \(?(?:{_NAMES})\)?)?| ?(?:{_NAMES})| {_REGION})?"
     rf"(?:\[{_REGION}\])?)"
 )
-_NARROW_ZONE: Final = _ZONE.replace(" ?(?i:[AP]M", "[ \u202f]?(?i:[AP]M")
 """Java since version 20, and other users of Unicode's locales, write a narrow space before AM."""
-
-
-def _dated_time(hours: str, zone: str) -> str:
-    return (
-        # As C's asctime writes it, with the year at the end.
-        rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{hours}){zone} (?P<date>{_YEAR})"
-        rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SEPARATED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
-        rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{hours}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
-        rf"|(?P<date>{_SEPARATED_DATE})[T ](?P<clock>\d\d?:\d\d)"
-        rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){zone})"
-    )
-
-
-def _other_time(clock: str, zone: str) -> str:
-    return rf"(?:(?P<clock>{clock}){zone}|(?P<epoch>1\d{{9}}\.\d+|1\.\d+e\+(?:09|11)))"
-
-
-@dataclass(frozen=True, slots=True)
-class TimePatterns:
-    """The times that one version of the rules finds."""
-
-    dated: str
-    """A date and a time of day in any common format."""
-    undated: str
-    """A time of day alone, or Unix time with a fraction. Both count only at the start of a line."""
-
-
-TIMES: Final = TimePatterns(
-    _dated_time(r"\d\d?:\d\d?:\d\d?(?:[.,:]\d+)?", _NARROW_ZONE),
-    _other_time(r"\d\d?:\d\d:\d\d(?:[.,]\d+)?", _NARROW_ZONE),
+_HOURS: Final = r"\d\d?:\d\d?:\d\d?(?:[.,:]\d+)?"
+DATED_TIME: Final = (
+    # As C's asctime writes it, with the year at the end.
+    rf"(?:{_WEEKDAY}(?P<date>{_NAME} +\d\d?) (?P<clock>{_HOURS}){_ZONE} (?P<date>{_YEAR})"
+    rf"|(?:{_WEEKDAY})?(?:(?P<date>{_SEPARATED_DATE}|{_COMPACT_DATE}|[01]\d[-/.][0-3]\d)"
+    rf"(?:[T_:-]|,? +|\t| - )(?P<clock>{_HOURS}|\d\d\.\d\d\.\d\d(?:\.\d+)?)"
+    rf"|(?P<date>{_SEPARATED_DATE})[T ](?P<clock>\d\d?:\d\d)"
+    rf"|(?P<date>{_COMPACT_DATE})[T ](?P<clock>[0-2]\d[0-5]\d[0-5]\d(?:[.,]\d+)?)){_ZONE})"
 )
-PADDED_TIMES: Final = TimePatterns(
-    _dated_time(r"\d\d?:\d\d:\d\d(?:[.,:]\d+)?", _ZONE), _other_time(CLOCK, _ZONE)
+"""A date and a time of day in any common format."""
+UNDATED_TIME: Final = (
+    rf"(?:(?P<clock>\d\d?:\d\d:\d\d(?:[.,]\d+)?){_ZONE}"
+    r"|(?P<epoch>1\d{9}\.\d+|1\.\d+e\+(?:09|11)))"
 )
-"""Version 5 of the files' rules requires leading zeros."""
+"""A time of day alone, or Unix time with a fraction. Both count only at the start of a line."""
 KLOG_TIME: Final = rf"(?P<date>{_MONTH_DAY}) (?P<clock>{CLOCK})"
 FIXED_TIME: Final = (
     rf"(?P<date>\d{{4}}[-/]\d\d[-/]\d\d|\d\d[-/]{MONTH}[-/]\d{{4}}|{MONTH} +\d\d?)[T :]"
@@ -145,7 +125,7 @@ def unambiguous_times(texts: pa.Array) -> pa.Array:
 
     So do dates like ``01/02/2026``, since one string does not show the order of their parts.
     """
-    is_time, parts, _ = split_header(texts, rf"^\s*{TIMES.dated}\s*$")
+    is_time, parts, _ = split_header(texts, rf"^\s*{DATED_TIME}\s*$")
     is_whole = pc.match_substring_regex(parts["date"], _WHOLE_DATE)
     times = pc.if_else(is_whole, iso_times(parts, Calendar(0)), None)
     return pc.replace_with_mask(pa.nulls(len(texts), pa.string()), is_time, times)

@@ -4,7 +4,7 @@ A leaf does not report such a loss, so the tailer polls the leaf's positions. Th
 leaf restart, which is visible in the catalog. After a restart, all collections are checked at once.
 Otherwise a replica loses rows only when it is opened again, for example for a repair. So a tailer
 with many collections asks each leaf which ones it has opened, and checks those and one more.
-If a leaf does not tell, as in earlier releases, each round checks more collections in turn.
+If a leaf does not respond, each round checks more collections in turn.
 """
 
 import asyncio

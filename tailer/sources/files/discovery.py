@@ -21,7 +21,6 @@ from alder.v1 import catalog_pb2
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
@@ -190,13 +189,10 @@ class Discovery:
             )
         names = sorted(settled)[: max(files_max - count, 0)]
         are_few = count + len(names) <= OWN_PARTITIONS
-        found = [
-            catalog_pb2.SourcePartition(name=name, identity=settled[name], rules=RULES)
-            for name in names
-            if are_few or name in self._known
-        ]
+        alone = [ListedFile(one, settled[one]) for one in names if are_few or one in self._known]
+        found = await asyncio.to_thread(self._detect, source, alone) if alone else []
         shared = (name for name in names if not are_few and name not in self._known)
-        waiting = [ListedFile(name, settled[name], RULES) for name in shared]
+        waiting = [ListedFile(name, settled[name]) for name in shared]
         waiting.sort(key=lambda file: file.time_us)
         while found or waiting:
             files = [] if found else await asyncio.to_thread(self._count, source, waiting, search)
@@ -204,6 +200,15 @@ class Discovery:
             response = await self._catalog.register_partitions(sent, timeout_s=10)
             self.source = source = Source.from_proto(response.source)
             count, found = count + len(found) + len(files), []
+
+    def _detect(self, source: Source, files: list[ListedFile]) -> list[catalog_pb2.SourcePartition]:
+        """The entries of files that each get a partition."""
+        reader = FileReader.of(source, read_limits(self._settings))
+        detected = (get() for _, get in fetched_ahead(partial(_with_format, reader), iter(files)))
+        return [
+            catalog_pb2.SourcePartition(name=file.name, identity=file.identity, format=file.format)
+            for file in detected
+        ]
 
     def _count(
         self, source: Source, waiting: list[ListedFile], search: _Search
@@ -216,7 +221,7 @@ class Discovery:
         uncounted = {file for _, file in zip(room, large, strict=False)}
 
         def prepare(file: ListedFile) -> ListedFile:
-            return file if file in uncounted else counted(reader, file)
+            return _with_format(reader, file) if file in uncounted else counted(reader, file)
 
         for _, prepared in fetched_ahead(prepare, iter(waiting)):
             taken += 1
@@ -228,6 +233,14 @@ class Discovery:
                 break
         del waiting[:taken]
         return files
+
+
+def _with_format(reader: FileReader, file: ListedFile) -> ListedFile:
+    """An unreadable file is registered without a format, so that its partition shows the error."""
+    try:
+        return reader.detect(file)
+    except AlderError:
+        return file
 
 
 def _is_large_text(file: ListedFile) -> bool:

@@ -22,20 +22,11 @@ class Driver(SourceDriver):
     def open(self, what: Opening) -> FilePartition:
         reader, file = FileReader.of(what.source, self.limits), what.partition
         reader.keeps_wrappers = keeps_wrappers(what.collection)
+        reader.refuses_earlier_logs = what.source.has_old_offsets and what.collection.has_deletions
         if file.blocks:
             source = what.current_source or (lambda: what.source)
             return FileSequence(source, file.partition, reader, what.executor)
-        return FileSource(
-            file.name,
-            file.identity,
-            self.limits,
-            what.executor,
-            reader.options,
-            file.rules,
-            reader.links,
-            reader.root,
-            reader.keeps_wrappers,
-        )
+        return FileSource(next(file.files()), reader, what.executor)
 
     def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> Discovery:
         return Discovery(catalog, collection, source, self.settings)

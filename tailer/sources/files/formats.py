@@ -1,17 +1,16 @@
-"""Chooses the reader for a file by its name and its first bytes.
+"""Detects the format of a file from its name and its first bytes, and creates its reader.
 
-The offsets of records that are already indexed must never change, but a change to a reader could
-change them. So the reading rules have versions (:data:`RULES`), and each file is always read with
-the version under which it was registered.
+The offsets of records that are already indexed must never change. So the catalog stores the
+:class:`Format` of each file when it is registered, and later detection affects only new files.
 """
 
 import codecs
 import re
 from collections.abc import Iterator
-from functools import partial
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
-from alder.catalog.capabilities import FILE_RULES_NEWEST, FileCapabilities
+from alder.catalog.file_blocks import CSV_WITH_HEADER
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
 from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
 from tailer.sources.files.compressions import CompressedFile, compressed_file, may_be_compressed
@@ -39,8 +38,6 @@ from tailer.sources.files.typed.typed_files import Runs, TableRows
 from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
-RULES: Final = FILE_RULES_NEWEST
-"""The version of the reading rules for newly registered files; see :class:`FileCapabilities`."""
 _HEAD_BYTES: Final = 1 << 16
 _SUFFIXES: Final = {
     ".csv": "csv",
@@ -65,6 +62,12 @@ _MAGIC: Final = {
     b"ORC": "orc",
     b"Obj\x01": "avro",
     b"\xd0\xcf\x11\xe0": "xlsx",
+}
+_TYPED_READERS: Final[dict[str, Runs]] = {
+    "parquet": parquet_runs,
+    "arrow": arrow_runs,
+    "orc": orc_runs,
+    "avro": avro_runs,
 }
 _UNCOMPRESSED: Final = {"parquet", "orc", "xlsx"}
 """These formats need random access, so they are never read from a compressed file."""
@@ -104,80 +107,129 @@ class Unreadable:
         yield gap(0, 1, self._reason)
 
 
+@dataclass(frozen=True, slots=True)
+class Format:
+    """What detection has decided about a file.
+
+    ``wrappers`` enclose the content, the outermost first: ``compressed`` or ``zip``. ``detail`` is
+    the state of a log's format, or ``comments`` if such precede JSON documents. ``head`` has the
+    first bytes if detection has just read them, and is not stored.
+    """
+
+    kind: str
+    wrappers: tuple[str, ...] = ()
+    encoding: str = ""
+    ends_with_cr: bool = False
+    detail: str = ""
+    head: bytes = field(default=b"", compare=False)
+
+    @classmethod
+    def parse(cls, text: str) -> "Format":
+        """The inverse of :meth:`text`."""
+        layers, encoding, line_end, detail = [*text.split(";", 3), "", "", ""][:4]
+        *wrappers, kind = layers.split("+")
+        return cls(kind, tuple(wrappers), encoding, bool(line_end), detail)
+
+    def text(self) -> str:
+        """The form that the catalog stores, such as ``zip+csv`` or ``log;;;syslog``."""
+        layers, line_end = "+".join([*self.wrappers, self.kind]), "cr" if self.ends_with_cr else ""
+        text = f"{layers};{self.encoding};{line_end};{self.detail}"
+        return text if self.detail else text.rstrip(";")
+
+    def inside(self, wrapper: str) -> "Format":
+        """The format of a file that encloses this one."""
+        return replace(self, wrappers=(wrapper, *self.wrappers))
+
+
 def choose_format(
-    file: StoredFile,
-    log_time_us: int,
-    limits: ReadLimits,
-    options: ReadOptions = NO_OPTIONS,
-    rules: int = RULES,
+    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions = NO_OPTIONS
 ) -> FileFormat:
-    """The reader of a file. Raises OSError."""
+    """The reader of a file that has no stored format. Raises OSError."""
+    found = detect_format(file, log_time_us, options)
+    return open_format(file, found, log_time_us, limits, options)
+
+
+def detect_format(
+    file: StoredFile, written_us: int, options: ReadOptions, may_unpack: bool = True
+) -> Format:
+    """Decides how a file is read. ``may_unpack`` allows other compressions than gzip and zstd.
+
+    Raises OSError.
+    """
     is_log = options.pattern or options.format in LOG_FORMATS
     chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
-    head, chosen = b"", "json" if options.records else chosen
-    can = FileCapabilities(rules)
+    chosen = "json" if options.records else chosen
     needs_head = not chosen or options.records or format_suffix(file.name) == ".zip"
-    if can.detects_formats and needs_head:
-        head = _head(file, options.encoding)
+    head = _head(file, options.encoding) if needs_head else b""
     # Opening a file once more is a large part of what a small file costs.
     is_plain = (
         head and not (options.encoding or may_be_compressed(head))
     ) or chosen in _UNCOMPRESSED
-    may_unpack = can.lake_files and not (is_plain or isinstance(file, CompressedFile))
-    if may_unpack and (compressed := compressed_file(file)):
-        return choose_format(compressed, log_time_us, limits, options, rules)
-    if can.detects_formats and needs_head:
-        if head.startswith(ZIP) and is_spreadsheet(file):
-            chosen = "xlsx"
-        elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
-            try:
-                return choose_format(only_file(file), log_time_us, limits, options, rules)
-            except ArchiveError as error:
-                return Unreadable(f"{file.name} can't be read: {error}")
-        may_be_log = is_log or (can.detects_logs and not chosen)
-        if may_be_log and (log := _log_reader(file, log_time_us, limits, options, head, rules)):
-            return log
-        chosen = chosen or _found_format(head)
-    if runs := _typed_readers(can).get(chosen):
-        return TableRows(runs, file, log_time_us, limits, can.json_columns)
-    if chosen == "xlsx" and can.detects_formats:
+    may_be_packed = may_unpack and not (is_plain or isinstance(file, CompressedFile))
+    if may_be_packed and (compressed := compressed_file(file)):
+        return detect_format(compressed, written_us, options).inside("compressed")
+    if head.startswith(ZIP) and is_spreadsheet(file):
+        chosen = "xlsx"
+    elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
+        try:
+            return detect_format(only_file(file), written_us, options, may_unpack).inside("zip")
+        except ArchiveError:
+            return Format("jsonl").inside("zip")  # The reader reports why it can't be opened.
+    if (is_log or not chosen) and (log := _log_format(file, written_us, options, head)):
+        return log
+    chosen = chosen or _found_format(head)
+    if chosen not in {"json", "jsonl"}:
+        return Format(chosen)
+    is_windows = begins_as_windows(head, len(head) < _HEAD_BYTES)
+    encoding = options.encoding or (WINDOWS if is_windows else "")
+    detail = "comments" if chosen == "json" and comments_above(head) else ""
+    return Format(chosen, encoding=encoding, detail=detail, head=head)
+
+
+def open_format(
+    file: StoredFile, found: Format, log_time_us: int, limits: ReadLimits, options: ReadOptions
+) -> FileFormat:
+    """The reader of a file in a known format. Raises OSError."""
+    kind, encoding = found.kind, found.encoding or None
+    try:
+        for wrapper in found.wrappers:
+            file = only_file(file) if wrapper == "zip" else compressed_file(file) or file
+    except ArchiveError as error:
+        return Unreadable(f"{file.name} can't be read: {error}")
+    if kind == "log":
+        log = LogFormat.restored(found.detail, options)
+        return LogFile(file, log_time_us, limits, log, encoding, found.ends_with_cr)
+    if kind in _TYPED_READERS:
+        return TableRows(_TYPED_READERS[kind], file, log_time_us, limits)
+    if kind == "xlsx":
         return SpreadsheetRows(file, log_time_us, limits, options)
-    if chosen == "csv":
-        return CsvRows(file, log_time_us, limits, options, rules)
-    return json_reader(file, log_time_us, limits, options, head, chosen == "json")
-
-
-def _typed_readers(can: FileCapabilities) -> dict[str, Runs]:
-    return {
-        "parquet": partial(parquet_runs, far_times=can.far_parquet_times, rebases=can.lake_files),
-        "arrow": arrow_runs,
-        "orc": partial(orc_runs, far_times=can.all_orc_and_avro_values, rebases=can.lake_files),
-        "avro": partial(avro_runs, all_values=can.all_orc_and_avro_values, rebases=can.lake_files),
-    }
+    if kind == "csv":
+        return CsvRows(file, log_time_us, limits, options)
+    if kind == CSV_WITH_HEADER:
+        return CsvRows(file, log_time_us, limits, replace(options, skip=0))
+    head = found.head
+    if not head:
+        head = _head(file, options.encoding) if found.detail else b""
+        options = replace(options, encoding=encoding)
+    return json_reader(file, log_time_us, limits, options, head, kind == "json")
 
 
 def adds_origin(reader: object, options: ReadOptions) -> bool:
     """Whether the records of a reader are to say where they came from. Those of logs do."""
-    is_log = isinstance(reader, LogFile) and not reader.log.has_first_rules
-    return is_log if options.origin is None else options.origin
+    return isinstance(reader, LogFile) if options.origin is None else options.origin
 
 
-def _log_reader(
-    file: StoredFile,
-    log_time_us: int,
-    limits: ReadLimits,
-    options: ReadOptions,
-    head: bytes,
-    rules: int,
-) -> LogFile | None:
+def _log_format(
+    file: StoredFile, written_us: int, options: ReadOptions, head: bytes
+) -> Format | None:
     encoding = options.encoding
     if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
         encoding = marked_encoding(file)
         head = _head(file, encoding)
-    log = _found_log(head, options, log_time_us, file.name, rules)
+    log = _found_log(head, options, written_us, file.name)
     if log is None:
         return None
-    return LogFile(file, log_time_us, limits, log, encoding, _ends_lines_with_cr(head))
+    return Format("log", (), encoding or "", _ends_lines_with_cr(head), log.state)
 
 
 def json_reader(
@@ -214,16 +266,14 @@ def streamed_format(head: bytes, options: ReadOptions, now_us: int) -> LogFormat
     if options.records:
         return "json"
     head = head.removeprefix(codecs.BOM_UTF8)[:_HEAD_BYTES]
-    return _found_log(head, options, now_us, "", RULES) or options.format or _found_format(head)
+    return _found_log(head, options, now_us, "") or options.format or _found_format(head)
 
 
-def _found_log(
-    head: bytes, options: ReadOptions, written_us: int, name: str, rules: int
-) -> LogFormat | None:
+def _found_log(head: bytes, options: ReadOptions, written_us: int, name: str) -> LogFormat | None:
     found = _found_format(head)
     if not (found in _LINE_FORMATS or options.format or options.pattern):
         return None
-    return detect(head, options, written_us, name, found == "csv", rules)
+    return detect(head, options, written_us, name, found == "csv")
 
 
 def _ends_lines_with_cr(head: bytes) -> bool:

@@ -23,7 +23,7 @@ _FOLDER_FLAGS: Final = getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY | os.
 
 @dataclass(frozen=True, slots=True)
 class Links:
-    """Where the links of a source may lead. ``is_enforced`` is false for older sources.
+    """Where the links of a source may lead. Without ``is_enforced``, they may lead anywhere.
 
     If ``within`` has folders, the source's own folders count only while they are inside these.
     """
@@ -35,7 +35,7 @@ class Links:
     @classmethod
     def of(cls, source: Source) -> "Links":
         """The rule for a file source."""
-        return cls(source.url, source.confined, source.within)
+        return cls(source.url, source.url.startswith(FILE_SCHEME), source.within)
 
     def allowed_folders(self) -> tuple[str, ...]:
         """The real paths of the source's folder and of the option ``links``, each ending in /."""
@@ -75,13 +75,10 @@ class Links:
         if not outside:
             return ""
         more = f" (and {len(outside) - 1:,} more)" if outside[1:] else ""
-        fact = f"a link makes {min(outside)!r}{more} lead out of the source's folder"
-        remedy = "add the source again, with the option links=FOLDER for each target that you trust"
-        if self.is_enforced:
-            return f"{fact}, so it is skipped; remove the link, or {remedy}"
         return (
-            f"{fact}; it is read, because an earlier release added the source, so whoever can "
-            f"write there can query any file of the server; {remedy}"
+            f"a link makes {min(outside)!r}{more} lead out of the source's folder, so it is "
+            "skipped; remove the link, or add the source again, with the option links=FOLDER for "
+            "each target that you trust"
         )
 
 

@@ -169,7 +169,7 @@ class Lister:
         is_read = stat.S_ISREG(status.st_mode)
         if is_read and not real.startswith(allowed):
             folder.outside.append(name)
-            is_read = not self._links.is_enforced
+            return status.st_mtime_ns
         if is_read:
             folder.files[name] = identity_of(status)
         return status.st_mtime_ns

@@ -7,11 +7,8 @@ from collections.abc import Iterator
 from concurrent.futures import Executor, Future
 
 from alder.catalog.file_blocks import ListedFile
-from alder.catalog.read_options import ReadOptions
-from tailer.sources.files.formats import NO_OPTIONS, RULES
-from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.reader import FileReader
-from tailer.sources.model import PartitionSource, RawBatch, ReadLimits, empty_batch
+from tailer.sources.model import PartitionSource, RawBatch, empty_batch
 
 
 class FilePartition(PartitionSource):
@@ -61,26 +58,10 @@ class FilePartition(PartitionSource):
 class FileSource(FilePartition):
     """A partition that is one file. A record's offset is its row number."""
 
-    def __init__(
-        self,
-        name: str,
-        identity: str,
-        limits: ReadLimits,
-        executor: Executor,
-        options: ReadOptions = NO_OPTIONS,
-        rules: int = RULES,
-        links: Links = ANY_LINKS,
-        root: str = "",
-        keeps_wrappers: bool = False,
-    ) -> None:
-        """Creates the reader of a file.
-
-        ``name`` is a local path or the URL of an S3 object. ``rules`` is the version of the reading
-        rules (:data:`formats.RULES`). For ``root``, see :class:`FileReader`.
-        """
+    def __init__(self, file: ListedFile, reader: FileReader, executor: Executor) -> None:
         super().__init__(executor)
-        self._file = ListedFile(name, identity, rules)
-        self._reader = FileReader(limits, options, links, root, keeps_wrappers)
+        self._file = file
+        self._reader = reader
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
         return self._reader.batches(self._file, offset)

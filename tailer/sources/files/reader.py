@@ -14,18 +14,25 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
-from alder.catalog.capabilities import FileCapabilities
-from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_blocks import EARLIER_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine
-from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
+from tailer.sources.files.formats import (
+    NO_OPTIONS,
+    FileFormat,
+    Format,
+    adds_origin,
+    detect_format,
+    open_format,
+)
 from tailer.sources.files.hive import partition_values, with_spelling, with_values
 from tailer.sources.files.json.mongodb_exports import without_wrappers
 from tailer.sources.files.links import ANY_LINKS, Links
+from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.pattern import fixed_folder
 from tailer.sources.files.storage import StoredFile, stored_file
@@ -47,6 +54,8 @@ class FileReader:
     links: Links = ANY_LINKS
     root: str = ""
     keeps_wrappers: bool = False
+    refuses_earlier_logs: bool = False
+    """True if deletions name records by the offsets that an earlier release gave them."""
     _engine: Engine = field(default_factory=Engine)
     _formats: dict[ListedFile, FileFormat] = field(default_factory=dict)
     """That of the last file, because choosing it may take a pass over the whole file."""
@@ -60,17 +69,18 @@ class FileReader:
 
     def batches(self, file: ListedFile, offset: int) -> Iterator[RawBatch]:
         """Yields consecutive batches from this row to the end of the file."""
-        values = {}
-        if self.root and FileCapabilities(file.rules).partition_columns:
-            values = partition_values(file.name, self.root, self.options)
+        values = partition_values(file.name, self.root, self.options) if self.root else {}
         with self._opened(file) as (stored, rows):
             for batch in rows.batches(offset):
                 if batch.end <= offset:
                     continue
+                is_earlier_log = file.format == EARLIER_FORMAT and isinstance(rows, LogFile)
+                if is_earlier_log and self.refuses_earlier_logs:
+                    raise _regrouped(file)
                 for note in () if offset else rows.notes:
                     logger.info("%s: %s", file.name, note)
                 batch, offset = _from_offset(batch, offset), batch.end
-                if FileCapabilities(file.rules).lake_files and not self.keeps_wrappers:
+                if not self.keeps_wrappers:
                     batch = without_wrappers(batch, self._engine)
                 if adds_origin(rows, self.options):
                     # Every tailer must build the same rows, so they can't name its host.
@@ -83,6 +93,15 @@ class FileReader:
                 yield with_spelling(batch, spelling) if spelling else batch
             _check_unchanged(stored, file)
 
+    def detect(self, file: ListedFile) -> ListedFile:
+        """Returns a new file with its format, and logs what had to be guessed."""
+        with self._accessing(file) as stored:
+            found = detect_format(stored, file.time_us, self.options)
+            for note in open_format(stored, found, file.time_us, self.limits, self.options).notes:
+                logger.info("%s: %s", file.name, note)
+            _check_unchanged(stored, file)
+        return file._replace(format=found.text())
+
     def count(self, file: ListedFile) -> int:
         """The offset after a file's last record."""
         with self._opened(file) as (stored, rows):
@@ -94,13 +113,22 @@ class FileReader:
 
     @contextmanager
     def _opened(self, file: ListedFile) -> Iterator[tuple[StoredFile, FileFormat]]:
-        stored = stored_file(file.name, file.identity, self.links)
-        try:
-            rows = self._formats.get(file) or choose_format(
-                stored, file.time_us, self.limits, self.options, file.rules
-            )
+        with self._accessing(file) as stored:
+            rows = self._formats.get(file) or self._reader_of(stored, file)
             self._formats = {file: rows}
             yield stored, rows
+
+    def _reader_of(self, stored: StoredFile, file: ListedFile) -> FileFormat:
+        if file.format in {"", EARLIER_FORMAT}:
+            found = detect_format(stored, file.time_us, self.options, may_unpack=not file.format)
+        else:
+            found = Format.parse(file.format)
+        return open_format(stored, found, file.time_us, self.limits, self.options)
+
+    @contextmanager
+    def _accessing(self, file: ListedFile) -> Iterator[StoredFile]:
+        try:
+            yield stored_file(file.name, file.identity, self.links)
         except OSError as error:
             if error.errno == errno.ESTALE:
                 raise _changed(file) from error
@@ -113,6 +141,14 @@ class FileReader:
 def _check_unchanged(stored: StoredFile, file: ListedFile) -> None:
     if stored.identity() != file.identity:
         raise _changed(file)
+
+
+def _regrouped(file: ListedFile) -> AlderError:
+    return unavailable(
+        f"file {file.name} is not read, because rows were deleted or erased by their offsets, and "
+        "an earlier release divided it into other records; delete those lines from the files, and "
+        "replace the source with a new one"
+    )
 
 
 def _changed(file: ListedFile) -> AlderError:

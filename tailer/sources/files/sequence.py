@@ -26,7 +26,8 @@ PATIENCE_S: Final = 60.0
 
 
 def counted(reader: FileReader, file: ListedFile) -> ListedFile:
-    """The file with the offsets that it needs. Raises AlderError."""
+    """The file with its format, and the offsets that it needs. Raises AlderError."""
+    file = reader.detect(file)
     return file._replace(end=reader.count(file) + 1)
 
 

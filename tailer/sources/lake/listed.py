@@ -19,7 +19,6 @@ from alder.common_errors import over_limit, unavailable
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
@@ -61,7 +60,7 @@ class ListedTable:
         for table in filter(None, map(finder.of, files.keys() - self._files) if finder else ()):
             raise unavailable(table.refusal())
         self._files = files
-        listed = sorted(ListedFile(*file, RULES) for file in files.items())
+        listed = sorted(ListedFile(*file) for file in files.items())
         listed.sort(key=lambda file: file.time_us)
         reads = {digest(*file[:2]): partial(self._read, file) for file in listed}
         return TableVersion(digest(*reads), [self._options], reads)

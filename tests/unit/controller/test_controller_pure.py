@@ -159,8 +159,8 @@ def test_sources_are_the_log_and_numbered_files() -> None:
     made = sources(["file:///a", "file:///b"], "id", 2)
     assert made == (
         Source("log", "log", "id", (SourcePartition(0), SourcePartition(1)), first_partitions=2),
-        Source("file1", "file:///a", confined=True),
-        Source("file2", "file:///b", confined=True),
+        Source("file1", "file:///a"),
+        Source("file2", "file:///b"),
     )
 
 

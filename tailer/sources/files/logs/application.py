@@ -14,10 +14,20 @@ import pyarrow.compute as pc
 from alder_common.sql.time_names import MONTH
 from tailer.decode.headers import split_header
 from tailer.decode.model import Mask, RowIndices
-from tailer.decode.time_grammar import CLOCK, KLOG_TIME, Calendar, iso_times
+from tailer.decode.time_grammar import (
+    CLOCK,
+    DATED_TIME,
+    KLOG_TIME,
+    UNDATED_TIME,
+    Calendar,
+    iso_times,
+)
 from tailer.sources.files.logs.lines import matches
-from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.patterns import DOTTED_LOGGER, LEVEL_NAMES, library_layouts
+from tailer.sources.files.logs.patterns import (
+    DOTTED_LOGGER,
+    LEVEL_NAMES,
+    LIBRARY_LAYOUTS,
+)
 
 _COMMON: Final = f"{LEVEL_NAMES}|VERBOSE|CRIT|ERR|PANIC|DPANIC|EMERG|TRC|DBG|INF|WRN|FTL"
 _POSTGRES: Final = "LOG|DETAIL|HINT|STATEMENT|CONTEXT|QUERY|LOCATION|DEBUG[1-5]"
@@ -42,19 +52,16 @@ _LOOSE_LEAD: Final = r"[^\s{]*[^\s:,{]\s+\[?|[^\s{]\S*(?: \S+){1,3}? \["
 _END: Final = r"(?P<end>[\s\[\])>|;]|[:,](?:\D|$)|:\d+\.\d+\.|$)"
 
 
-def _timed(log: LogFormat, dated_lead: str) -> str:
+def _timed(dated_lead: str) -> str:
     return (
-        rf"^(?:(?P<lead>[IWEF])(?P<time>{KLOG_TIME})|(?P<lead>\[?)(?P<time>{log.times.undated})"
-        rf"|(?P<lead>{dated_lead})(?P<time>{log.times.dated})|(?P<lead>{_LEAD})(?P<time>{CLOCK}))"
+        rf"^(?:(?P<lead>[IWEF])(?P<time>{KLOG_TIME})|(?P<lead>\[?)(?P<time>{UNDATED_TIME})"
+        rf"|(?P<lead>{dated_lead})(?P<time>{DATED_TIME})|(?P<lead>{_LEAD})(?P<time>{CLOCK}))"
         f"{_END}"
     )
 
 
-def timed_line(log: LogFormat) -> str:
-    """The pattern of a line with a time, which access logs, syslog and some tables match too."""
-    return _timed(log, f"{_LEAD}|{_LOOSE_LEAD}")
-
-
+TIMED_LINE: Final = _timed(f"{_LEAD}|{_LOOSE_LEAD}")
+"""A line with a time, which access logs, syslog and some tables match too."""
 _USUAL_TIME: Final = (
     rf"^(?P<lead>\[?)(?P<time>(?P<date>\d{{4}}-\d\d-\d\d)[T ](?P<clock>{CLOCK})"
     r"(?P<zone>Z|[+-]\d\d:?\d\d|))(?P<end>[\s\]])"
@@ -76,7 +83,9 @@ _AFTER: Final = (
     r"(?:\s+|$)|[-|]\s+)?"
 )
 _LEVELED: Final = (
-    *library_layouts(r"\[?\n\]?", ""),
+    # Serilog.
+    rf"^\[\n +(?P<level>{_COMMON}|VRB)(?: +(?P<context>[^\]\n]*?))? *\]:?\s*",
+    *LIBRARY_LAYOUTS,
     # klog, Redis and Android have a single character for the level.
     r"^(?P<letter>[IWEF])\n +(?P<pid>\d+) (?P<logger>[^ \]]+)\] ?",
     r"^(?P<pid>\d+):(?P<context>[A-Z]) \n (?P<letter>[-.*#])(?: |$)",
@@ -93,7 +102,6 @@ _LEVELED: Final = (
     rf"^\n:(?P<context>\S*):\[(?P<pid>\d+)\]:(?P<level>{_COMMON}|{_POSTGRES}):\s*",
     UNTIMED_LINE,
 )
-_SERILOG: Final = rf"^\[\n +(?P<level>{_COMMON}|VRB)(?: +(?P<context>[^\]\n]*?))? *\]:?\s*"
 _WITHOUT_LEVEL: Final = (
     # These may also be the first words of a sentence, so the message keeps them.
     rf"{_BEFORE}{_SEPARATOR}(?P<words>(?P<level>(?i:debug|info|warn|warning|error|fatal))[ /]"
@@ -110,14 +118,14 @@ _FIELDS: Final = ("timestamp", "level", "pid", "app", "thread", "logger", "conte
 
 
 def application_fields(
-    log: LogFormat, lines: pa.Array, calendar: Calendar
+    lines: pa.Array, calendar: Calendar
 ) -> Iterator[tuple[RowIndices, dict[str, pa.Array]]]:
     """Yields the lines of each layout: their indices, and their fields as strings."""
-    lines, is_timed, parts = _without_times(log, lines)
+    lines, is_timed, parts = _without_times(lines)
     times = pc.coalesce(iso_times(parts, calendar), parts["time"])
     times = pc.replace_with_mask(pa.nulls(len(lines), pa.string()), is_timed, times)
     left = np.arange(len(lines))
-    for layout in (*_leveled(log), *_WITHOUT_LEVEL):
+    for layout in (*_LEVELED, *_WITHOUT_LEVEL):
         if not (is_found := matches(lines, layout)).any():
             continue
         _, fields, message = split_header(lines.filter(is_found), layout)
@@ -133,29 +141,25 @@ def application_fields(
             return
 
 
-def leveled_lines(log: LogFormat, lines: pa.Array) -> Mask:
+def leveled_lines(lines: pa.Array) -> Mask:
     """Which lines have a level."""
-    return matches(_without_times(log, lines)[0], *_leveled(log))
+    return matches(_without_times(lines)[0], *_LEVELED)
 
 
-def written_dates(log: LogFormat, lines: pa.Array) -> list[str]:
+def written_dates(lines: pa.Array) -> list[str]:
     """The distinct dates of the lines, as they are written."""
-    dates: list[str] = _without_times(log, lines)[2]["date"].unique().to_pylist()
+    dates: list[str] = _without_times(lines)[2]["date"].unique().to_pylist()
     return dates
 
 
-def _leveled(log: LogFormat) -> tuple[str, ...]:
-    return (_SERILOG, *_LEVELED) if log.has_two_stages else _LEVELED
-
-
-def _without_times(log: LogFormat, lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]]:
+def _without_times(lines: pa.Array) -> tuple[pa.Array, Mask, dict[str, pa.Array]]:
     """The lines with a line feed for the time, which of them have one, and the times' parts."""
     if matches(lines, _USUAL_LINE).all():
         is_timed, parts, rest = split_header(lines, _USUAL_TIME)
     else:
         is_basic = matches(lines, rf"^(?:{LEVEL_NAMES}):[\w.$-]+:")  # Python's default has no time.
         searched = pc.if_else(is_basic, "", lines) if is_basic.any() else lines
-        pattern = _timed(log, rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?")
+        pattern = _timed(rf"{_LEAD}|{_LOOSE_LEAD}|\s+\[?")
         is_timed, parts, rest = split_header(searched, pattern)
     rest = pc.binary_join_element_wise(parts["end"], rest, "")
     if (is_word := matches(parts["zone"], _WORDLIKE_ZONE)).any():

@@ -8,7 +8,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.arrays.json_tokens import escaped
 from tailer.decode.engine import Engine
 from tailer.decode.headers import sizes_of, split_header
 from tailer.decode.model import Mask, RowIndices
@@ -92,21 +91,7 @@ def unescaped(texts: pa.Array) -> pa.Array:
     return _engine().map("try(v ->> '$')", quoted).cast(pa.string())
 
 
-def cri_documents(lines: pa.Array, calendar: Calendar) -> pa.Array:
-    """Converts lines under version 5 of the rules, which parses only the JSON inside."""
-    fields, text = cri_fields(lines, calendar)
-    fields |= {"message": escaped(text), "partial": fields.pop("partial")}
-    return with_inner_fields(fields, pc.if_else(matches(text, OBJECT), text, None))
-
-
-def docker_documents(heads: pa.Array, tails: pa.Array) -> pa.Array:
-    """Converts records under version 5 of the rules, which parses only the JSON inside."""
-    fields, text = docker_fields(heads, tails)
-    is_object = matches(text, r'^ *\{ *\\".*\}(?: |\\[rn])*$')
-    return with_inner_fields({"log": text} | fields, unescaped(pc.if_else(is_object, text, None)))
-
-
-def with_inner_fields(fields: Fields, texts: pa.Array, keeps_text: bool = True) -> pa.Array:
+def with_inner_fields(fields: Fields, texts: pa.Array, keeps_text: bool) -> pa.Array:
     """Adds the fields of those ``texts`` that are valid JSON objects. Other rows may be null.
 
     Without ``keeps_text``, only the other rows have the runtime's ``message``.

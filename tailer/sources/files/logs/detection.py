@@ -10,23 +10,21 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.capabilities import FILE_RULES_NEWEST
 from alder.catalog.read_options import DAY_FIRST, LOG_FORMATS, MONTH_FIRST, ReadOptions
 from tailer.decode.headers import split_header
 from tailer.decode.model import Mask
-from tailer.decode.time_grammar import YEAR_FIRST, date_order
+from tailer.decode.time_grammar import DATED_TIME, UNDATED_TIME, YEAR_FIRST, date_order
 from tailer.sources.files.logs import envelopes, tables
 from tailer.sources.files.logs.application import (
+    TIMED_LINE,
     UNTIMED_LINE,
     leveled_lines,
-    timed_line,
     written_dates,
 )
-from tailer.sources.files.logs.first_rules import LOG_NAME, first_log_name
 from tailer.sources.files.logs.kinds import Kinds, classify
 from tailer.sources.files.logs.lines import as_text, matches
 from tailer.sources.files.logs.model import GUESS, Kind, LogFormat
-from tailer.sources.files.logs.patterns import CRI, LEVEL_NAMES, SYSLOG
+from tailer.sources.files.logs.patterns import CRI, LEVEL_NAMES, LOGFMT_PAIR, SYSLOG
 
 HEAD_BYTES: Final = 1 << 16
 _CONTROL: Final = re.compile(rb"[\x00-\x06\x0e-\x19\x1c-\x1f]")
@@ -35,6 +33,7 @@ _JSON_START: Final = r'^\s*(?:\{|\[\s*(?:[\[{"\]]|$)|\[[-\d.]+(?:,|\]$))'
 _NO_MESSAGE: Final = r"^(?:[-\d.]+$|<[?!]?[A-Za-z]|%PDF)"
 """How lists of numbers, XML, HTML and PDF begin. Their lines are no events, so they are refused."""
 _JSON_NAME: Final = re.compile(r"\.(?:nd|geo)?jsonl?(?:\.gz|\.zst)?$", re.IGNORECASE)
+_LOG_NAME: Final = re.compile(r"\.log(?:[-.]\d+)*(?:\.gz|\.zst)?$", re.IGNORECASE)
 _QUOTED: Final = re.compile(rb'"[^"]*"')
 _MILLISECONDS: Final = re.compile(rb"(?<=\d\d:\d\d:\d\d),(?=\d{3}[ \]:])")
 _EVEN_ROWS_MIN: Final = 0.8
@@ -49,12 +48,7 @@ _ORDERS: Final = {"y": YEAR_FIRST, "Y": YEAR_FIRST, "m": MONTH_FIRST, "d": DAY_F
 
 
 def detect(
-    head: bytes,
-    options: ReadOptions,
-    written_us: int,
-    name: str = "",
-    is_table: bool = False,
-    rules: int = FILE_RULES_NEWEST,
+    head: bytes, options: ReadOptions, written_us: int, name: str = "", is_table: bool = False
 ) -> LogFormat | None:
     """Returns the format of a log or of plain text, and None for JSON, tables and binary data.
 
@@ -62,18 +56,18 @@ def detect(
     file's modification time, and ``name`` its name. ``is_table`` says that the first two lines have
     the same number of a delimiter.
     """
-    head, plain = head[:HEAD_BYTES].lstrip(b"\0"), LogFormat("text", ReadOptions(), rules=rules)
+    head, plain = head[:HEAD_BYTES].lstrip(b"\0"), LogFormat("text", ReadOptions())
     filled = [line for line in head.splitlines() if line.strip()]
-    lines = pc.ascii_rtrim_whitespace(as_text(pa.array(filled, pa.binary()), plain.terminal_code))
+    lines = pc.ascii_rtrim_whitespace(as_text(pa.array(filled, pa.binary())))
     found = "pattern" if options.pattern else options.format
     if not found and filled:
         found = _format_name(plain, head, lines, name, is_table)
     if found is None or found not in {"pattern", *LOG_FORMATS}:
         return None
-    log = LogFormat(found, options, rules=rules)
+    log = LogFormat(found, options)
     if log.is_table and filled:  # A followed file may be recognised only after its first lines.
         return replace(log, detail=tables.headers_of(log, lines)[-1].as_py())
-    if log.has_first_rules or (options.format == "text" and not options.pattern):
+    if options.format == "text" and not options.pattern:
         return log
     return with_date_order(log, lines, written_us)
 
@@ -101,10 +95,7 @@ def _format_name(
     json_lines = int(matches(lines, _JSON_START).sum())
     rows = list(filter(None, _MILLISECONDS.sub(b".", _QUOTED.sub(b"", head)).splitlines()))
     is_even = is_table and _are_even(rows)
-    if plain.has_first_rules:
-        found = first_log_name(lines, json_lines, is_even)
-        is_table = is_even or (is_table and not LOG_NAME.search(name))
-    elif not (found := _envelope_name(plain, lines)):
+    if not (found := _envelope_name(plain, lines)):
         is_table = is_even and _is_table(plain, lines, rows, name)
         found = None if is_table else _log_name(plain, lines, json_lines, name)
     if found or is_table:
@@ -115,8 +106,6 @@ def _format_name(
 
 def _envelope_name(plain: LogFormat, lines: pa.Array) -> str | None:
     """Recognises the prefixes that tables and the lines of programs may resemble."""
-    if not plain.has_two_stages:
-        return None
     inner = replace(plain, is_stream=True)
     if _is_compose(inner, lines):
         return "compose"
@@ -132,7 +121,7 @@ def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
     names = prefixes["container"]
     # The name of a container repeats, unlike the header of a table.
     has_header = is_named[0] and len(names) > 1 and pc.equal(names, names[0]).true_count == 1
-    has_cells = matches(texts, r"\|").all() and not leveled_lines(inner, texts).any()
+    has_cells = matches(texts, r"\|").all() and not leveled_lines(texts).any()
     if has_header or has_cells or matches(names, f"^(?i:{LEVEL_NAMES})$").any():
         return False
     kinds, is_unknown = _evidence(inner, texts)
@@ -151,13 +140,12 @@ def _is_timestamped(inner: LogFormat, lines: pa.Array) -> bool:
     whole, unindented = is_whole.sum(), matches(texts, r"^\S").sum()
     if 2 * whole >= unindented:
         return True
-    leveled = (leveled_lines(inner, lines.filter(is_timed)) & ~is_whole).sum()
+    leveled = (leveled_lines(lines.filter(is_timed)) & ~is_whole).sum()
     return bool(whole >= leveled and whole * _LINES_PER_RECORD["application"] >= unindented)
 
 
 def _log_name(plain: LogFormat, lines: pa.Array, json_lines: int, name: str) -> str | None:
-    table = tables.table_name(lines)
-    if table == "zeek" or (table and plain.has_two_stages):
+    if table := tables.table_name(lines):
         return table
     best = _main_format(*_evidence(plain, lines))
     return None if best != "docker" and json_lines and _JSON_NAME.search(name) else best
@@ -166,9 +154,9 @@ def _log_name(plain: LogFormat, lines: pa.Array, json_lines: int, name: str) -> 
 def _evidence(plain: LogFormat, lines: pa.Array) -> tuple[Kinds, Mask]:
     """The most likely format of each line, and which lines speak against any format."""
     kinds = classify(plain, lines)
-    kinds[(kinds == Kind.OTHER) & matches(lines, f"^(?:{plain.pair}){{2,}}$")] = Kind.LOGFMT
+    kinds[(kinds == Kind.OTHER) & matches(lines, f"^(?:{LOGFMT_PAIR}){{2,}}$")] = Kind.LOGFMT
     if (is_doubtful := kinds == Kind.APPLICATION).any():
-        is_doubtful &= ~leveled_lines(plain, lines)
+        is_doubtful &= ~leveled_lines(lines)
         kinds[is_doubtful & matches(lines, *SYSLOG)] = Kind.SYSLOG
         kinds[is_doubtful & matches(lines, _JSON_START)] = Kind.JSON
     # Stack traces can outnumber the records by far, but most of their lines are indented.
@@ -201,18 +189,16 @@ def _is_table(plain: LogFormat, lines: pa.Array, rows: list[bytes], name: str) -
     """Whether even rows are a table, and not the lines of a log that happen to look alike."""
     kind = classify(replace(plain, name="logfmt"), lines[:1])[0]
     is_bare = re.search(rb"[,;]\S", rows[0])
-    if kind == Kind.APPLICATION and not matches(lines[:1], timed_line(plain))[0]:
-        return bool(2 * leveled_lines(plain, lines).sum() <= len(lines))  # As in ERROR CODE,HOST
+    if kind == Kind.APPLICATION and not matches(lines[:1], TIMED_LINE)[0]:
+        return bool(2 * leveled_lines(lines).sum() <= len(lines))  # As in ERROR CODE,HOST
     if kind == Kind.APPLICATION:
-        time = f"{plain.times.dated}|{plain.times.undated}"
+        time = f"{DATED_TIME}|{UNDATED_TIME}"
         cell = rf'(?:^|[,;\t|]) *"?(?:{time})"? *(?:[;\t|]|,\S|, [^a-zA-Z]|$)'
         has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), cell)[0]
         if is_bare:
             return has_cell and all(is_bare[0][0] in row for row in rows)
         return (
-            has_cell
-            and not LOG_NAME.search(name)
-            and 2 * leveled_lines(plain, lines).sum() < len(lines)
+            has_cell and not _LOG_NAME.search(name) and 2 * leveled_lines(lines).sum() < len(lines)
         )
     if kind != Kind.OTHER:
         return False
@@ -229,7 +215,7 @@ def with_date_order(log: LogFormat, lines: pa.Array, written_us: int) -> LogForm
     if given := log.options.dates:
         return replace(log, detail=_ORDERS.get(given.partition("%")[2][:1], given))
     lines = lines.filter(matches(lines, _NUMERIC_DATE))
-    order, is_guess = date_order(written_dates(log, lines) if len(lines) else [], written_us)
+    order, is_guess = date_order(written_dates(lines) if len(lines) else [], written_us)
     if not order or (is_guess and log.detail):
         return log
     return replace(log, detail=order + GUESS * is_guess)

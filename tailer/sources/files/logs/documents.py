@@ -10,10 +10,15 @@ import pyarrow.compute as pc
 
 from alder_common.arrays.json_tokens import escaped
 from tailer.decode.model import RowIndices
-from tailer.decode.time_grammar import FIXED_TIME, SYSLOG_TIME, Calendar, iso_timestamps
+from tailer.decode.time_grammar import (
+    DATED_TIME,
+    FIXED_TIME,
+    SYSLOG_TIME,
+    Calendar,
+    iso_timestamps,
+)
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.application import application_fields
-from tailer.sources.files.logs.containers import cri_documents, docker_documents
 from tailer.sources.files.logs.kinds import patterns
 from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.logfmt import logfmt_documents
@@ -71,23 +76,19 @@ def _convert(records: Records, kind: Kind, own: RowIndices, calendar: Calendar) 
         yield left, plain_access_documents(heads, calendar)
     elif kind is Kind.LOGFMT:
         yield left, logfmt_documents(log, heads)
-    elif kind is Kind.DOCKER:
-        yield left, docker_documents(heads, tails)
     elif kind in {Kind.ZEEK, Kind.W3C} and records.headers is not None:
         yield from table_documents(log, heads, records.headers.take(own))
     elif kind is Kind.SLOWLOG:
         yield slow_query_documents(log, pc.binary_join_element_wise(heads, tails, ""), calendar)
-    elif kind is Kind.CRI and not log.has_first_rules:
-        yield left, cri_documents(heads, calendar)
-    elif kind is Kind.APPLICATION and not log.has_first_rules:
-        for found, fields in application_fields(log, heads, calendar):
+    elif kind is Kind.APPLICATION:
+        for found, fields in application_fields(heads, calendar):
             added = tails.take(found)
-            if log.has_two_stages and "level" not in fields and matches(added, _JAVA_LEVEL).any():
+            if "level" not in fields and matches(added, _JAVA_LEVEL).any():
                 fields["level"] = pc.struct_field(pc.extract_regex(added, _JAVA_LEVEL), 0)
             yield found, _objects(log, fields, added)
     elif kind not in {Kind.OTHER, Kind.FOREIGN}:
-        times = {Kind.PATTERN: log.times.dated, Kind.SYSLOG: SYSLOG_TIME}
-        time = FIXED_TIME if log.has_first_rules else times.get(kind, FIXED_TIME)
+        times = {Kind.PATTERN: DATED_TIME, Kind.SYSLOG: SYSLOG_TIME}
+        time = times.get(kind, FIXED_TIME)
         for pattern in patterns(log, kind):
             if (groups := pc.extract_regex(heads, pattern)).null_count == len(groups):
                 continue

@@ -19,7 +19,7 @@ from tailer.decode.model import Mask, RowIndices
 from tailer.decode.time_grammar import Calendar
 from tailer.sources.files.logs import containers, json_values
 from tailer.sources.files.logs.containers import Fields
-from tailer.sources.files.logs.lines import TERMINAL_CODE, as_text, joined, matches
+from tailer.sources.files.logs.lines import as_text, joined, matches
 from tailer.sources.files.logs.model import Kind
 
 _TIME: Final = r"(?P<timestamp>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(?:Z|[+-]\d\d:\d\d))(?: |$)"
@@ -88,7 +88,7 @@ def unwrap(kind: Kind, heads: pa.Array, tails: pa.Array, calendar: Calendar) -> 
         fields["timestamp"] = json_values.present(fields["timestamp"])
     names = [fields[name] for name in ("pod", "container", "stream") if name in fields]
     streams = pc.binary_join_element_wise(*names, "/") if names else pa.repeat("", len(texts))
-    return Unwrapped(kind, fields, as_text(texts.view(pa.binary()), TERMINAL_CODE), streams)
+    return Unwrapped(kind, fields, as_text(texts.view(pa.binary())), streams)
 
 
 def wrapped_documents(

@@ -8,8 +8,8 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.line_pattern import line_pattern
-from tailer.sources.files.logs import envelopes, first_rules, slow_queries
-from tailer.sources.files.logs.application import LEVELED_LINE, UNTIMED_LINE, timed_line
+from tailer.sources.files.logs import envelopes, slow_queries
+from tailer.sources.files.logs.application import LEVELED_LINE, TIMED_LINE, UNTIMED_LINE
 from tailer.sources.files.logs.containers import DOCKER_LINE
 from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.model import Kind, LogFormat
@@ -19,6 +19,7 @@ from tailer.sources.files.logs.patterns import (
     CRI,
     JSON_LINE,
     LOGFMT_FLAG,
+    LOGFMT_PAIR,
     SYSLOG,
     SYSLOG_WITH_YEAR,
     UNTAGGED_SYSLOG,
@@ -60,7 +61,7 @@ def patterns(log: LogFormat, kind: Kind) -> tuple[str, ...]:
     """The patterns whose groups are the fields of such lines. The first that matches is used."""
     if log.options.pattern:
         return (line_pattern(log.options.pattern),)
-    return (first_rules.PATTERNS if log.has_first_rules else _PATTERNS)[kind]
+    return _PATTERNS[kind]
 
 
 def _tests(log: LogFormat) -> Iterator[_Test]:
@@ -71,10 +72,7 @@ def _tests(log: LogFormat) -> Iterator[_Test]:
         return
     if log.name == "access" and not log.options.types:
         yield Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)
-    if log.has_first_rules:
-        yield from (one for one in first_rules.PATTERNS.items() if one[0].format == log.name)
-        yield Kind.JSON, (JSON_LINE,)
-    elif log.is_table:
+    if log.is_table:
         header, row = _TABLE_KINDS[log.name]
         yield from ((header, ("^#",)), (Kind.JSON, (JSON_LINE,)), (row, (".",)))
     elif log.name == "slowlog":  # A statement may have any lines.
@@ -95,7 +93,7 @@ def _general_tests(log: LogFormat) -> Iterator[_Test]:
     if not log.is_stream:
         yield from ((Kind.DOCKER, (DOCKER_LINE,)), (Kind.CRI, (CRI,)))
     yield Kind.JSON, (JSON_LINE,)
-    if log.has_two_stages and not log.is_stream:
+    if not log.is_stream:
         yield Kind.KUBECTL, (envelopes.KUBECTL_LINE,)
         is_compose = log.name == "compose"
         yield Kind.COMPOSE, (envelopes.COMPOSE_LINE if is_compose else envelopes.REPLICA_LINE,)
@@ -107,15 +105,13 @@ def _general_tests(log: LogFormat) -> Iterator[_Test]:
     yield Kind.ACCESS, _PATTERNS[Kind.ACCESS]
     yield Kind.SYSLOG, (CERTAIN_SYSLOG,)
     # More keys without a value in a row are more likely the words of a sentence.
-    pairs = f"(?:{log.pair}(?:{LOGFMT_FLAG}){{0,2}})"
-    last_value = _VALUE if log.has_two_stages else r"\S+"
+    pairs = f"(?:{LOGFMT_PAIR}(?:{LOGFMT_FLAG}){{0,2}})"
     event = (
         rf"^(?:{pairs}*{_EVENT_KEY}{_VALUE}[ \t]+(?:{LOGFMT_FLAG}){{0,2}}{pairs}+"
-        f"|{pairs}+{_EVENT_KEY}{last_value})$"
+        f"|{pairs}+{_EVENT_KEY}{_VALUE})$"
     )
     yield Kind.LOGFMT, (f"^{pairs}+$", event) if log.name == "logfmt" else (event,)
     if log.name == "syslog":
         yield Kind.SYSLOG, _PATTERNS[Kind.SYSLOG]
-    if log.has_two_stages:
-        yield Kind.SLOWLOG, (slow_queries.FIRST_LINE,)
-    yield Kind.APPLICATION, (timed_line(log), UNTIMED_LINE)
+    yield Kind.SLOWLOG, (slow_queries.FIRST_LINE,)
+    yield Kind.APPLICATION, (TIMED_LINE, UNTIMED_LINE)

@@ -12,9 +12,8 @@ from tailer.decode.model import Mask, RowIndices
 _AS_WINDOWS: Final = {
     0xDC00 + byte: bytes([byte]).decode("cp1252", "replace") for byte in range(0x80, 0x100)
 }
-COLOUR_CODE: Final = r"\x1b\[[\d;]*m"
 TERMINAL_CODE: Final = r"\x1b(?:\[[0-?]*[@-~]|\(B|\]8;[^\x07\x1b]*(?:\x07|\x1b\\))"
-"""Also the codes that erase a line, move the cursor, reset the character set or mark a link."""
+"""The codes that set colours or the character set, erase, move the cursor or mark a link."""
 
 
 def valid_utf8(text: bytes) -> bytes:
@@ -27,11 +26,11 @@ def valid_utf8(text: bytes) -> bytes:
     return text
 
 
-def as_text(lines: pa.Array, codes: str = COLOUR_CODE) -> pa.Array:
+def as_text(lines: pa.Array) -> pa.Array:
     """Decodes binary lines as UTF-8, and any bytes that are invalid in it as Windows-1252.
 
     Several programs may write to one log, so no encoding is assumed for the whole file. A
-    terminal's ``codes`` are removed, since they would hide the start of a record.
+    terminal's codes are removed, since they would hide the start of a record.
     """
     try:
         texts = lines.cast(pa.string())
@@ -40,7 +39,7 @@ def as_text(lines: pa.Array, codes: str = COLOUR_CODE) -> pa.Array:
         repaired = list(map(valid_utf8, lines.filter(is_wide).to_pylist()))
         texts = pc.replace_with_mask(lines, is_wide, pa.array(repaired)).cast(pa.string())
     if b"\x1b" in bytes(texts.buffers()[2] or b""):
-        texts = pc.replace_substring_regex(texts, codes, "")
+        texts = pc.replace_substring_regex(texts, TERMINAL_CODE, "")
     # Concatenated files have byte-order marks inside, and truncation under a writer leaves zeros.
     return pc.utf8_ltrim(texts, "\ufeff\0")
 

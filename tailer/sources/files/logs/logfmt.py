@@ -10,7 +10,7 @@ from tailer.decode.model import RowIndices
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.lines import joined, matches
 from tailer.sources.files.logs.model import LogFormat
-from tailer.sources.files.logs.patterns import LOGFMT_FLAG
+from tailer.sources.files.logs.patterns import LOGFMT_FLAG, LOGFMT_PAIR
 
 _HEADER_KEYS: Final = ("time", "timestamp", "ts", "level", "lvl", "msg")
 _HEX: Final = "[[:xdigit:]]"
@@ -23,26 +23,26 @@ _JSON_STRING: Final = (
 def logfmt_documents(log: LogFormat, lines: pa.Array, lowers_keys: bool = False) -> pa.Array:
     """Converts lines of pairs. Of repeated keys, the last one wins, and a key alone is true.
 
-    Quoted values and the log's text fields are always strings. Except under the first rules, the
-    first time, level and message win, which the logger has written, and a repeated one gets ``_2``.
-    With two stages, the field ``_repeated`` has the text of the pairs that lose.
+    Quoted values and the log's text fields are always strings. The first time, level and message
+    win, which the logger has written, and a repeated one gets ``_2``.
+    The field ``_repeated`` has the text of the pairs that lose.
     """
-    if not matches(lines, f"^(?:{log.pair})+$").all():
-        lines = _with_flag_values(log, lines)
-    split = pc.split_pattern(pc.replace_substring_regex(lines, log.pair, "\n\\1\n\\2"), "\n")
+    if not matches(lines, f"^(?:{LOGFMT_PAIR})+$").all():
+        lines = _with_flag_values(lines)
+    split = pc.split_pattern(pc.replace_substring_regex(lines, LOGFMT_PAIR, "\n\\1\n\\2"), "\n")
     parts = pc.list_slice(split, 1)
     rows = np.asarray(pc.list_parent_indices(parts))[::2]
     texts = parts.flatten()
     names = texts.take(np.arange(0, len(texts), 2))
     names = pc.ascii_lower(names) if lowers_keys else names
     kept = _last_of_each_name(rows, names)
-    if not log.has_first_rules and len(kept) < len(names):
+    if len(kept) < len(names):
         is_repeated = np.array(pc.is_in(names, pa.array(_HEADER_KEYS)))
         is_repeated[len(names) - 1 - _last_of_each_name(rows[::-1], names[::-1])] = False
         names = pc.if_else(is_repeated, pc.binary_join_element_wise(names, "_2", ""), names)
         kept = _last_of_each_name(rows, names)
     endings = "}"
-    if log.has_two_stages and len(kept) < len(names):
+    if len(kept) < len(names):
         lost = np.setdiff1d(np.arange(len(names)), kept)
         pairs = pc.binary_join_element_wise(texts.take(2 * lost), texts.take(2 * lost + 1), "=")
         counts = np.bincount(rows[lost], minlength=len(lines))
@@ -62,9 +62,9 @@ def _last_of_each_name(rows: RowIndices, names: pa.Array) -> RowIndices:
     return np.sort(len(pairs) - 1 - np.unique(pairs[::-1], return_index=True)[1])
 
 
-def _with_flag_values(log: LogFormat, lines: pa.Array) -> pa.Array:
+def _with_flag_values(lines: pa.Array) -> pa.Array:
     # RE2 can't replace conditionally, so each flag first gets line feeds around it.
-    marked = pc.replace_substring_regex(lines, f"{log.pair}|{LOGFMT_FLAG}", "\\0\n\\3\n")
+    marked = pc.replace_substring_regex(lines, f"{LOGFMT_PAIR}|{LOGFMT_FLAG}", "\\0\n\\3\n")
     return pc.replace_substring_regex(
         pc.replace_substring(marked, "\n\n", ""), r"[ \t]*\n[^\n]+\n", "=true "
     )

@@ -7,11 +7,7 @@ from typing import Final
 
 import orjson
 
-from alder.catalog.capabilities import FILE_RULES_NEWEST, FileCapabilities
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
-from tailer.decode.time_grammar import PADDED_TIMES, TIMES, TimePatterns
-from tailer.sources.files.logs.lines import COLOUR_CODE, TERMINAL_CODE
-from tailer.sources.files.logs.patterns import LETTER_PAIR, LOGFMT_PAIR
 
 
 class Kind(IntEnum):
@@ -73,7 +69,6 @@ class LogFormat:
 
     ``detail`` is what earlier lines have shown about later ones: the header of a table, or else
     the order of the parts of a date, followed by :data:`GUESS` if another order is possible.
-    ``rules`` is the version of the reading rules under which the file was registered.
 
     A container log has *streams*, such as stderr or one service of Compose. ``streams`` has the
     :attr:`state` of each stream's own format, for which ``is_stream`` is true.
@@ -82,7 +77,6 @@ class LogFormat:
     name: str
     options: ReadOptions
     detail: str = ""
-    rules: int = FILE_RULES_NEWEST
     streams: Mapping[str, str] = field(default_factory=dict)
     is_stream: bool = False
 
@@ -107,32 +101,7 @@ class LogFormat:
     def of_stream(self, state: str) -> "LogFormat":
         """The format of a stream of this log. The option ``format`` only names the envelope."""
         name, _, detail = state.partition(":")
-        return LogFormat(name, replace(self.options, format=None), detail, self.rules, {}, True)
-
-    @property
-    def has_first_rules(self) -> bool:
-        """Whether all lines have one format, as under version 4 of the rules."""
-        return not FileCapabilities(self.rules).mixed_logs
-
-    @property
-    def has_two_stages(self) -> bool:
-        """Whether envelopes are unwrapped first, and the formats of version 6 are known."""
-        return FileCapabilities(self.rules).two_stage_logs
-
-    @property
-    def times(self) -> TimePatterns:
-        """The patterns of the times in the lines."""
-        return TIMES if self.has_two_stages else PADDED_TIMES
-
-    @property
-    def pair(self) -> str:
-        """The pattern of a key and its value in logfmt."""
-        return LOGFMT_PAIR if self.has_two_stages else LETTER_PAIR
-
-    @property
-    def terminal_code(self) -> str:
-        """The pattern of the escape sequences that are removed."""
-        return TERMINAL_CODE if self.has_two_stages else COLOUR_CODE
+        return LogFormat(name, replace(self.options, format=None), detail, {}, True)
 
     @property
     def is_table(self) -> bool:
@@ -153,7 +122,7 @@ class LogFormat:
     def finds_traces(self) -> bool:
         """Whether a stack trace is one record even if it follows no line of the log's format."""
         is_log = self.options.format in {None, *LOG_FORMATS}
-        return self.has_two_stages and self.keeps_json and is_log
+        return self.keeps_json and is_log
 
     @property
     def text_fields(self) -> list[str]:

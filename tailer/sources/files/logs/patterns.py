@@ -1,8 +1,4 @@
-"""The built-in log formats, as RE2 patterns whose named groups become fields.
-
-A change to a pattern changes the rows of registered files, so it needs a new version of
-:data:`tailer.sources.files.formats.RULES`.
-"""
+"""The built-in log formats, as RE2 patterns whose named groups become fields."""
 
 from typing import Final
 
@@ -62,39 +58,28 @@ _THREAD: Final = r"\[ *(?:(?P<pid>\d+)|(?P<thread>[^\]]+))\]"
 _LOGGER: Final = r"(?P<logger>[\w.$-]+)"
 # Where a logger is optional, a plain word is more likely the beginning of the message.
 DOTTED_LOGGER: Final = r"(?P<logger>[A-Za-z_]\w*(?:\.[\w$]+)+|root|__main__)"
-
-
-def library_layouts(time: str, message: str) -> tuple[str, ...]:
-    """The usual layouts of logging libraries, given the patterns of the time and the message."""
-    spaced, rest = f"(?: {message}|$)", f"(?:{_GAP}{message}|$)"
-    return (
-        # Spring Boot.
-        rf"^{time} {_LEVEL} (?P<pid>\d+) --- (?:\[(?P<app>[^\]]+)\] )?\[ *(?P<thread>[^\]]+)\] "
-        rf"(?P<logger>[^ ]+) +:{spaced}",
-        # Logback, Log4j and Gunicorn.
-        rf"^{time} {_THREAD} {_LEVEL}(?: +{_LOGGER} +--?)?{rest}",
-        rf"^{time}{_GAP}{_LEVEL}(?: +{_THREAD})?{_GAP}{DOTTED_LOGGER}(?::| +[-|:]){spaced}",
-        rf"^{time}{_GAP}{_LEVEL}{rest}",
-        rf"^{time} +[-|] {_LOGGER} +[-|] {_LEVEL}{rest}",
-        rf"^{time} +{DOTTED_LOGGER} {_LEVEL}{rest}",
-        # The error log of nginx.
-        rf"^{time} \[(?P<level>(?i:{LEVEL_NAMES})|crit|alert|emerg)\]{rest}",
-        rf"^{_LEVEL} +(?:{_THREAD} )?{time}{rest}",
-        # Python's basicConfig.
-        rf"^(?P<level>{LEVEL_NAMES}):{_LOGGER}:{message}",
-    )
-
-
-def logfmt_pair(key_start: str) -> str:
-    """The pattern of a key and its value, given that of the key's first character."""
-    return rf'({key_start}[^\s="]*)=("{QUOTED}"|[^\s"]\S*|)(?:[ \t]+|$)'
-
-
+_TIME: Final = r"\[?\n\]?"
+_REST: Final = f"(?:{_GAP}|$)"
+LIBRARY_LAYOUTS: Final = (
+    # Spring Boot.
+    rf"^{_TIME} {_LEVEL} (?P<pid>\d+) --- (?:\[(?P<app>[^\]]+)\] )?\[ *(?P<thread>[^\]]+)\] "
+    rf"(?P<logger>[^ ]+) +:(?: |$)",
+    # Logback, Log4j and Gunicorn.
+    rf"^{_TIME} {_THREAD} {_LEVEL}(?: +{_LOGGER} +--?)?{_REST}",
+    rf"^{_TIME}{_GAP}{_LEVEL}(?: +{_THREAD})?{_GAP}{DOTTED_LOGGER}(?::| +[-|:])(?: |$)",
+    rf"^{_TIME}{_GAP}{_LEVEL}{_REST}",
+    rf"^{_TIME} +[-|] {_LOGGER} +[-|] {_LEVEL}{_REST}",
+    rf"^{_TIME} +{DOTTED_LOGGER} {_LEVEL}{_REST}",
+    # The error log of nginx.
+    rf"^{_TIME} \[(?P<level>(?i:{LEVEL_NAMES})|crit|alert|emerg)\]{_REST}",
+    rf"^{_LEVEL} +(?:{_THREAD} )?{_TIME}{_REST}",
+    # Python's basicConfig.
+    rf"^(?P<level>{LEVEL_NAMES}):{_LOGGER}:",
+)
+"""The usual headers of logging libraries, in a line whose time was replaced by a line feed."""
 _LETTER: Final = r"[^\x00-\x3f\x5b-\x5e\x60\x7b-\x7f]"
 """A letter, _, @ or any other than an ASCII character. RE2 is slow to compile Unicode's letters."""
-LOGFMT_PAIR: Final = logfmt_pair(rf"(?:{_LETTER}|\d)")
-LETTER_PAIR: Final = logfmt_pair(_LETTER)
-"""Before version 6 of the rules, no key began with a digit."""
+LOGFMT_PAIR: Final = rf'((?:{_LETTER}|\d)[^\s="]*)=("{QUOTED}"|[^\s"]\S*|)(?:[ \t]+|$)'
 LOGFMT_FLAG: Final = r"([A-Za-z_][\w.-]*)(?:[ \t]+|$)"
 JSON_LINE: Final = r'^\{\s*".*\}$'
 NUMBERS: Final = frozenset({"status", "bytes", "pid"})

@@ -21,9 +21,8 @@ from tailer.sources.files.logs.tables import headers_of
 
 RECORD_BYTES_MAX: Final = 1 << 20
 """A record takes no further line beyond this size, which bounds the lines that callers hold."""
-_JAVA_HEADER: Final = r"^[A-Z][a-z]{2} \d\d?, \d{4} [\d:]+ [AP]M [\w.$]+(?: [\w<>$]+)?$"
+_JAVA_HEADER: Final = r"^[A-Z][a-z]{2} \d\d?, \d{4} [\d:]+[ \x{202f}][AP]M [\w.$]+(?: [\w<>$]+)?$"
 """java.util.logging writes the level and the message on a second line."""
-_NARROW_JAVA_HEADER: Final = _JAVA_HEADER.replace(" [AP]M", "[ \u202f][AP]M")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +89,7 @@ class Lines:
             headers = headers.take(np.cumsum(is_taken)[starts] - 1)
         heads = texts if len(starts) == len(texts) else texts.take(starts)
         is_split = (kinds == Kind.CRI) & (counts > 0)
-        if is_split.any() and not log.has_first_rules:
+        if is_split.any():
             rows = np.flatnonzero(is_split[firsts])
             parts = self.raw.take(rows[np.argsort(firsts[rows], kind="stable")])
             whole = containers.whole_cri_lines(texts.filter(is_split), parts, counts[is_split] + 1)
@@ -100,7 +99,7 @@ class Lines:
 
 def link(log: LogFormat, lines: pa.Array, is_apart: Mask | None = None) -> Lines:
     """Finds the records of binary lines. Those that ``is_apart`` marks continue no record."""
-    raw = as_text(lines, log.terminal_code)
+    raw = as_text(lines)
     trimmed = pc.ascii_rtrim_whitespace(raw)
     # A space at the end of a part of a container's line belongs to the message.
     texts = pc.ascii_rtrim(raw, "\r") if log.name in {"cri", "zeek"} else trimmed
@@ -117,7 +116,7 @@ def link(log: LogFormat, lines: pa.Array, is_apart: Mask | None = None) -> Lines
     held = first_lines(firsts < np.arange(len(lines)))
     is_wrapped = (kinds == Kind.CRI) | (kinds == Kind.DOCKER)
     if is_wrapped.any():
-        _join_parts(log, texts, is_wrapped, sizes, firsts, is_open, held)
+        _join_parts(texts, is_wrapped, sizes, firsts, is_open, held)
     return Lines(log, lines, texts, kinds, is_filled, firsts, is_open, held)
 
 
@@ -125,9 +124,8 @@ def _messages(
     log: LogFormat, texts: pa.Array, kinds: Kinds, sizes: RowIndices, is_near: Mask
 ) -> tuple[RowIndices, Mask]:
     """For each line, the first line of its record, and whether the record may continue."""
-    if not (log.has_first_rules or log.options.pattern or (kinds == Kind.PLAIN_ACCESS).all()):
-        header = _NARROW_JAVA_HEADER if log.has_two_stages else _JAVA_HEADER
-        _mark_second_lines(texts, kinds, is_near, header, "^[A-Z]+: ")
+    if not (log.options.pattern or (kinds == Kind.PLAIN_ACCESS).all()):
+        _mark_second_lines(texts, kinds, is_near, _JAVA_HEADER, "^[A-Z]+: ")
     if (kinds == Kind.SLOWLOG).any():
         _mark_second_lines(texts, kinds, is_near, *slow_queries.TWO_LINES)
     is_head = np.isin(kinds, (Kind.APPLICATION, Kind.SYSLOG, Kind.SLOWLOG))
@@ -184,7 +182,6 @@ def _join_traces(
 
 
 def _join_parts(
-    log: LogFormat,
     texts: pa.Array,
     is_wrapped: Mask,
     sizes: RowIndices,
@@ -202,8 +199,6 @@ def _join_parts(
         return
     is_error, rows = containers.are_errors(texts), np.arange(len(texts))
     is_break = ~is_wrapped
-    if log.has_first_rules:
-        is_break[1:] |= is_error[1:] != is_error[:-1]
     while True:
         since, waits = first_lines(~is_break), np.zeros(len(texts), np.bool_)
         for is_own in (is_wrapped & is_error, is_wrapped & ~is_error):

@@ -9,11 +9,17 @@ import pyarrow.compute as pc
 from alder_common.arrays.json_tokens import escaped
 from tailer.decode.headers import split_header
 from tailer.decode.model import RowIndices
-from tailer.decode.time_grammar import Calendar, iso_epochs, iso_timestamps
+from tailer.decode.time_grammar import (
+    DATED_TIME,
+    Calendar,
+    iso_epochs,
+    iso_timestamps,
+)
 from tailer.sources.files.logs import json_values
 from tailer.sources.files.logs.lines import matches
 from tailer.sources.files.logs.logfmt import logfmt_documents
 from tailer.sources.files.logs.model import LogFormat
+from tailer.sources.files.logs.patterns import LOGFMT_PAIR
 
 TWO_LINES: Final = (r"^# Time: \d", "^# User@Host: ")
 """The start of a header. Older servers leave out the time if it has not changed."""
@@ -37,7 +43,7 @@ def slow_query_documents(
     is_found, parts, statements = split_header(texts, _HEADER)
     present = json_values.present
     # Only the line with the time has fractions, but older servers write it without a zone.
-    written = iso_timestamps(parts["time"], log.times.dated, calendar)
+    written = iso_timestamps(parts["time"], DATED_TIME, calendar)
     is_exact = matches(written, r"(?:Z|[+-]\d\d:\d\d)$")
     times = pc.coalesce(iso_epochs(present(parts["epoch"])), present(written))
     fields = {
@@ -55,7 +61,7 @@ def slow_query_documents(
         pairs, r"\s+(?:\w+:\s+)*(\w+): +(\S*[^\s:])|\s+\w+:", r"\1=\2 "
     )
     pairs = pc.ascii_trim_whitespace(pc.replace_substring_regex(pairs, "(^| )(?:= )+", r"\1"))
-    if (has_pairs := matches(pairs, f"^(?:{log.pair})+$")).any():
+    if (has_pairs := matches(pairs, f"^(?:{LOGFMT_PAIR})+$")).any():
         measures = logfmt_documents(log, pairs.filter(has_pairs), lowers_keys=True)
         merged = json_values.merged(objects.filter(has_pairs), measures)
         objects = pc.replace_with_mask(objects, has_pairs, merged)

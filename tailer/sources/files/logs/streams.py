@@ -125,7 +125,7 @@ def group(
     consumed = outer.complete(is_final)
     is_taken = np.arange(len(lines)) < consumed
     is_wrapped = np.isin(outer.kinds[outer.firsts], ENVELOPES)
-    if not (log.has_two_stages and (is_wrapped & is_taken).any()):
+    if not (is_wrapped & is_taken).any():
         plain = outer.records(is_taken)
         return Grouped(consumed, plain.log, written_us, plain)
     stage = _SecondStage(outer, consumed, written_us, len(lines) if is_final else settled)

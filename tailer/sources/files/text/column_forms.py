@@ -41,11 +41,10 @@ _DATE: Final = "^[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}(?:[ T].*)?$"
 class ColumnForms:
     """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
 
-    def __init__(self, forms: Iterable[Form], nulls: pa.Array = NULLS, strips: bool = True) -> None:
+    def __init__(self, forms: Iterable[Form]) -> None:
         """Starts with ``forms`` as the candidate formats.
 
-        If the flag ``strips`` is set and no format matches, the values are matched again after
-        spaces and units are removed.
+        If no format matches, the values are matched again after spaces and units are removed.
         """
         self.has_values = False
         self.first = ""
@@ -56,8 +55,6 @@ class ColumnForms:
         self.obstacle = ""
         """Why a column that looks numeric or temporal matches no format."""
         self._forms = dict.fromkeys(forms, False)
-        self._nulls = nulls
-        self._strips = strips
         self._is_stripped = False
         self._units: frozenset[str] = frozenset()
         self._is_sure = False
@@ -72,11 +69,11 @@ class ColumnForms:
     def _add(self, column: pa.ChunkedArray) -> None:
         values = self._filled(column.cast(pa.string()))
         forms = self._remaining(values) if len(values) and not self._is_stripped else {}
-        if len(values) and not forms and self._forms and self._strips:
+        if len(values) and not forms and self._forms:
             values, forms = self._strip(values)
         if not len(values):
             return
-        if not forms and self._forms and self._strips:
+        if not forms and self._forms:
             self.obstacle = _obstacle(values, self.has_values)
         self.first = self.first or values[0].as_py()
         self.has_values = True
@@ -92,7 +89,7 @@ class ColumnForms:
         return [_with_stripping(form) for form in forms] if self._is_sure else []
 
     def _filled(self, texts: Texts) -> pa.Array:
-        values = texts.filter(pc.invert(pc.is_in(texts, self._nulls))).drop_null()
+        values = texts.filter(pc.invert(pc.is_in(texts, NULLS))).drop_null()
         return values.combine_chunks() if isinstance(values, pa.ChunkedArray) else values
 
     def _strip(self, decorated: pa.Array) -> tuple[pa.Array, dict[Form, bool]]:

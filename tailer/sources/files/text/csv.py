@@ -13,12 +13,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog.capabilities import FileCapabilities
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.damage import damaged_rest
 from tailer.sources.files.storage import StoredFile
+from tailer.sources.files.text.column_forms import NULLS
 from tailer.sources.files.text.csv_cells import RowNumbers, read_cells
-from tailer.sources.files.text.csv_first_rules import survey_by_first_rules
 from tailer.sources.files.text.csv_survey import Survey, survey
 from tailer.sources.files.text_encoding import DAMAGE, Utf8Stream, original
 from tailer.sources.files.value_forms import Form
@@ -34,16 +33,14 @@ class CsvRows:
     """Reads a CSV file in two passes.
 
     The first pass infers the layout and column types (:mod:`csv_survey`), and the second returns
-    the rows. ``rules`` is the version of the reading rules (:data:`formats.RULES`). If the CSV was
-    converted from a spreadsheet, ``texts`` has the names of the columns with text cells.
-    ``surveyed`` is the result of the first pass, if that is already known.
+    the rows. If the CSV was converted from a spreadsheet, ``texts`` has the names of the columns
+    with text cells. ``surveyed`` is the result of the first pass, if that is already known.
     """
 
     file: StoredFile
     log_time_us: int
     limits: ReadLimits
     options: ReadOptions = field(default_factory=ReadOptions)
-    rules: int = 1
     texts: Collection[str] | None = None
     surveyed: Survey | None = None
 
@@ -58,11 +55,7 @@ class CsvRows:
         held: pa.Table | None = None
         try:
             if self.surveyed is None:
-                self.surveyed = (
-                    survey(self.file, self.limits, self.options, self.texts)
-                    if FileCapabilities(self.rules).detects_formats
-                    else survey_by_first_rules(self.file, self.limits)
-                )
+                self.surveyed = survey(self.file, self.limits, self.options, self.texts)
             found = self.surveyed
             with Utf8Stream(self.file, found.encoding, found.layout.escapes_quotes) as stream:
                 blocks = read_cells(
@@ -120,7 +113,7 @@ class CsvRows:
             refused.sort(key=lambda record: record.offset)
             cells, offsets = cells.filter(pa.array(~bad)), offsets[~bad]
         forms = found.forms if cells.num_columns else {}
-        typed = {name: _typed(cells[name], form, found.nulls) for name, form in forms.items()}
+        typed = {name: _typed(cells[name], form, NULLS) for name, form in forms.items()}
         times = np.full(len(offsets), self.log_time_us, np.int64)
         return RawBatch(
             begin, numbers.next_row, pa.table(typed), offsets, times, quarantined=tuple(refused)

@@ -15,7 +15,7 @@ import pyarrow as pa
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import format_suffix
-from tailer.sources.files.text.column_forms import NULLS, ColumnForms
+from tailer.sources.files.text.column_forms import ColumnForms
 from tailer.sources.files.text.column_readings import choose, forms_for
 from tailer.sources.files.text.csv_cells import RowNumbers, filled_rows, read_cells
 from tailer.sources.files.text.table_layout import HEAD_BYTES, Layout, escapes_quotes, find_layout
@@ -36,8 +36,7 @@ class Survey:
 
     ``is_damaged`` is true if some of the text could not be decoded. ``forms`` has the format of
     each column, or None for text. ``rows`` is the number of successfully parsed rows, without the
-    empty rows that spreadsheets write at the end. ``nulls`` are the strings that mean NULL in
-    columns that are not text. ``notes`` are warnings about guesses.
+    empty rows that spreadsheets write at the end. ``notes`` are warnings about guesses.
     """
 
     encoding: str | None
@@ -45,7 +44,6 @@ class Survey:
     layout: Layout
     forms: Mapping[str, Form | None]
     rows: int
-    nulls: pa.Array
     notes: tuple[str, ...] = ()
 
 
@@ -86,7 +84,7 @@ def _survey(
     forms = {name: form for name, form in readings.forms.items() if name not in absent}
     notes = (*layout.notes, *readings.notes, *_note_on_total(last))
     return (
-        Survey(encoding, stream.is_damaged, layout, forms, rows, NULLS, notes),
+        Survey(encoding, stream.is_damaged, layout, forms, rows, notes),
         stream.is_windows,
     )
 

@@ -43,35 +43,29 @@ _DAMAGE: Final = (
 """The exceptions that fastavro raises for invalid data."""
 
 
-def avro_runs(
-    file: StoredFile, limits: ReadLimits, *, all_values: bool = True, rebases: bool = True
-) -> Iterator[Run]:
+def avro_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
     """Yields the whole Avro file as a single :class:`Run`, which is read block by block.
 
-    ``all_values`` is false for files that were registered under earlier reading rules. A time
-    outside Python's range then counts as damage, and NaN becomes null in JSON documents. With
-    ``rebases``, values in the legacy calendar of Spark and Hive are converted.
+    Values in the legacy calendar of Spark and Hive are converted.
     """
-    yield Run(None, partial(_read, file, all_values, rebases))
+    yield Run(None, partial(_read, file))
 
 
-def _read(
-    file: StoredFile, all_values: bool, rebases: bool
-) -> Iterator["Records | DescribedTexts"]:
+def _read(file: StoredFile) -> Iterator["Records | DescribedTexts"]:
     with ByteStream(file) as stream:
         try:
             blocks = fastavro.block_reader(cast("IO[bytes]", stream), return_record_name=False)
             schema = blocks.writer_schema
             kind = _row_type(schema)
             described = avro_types_schema(schema) if kind is None else ""
-            calendar = replace(calendar_of(blocks.metadata if rebases else {}), wall_times=False)
+            calendar = replace(calendar_of(blocks.metadata), wall_times=False)
             text = blocks.metadata["avro.schema"]
             for block in blocks:
                 if calendar and kind is None:
                     rows = read_far_block(block, text, calendar)
                 else:
-                    rows = _rows(block, text, all_values)
-                records = _records(rows, kind, all_values)
+                    rows = _rows(block, text)
+                records = _records(rows, kind)
                 if calendar and kind is not None:
                     records = rebase_batch(records, calendar.rebase)
                 yield DescribedTexts(records, described) if described else records
@@ -82,12 +76,10 @@ def _read(
             raise pa.ArrowInvalid(stream.broken)
 
 
-def _rows(block: Iterable[object], schema_text: str, all_values: bool) -> list[object]:
+def _rows(block: Iterable[object], schema_text: str) -> list[object]:
     try:
         return list(block)
     except (OverflowError, ValueError):
-        if not all_values:
-            raise
         return read_far_block(block, schema_text)
 
 
@@ -98,15 +90,15 @@ def _row_type(schema: object) -> pa.StructType | None:
         return None
 
 
-def _records(rows: list[object], kind: pa.StructType | None, all_values: bool) -> Records:
+def _records(rows: list[object], kind: pa.StructType | None) -> Records:
     if kind is None:
-        return pa.array([_json(row, all_values) for row in rows], pa.binary())
+        return pa.array([_json(row) for row in rows], pa.binary())
     return pa.RecordBatch.from_struct_array(pa.array(rows, kind))
 
 
-def _json(row: object, all_values: bool) -> bytes:
+def _json(row: object) -> bytes:
     text = orjson.dumps(row, default=_text)
-    if all_values and b"null" in text:
+    if b"null" in text:
         return orjson.dumps(with_floats_named(row), default=_text)
     return text
 

@@ -16,39 +16,30 @@ from tailer.sources.model import ReadLimits
 T = TypeVar("T")
 
 
-def orc_runs(
-    file: StoredFile, limits: ReadLimits, *, far_times: bool = True, rebases: bool = True
-) -> Iterator[Run]:
+def orc_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
     """Yields one :class:`Run` per stripe. A stripe's row count is known only after it is read.
 
-    If ``far_times`` is true, times outside the range of nanosecond timestamps are read correctly.
-    Otherwise such a time makes the stripe count as damaged. With ``rebases``, values in the legacy
-    calendar and Spark's local times are converted.
+    Values in the legacy calendar and Spark's local times are converted.
     """
     with file.open() as opened:
         watched = _Watched(opened)
         stripes = watched.checked(partial(orc.ORCFile, pa.PythonFile(watched, "r")))
         for index in range(stripes.nstripes):
-            read = partial(_read, watched, stripes, index, far_times, rebases)
-            yield Run(None, read)
+            yield Run(None, partial(_read, watched, stripes, index))
 
 
-def _read(
-    watched: "_Watched", stripes: orc.ORCFile, index: int, far_times: bool, rebases: bool
-) -> Iterator[pa.RecordBatch]:
+def _read(watched: "_Watched", stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
     file = cast(BinaryIO, watched)
     try:
         batch = watched.checked(partial(stripes.read_stripe, index))
     except pa.ArrowInvalid as error:
-        if not far_times or "out of range for nanosecond" not in str(error):
+        if "out of range for nanosecond" not in str(error):
             raise
         from tailer.sources.files.typed.orc_far_times import read_far_stripe  # Rarely needed.
 
-        batch = watched.checked(partial(read_far_stripe, file, stripes, index, rebases))
-    if rebases:
-        batch = watched.checked(partial(rebase_stripe, batch, file, stripes, index))
-        batch = _with_local_times(batch, stripes.schema)
-    yield batch
+        batch = watched.checked(partial(read_far_stripe, file, stripes, index))
+    batch = watched.checked(partial(rebase_stripe, batch, file, stripes, index))
+    yield _with_local_times(batch, stripes.schema)
 
 
 def _with_local_times(batch: pa.RecordBatch, stored: pa.Schema) -> pa.RecordBatch:

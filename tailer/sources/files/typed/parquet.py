@@ -2,7 +2,7 @@
 
 Old writers store times as INT96. Arrow converts those to nanosecond timestamps, which have a
 smaller range: 9999-12-31 would become a day in 1816. So a row group with such a time is read in
-microseconds, except in files that were registered under earlier reading rules.
+microseconds.
 """
 
 from collections.abc import Callable, Iterator
@@ -24,25 +24,20 @@ _NANOSECONDS_US: Final = (1 << 63) // 1_000
 """The largest distance from 1970 that a nanosecond timestamp can hold, in microseconds."""
 
 
-def parquet_runs(
-    file: StoredFile, limits: ReadLimits, *, far_times: bool = True, rebases: bool = True
-) -> Iterator[Run]:
+def parquet_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
     """Yields one :class:`Run` per row group. Page checksums are verified if the file has them.
 
-    With ``far_times``, times outside the range of nanosecond timestamps are read correctly. With
-    ``rebases``, values in the legacy calendar of Spark and Hive are converted.
+    Values in the legacy calendar of Spark and Hive are converted.
     """
     with ExitStack() as stack:
         opened = partial(pq.ParquetFile, page_checksum_verification=True)
         parquet = stack.enter_context(opened(file.open()))
         columns = [parquet.schema.column(index) for index in range(len(parquet.schema))]
-        old_times = [
-            column.path for column in columns if far_times and column.physical_type == "INT96"
-        ]
+        old_times = [column.path for column in columns if column.physical_type == "INT96"]
         far = parquet
         if old_times:
             far = stack.enter_context(opened(file.open(), coerce_int96_timestamp_unit="us"))
-        marks = (parquet.metadata.metadata or {}).items() if rebases else ()
+        marks = (parquet.metadata.metadata or {}).items()
         calendar = calendar_of(
             {key.decode("latin-1"): text.decode("latin-1") for key, text in marks}
         )

@@ -53,11 +53,7 @@ class TableRows:
 
     notes: Final = ()
 
-    def __init__(
-        self, runs: Runs, file: StoredFile, log_time_us: int, limits: ReadLimits, parses_json: bool
-    ) -> None:
-        """Without ``parses_json``, JSON columns are strings, as under earlier reading rules."""
-        self._parses_json = parses_json
+    def __init__(self, runs: Runs, file: StoredFile, log_time_us: int, limits: ReadLimits) -> None:
         self._runs = runs
         self._file = file
         self._log_time_us = log_time_us
@@ -131,7 +127,7 @@ class TableRows:
         if isinstance(records, pa.RecordBatch):
             # The file's own metadata must not decide how its rows are decoded.
             rows = records.replace_schema_metadata()
-            records = with_json_columns(rows) if self._parses_json else pa.table(rows)
+            records = with_json_columns(rows)
         return RawBatch(begin, end, records, offsets, times, quarantined=refused)
 
 
