@@ -17,7 +17,7 @@ INSTALL := $(BIN)/python -m pip install --quiet --disable-pip-version-check
 PYTEST = $(BIN)/python -m pytest -n $(WORKERS) --dist loadscope --no-loadscope-reorder
 
 .PHONY: setup renew demo compiled test test-smoke test-all test-long test-oldest check lint \
-	types imports protos-check protos loops release-data release-surface bench scorecard fix clean
+	types imports protos-check protos loops release-data bench scorecard fix clean
 
 setup: $(VENV)/.installed
 
@@ -52,7 +52,7 @@ demo: $(VENV)/.demo
 # Tests start many processes. Where Python may not write bytecode, each would compile everything.
 compiled: setup
 	$(BIN)/python -m compileall -q -j 0 aggregator alder alder_common alder_log alder_server bench \
-		controller leaf tailer tests
+		controller leaf tailer tests upgrade
 	$(BIN)/python -m alder_server.compile
 
 test: compiled
@@ -99,9 +99,6 @@ loops: setup
 
 release-data: setup
 	PYTHONPATH=tests/integration/support:deploy/dev $(BIN)/python tests/releases/make.py
-
-release-surface: setup
-	$(BIN)/python tests/releases/surface.py
 
 bench: setup
 	$(INSTALL) -e '.[bench]'

@@ -37,6 +37,7 @@ from controller.alerts.edits import restarted
 from controller.changes import CatalogState, Change, PutCollection, PutJob, PutNode
 from controller.store import CatalogStore
 from leaf.node import restored
+from upgrade.catalog import open_catalog
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +85,7 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
             if target is None and any(objects_of(plan.parts)):
                 from_archive.fetch_all(built / LOG, archive)
         if CATALOG in plan.owners:
-            with closing(CatalogStore(built / CATALOG_FILE)) as catalog:
+            with closing(open_catalog(built / CATALOG_FILE)) as catalog:
                 if composed:
                     catalog.fill(composed.catalog)
                 state = _prepare_catalog(catalog, plan, identity)
@@ -120,7 +121,7 @@ def fork(store: BackupStore, data: Path) -> tuple[str, str]:
     # The log's lock shows whether the server still runs.
     with (
         closing(LogStorage(data / LOG)) as log,
-        closing(CatalogStore(data / CATALOG_FILE)) as catalog,
+        closing(open_catalog(data / CATALOG_FILE)) as catalog,
     ):
         state = catalog.load()
         parts = list(needed_objects(data, log, state.snapshot))

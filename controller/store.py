@@ -50,12 +50,10 @@ from controller.changes import (
     RemoveNode,
 )
 
-CATALOG_FORMAT: Final = 6
+CATALOG_FORMAT: Final = 7
 """The format version of the catalog file, stored as SQLite's ``user_version``.
 
-Opening an older file upgrades it. Version 0 lacks the checksum, versions up to 2 lack the job
-tables, versions up to 3 lack the table of users, roles and tokens, those up to 4 lack alerts, and
-those up to 5 the server's identity.
+:mod:`upgrade.catalog` converts the files of earlier releases.
 """
 FIRST_REVISION: Final = 1
 """The revision of a new catalog.
@@ -146,7 +144,7 @@ class CatalogStore:
         with self._translated(), self._transaction("DEFERRED"):
             self._check_intact()
             revision, next_collection_id = self._numbers()
-            collections = self._load("collections", catalog_pb2.Collection, Collection.from_proto)
+            collections = self._load("collections", catalog_pb2.Collection, self._read_collection)
             nodes = self._load("nodes", catalog_pb2.Node, Node.from_proto)
             definitions = self._load("definitions", catalog_pb2.Definition, Definition.from_proto)
             origins = Origins(dict(self._connection.execute("SELECT * FROM origins")))
@@ -231,24 +229,28 @@ class CatalogStore:
         ).fetchone()
         return int(revision), int(next_collection_id)
 
+    def _read_collection(self, message: catalog_pb2.Collection) -> Collection:
+        return Collection.from_proto(message)
+
+    def _can_open(self, version: int) -> bool:
+        return version in (0, CATALOG_FORMAT)
+
     def _prepare(self) -> None:
         execute = self._connection.execute
         (version,) = execute("PRAGMA user_version").fetchone()
-        if version not in (0, 2, 3, 4, 5, CATALOG_FORMAT):
+        if not self._can_open(version):
             raise unsupported(
-                f"{self._path} is stored in format {version}, but this version reads formats up "
-                f"to {CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}"
+                f"{self._path} is stored in format {version}, but this version uses format "
+                f"{CATALOG_FORMAT}; run the version that wrote it, or else {self._advice}"
             )
         execute("PRAGMA journal_mode = PERSIST")
         execute("PRAGMA synchronous = FULL")
         execute("PRAGMA secure_delete = ON")  # Alerts hold values that may have to be erased.
         if version < CATALOG_FORMAT:
             self._connection.executescript(_SCHEMA)
-        with self._transaction("IMMEDIATE"):
-            # An earlier release commits without the checksum.
-            if not version or self._stored_checksum()[0] < self._numbers()[0]:
-                self._put_checksum(self._checksum())
-            if version < CATALOG_FORMAT:
+            with self._transaction("IMMEDIATE"):
+                if not version:
+                    self._put_checksum(self._checksum())
                 execute(f"PRAGMA user_version = {CATALOG_FORMAT}")
 
     def _check_intact(self) -> None:

@@ -8,6 +8,7 @@ COPY alder_common alder_common
 COPY alder_log alder_log
 COPY alder_server alder_server
 COPY controller controller
+COPY upgrade upgrade
 COPY leaf leaf
 COPY tailer tailer
 RUN python -m venv /opt/alder && /opt/alder/bin/pip install --no-cache-dir -c constraints.txt .

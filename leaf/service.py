@@ -55,6 +55,7 @@ from leaf.node.open_shards import Follower, ShardKey, Shards
 from leaf.node.purger import Purger, release_snapshots_forever
 from leaf.node.refill import Refills
 from leaf.node.repair import Repair
+from leaf.node.replica_stores import Migrate
 from leaf.node.scrubber import Scrubber
 from leaf.node.threads import uninterrupted
 from leaf.node.tier.disk_limit import within_limit
@@ -88,6 +89,7 @@ class Leaf:
         checkpoints: str = "",
         storage: str = "",
         fail: Callable[[Exception], None] = lambda _: None,
+        migrate: Migrate | None = None,
     ) -> None:
         """Creates the components of a leaf, without starting them.
 
@@ -102,6 +104,7 @@ class Leaf:
         - ``storage`` is the same, and also takes the old segments.
         - ``fail`` ends the process with an error: if another copy of the directory has taken the
           store, or if a stop can't save everything.
+        - ``migrate`` takes a replica of an earlier release to today's rules.
         """
         settings, self._objects = settings or LeafSettings(), None
         if storage:
@@ -133,6 +136,7 @@ class Leaf:
             history,
             documents,
             self._objects,
+            migrate,
         )
         self._readiness = Readiness(node_id, self._shards, follower, settings)
         self._workers = WorkerProcesses(settings.seal_workers, directory, seal_executor)

@@ -14,7 +14,6 @@ from typing import Final
 
 from alder.auth.access_list import AccessList
 from alder.catalog.baseline import Baseline, KeyForm
-from alder.catalog.capabilities import Capabilities, capabilities_of
 from alder.catalog.definitions import Definition
 from alder.catalog.erasures import Erasure
 from alder.catalog.identity import ServerIdentity
@@ -31,8 +30,8 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 8
-"""The rules version that new collections get; see :attr:`Collection.rules`."""
+RULES_NEWEST: Final = 9
+"""The version of today's rules: the last step in :mod:`upgrade.steps`."""
 PROTOCOL: Final = 5
 """The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
 PROTOCOL_DELETIONS: Final = 2
@@ -302,22 +301,11 @@ class Collection:
         """True if a key's new document is computed from its previous document and the new record.
 
         This applies to merge patches. It also applies to database change events, because they omit
-        large unchanged values. As an exception, a collection with the first rules stores change
-        events as they arrive.
+        large unchanged values.
         """
         settings = self.settings
         of_database = bool(settings.envelope) or settings.deleted_path == DEBEZIUM_DELETED
-        return settings.merge or (of_database and self.capabilities.logical_types)
-
-    @property
-    def capabilities(self) -> Capabilities:
-        """What the collection's version of the rules can do."""
-        return capabilities_of(self.rules)
-
-    @property
-    def exact_changes(self) -> bool:
-        """True if database changes are read by rules that keep decimals exact."""
-        return self.capabilities.exact_changes
+        return settings.merge or of_database
 
     @property
     def log_topic(self) -> str:

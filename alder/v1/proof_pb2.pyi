@@ -96,7 +96,7 @@ class DamagedRows(_message.Message):
     def __init__(self, what: _Optional[str] = ..., segment: _Optional[int] = ..., rows: _Optional[int] = ..., births: _Optional[_Iterable[_Union[OffsetRange, _Mapping]]] = ...) -> None: ...
 
 class DigestResponse(_message.Message):
-    __slots__ = ("positions", "floor", "oldest_us", "total_digest", "rows_born", "ranges", "rows", "damaged", "erased_until")
+    __slots__ = ("positions", "floor", "oldest_us", "total_digest", "rows_born", "ranges", "rows", "damaged", "erased_until", "baseline")
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     FLOOR_FIELD_NUMBER: _ClassVar[int]
     OLDEST_US_FIELD_NUMBER: _ClassVar[int]
@@ -106,6 +106,7 @@ class DigestResponse(_message.Message):
     ROWS_FIELD_NUMBER: _ClassVar[int]
     DAMAGED_FIELD_NUMBER: _ClassVar[int]
     ERASED_UNTIL_FIELD_NUMBER: _ClassVar[int]
+    BASELINE_FIELD_NUMBER: _ClassVar[int]
     positions: _common_pb2.PositionVector
     floor: _common_pb2.PositionVector
     oldest_us: int
@@ -115,7 +116,8 @@ class DigestResponse(_message.Message):
     rows: _containers.RepeatedCompositeFieldContainer[StoredRow]
     damaged: _containers.RepeatedCompositeFieldContainer[DamagedRows]
     erased_until: int
-    def __init__(self, positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., floor: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ..., total_digest: _Optional[str] = ..., rows_born: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[RangeDigest, _Mapping]]] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedRows, _Mapping]]] = ..., erased_until: _Optional[int] = ...) -> None: ...
+    baseline: _common_pb2.PositionVector
+    def __init__(self, positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., floor: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., oldest_us: _Optional[int] = ..., total_digest: _Optional[str] = ..., rows_born: _Optional[int] = ..., ranges: _Optional[_Iterable[_Union[RangeDigest, _Mapping]]] = ..., rows: _Optional[_Iterable[_Union[StoredRow, _Mapping]]] = ..., damaged: _Optional[_Iterable[_Union[DamagedRows, _Mapping]]] = ..., erased_until: _Optional[int] = ..., baseline: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class ProbeCondition(_message.Message):
     __slots__ = ("path", "types", "operator", "values_json")

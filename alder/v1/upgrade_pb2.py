@@ -22,17 +22,20 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/upgrade.proto\x12\x08\x61lder.v1\"T\n\x08\x42\x61seline\x12\r\n\x05rules\x18\x01 \x01(\x05\x12\x0e\n\x06\x66\x61ults\x18\x02 \x03(\t\x12\x15\n\runrecoverable\x18\x03 \x01(\t\x12\x12\n\nrebuild_id\x18\x04 \x01(\x03*H\n\x07KeyForm\x12\x13\n\x0fKEY_FORM_NORMAL\x10\x00\x12\x11\n\rKEY_FORM_TEXT\x10\x01\x12\x15\n\x11KEY_FORM_VERBATIM\x10\x02\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/upgrade.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/common.proto\"T\n\x08\x42\x61seline\x12\r\n\x05rules\x18\x01 \x01(\x05\x12\x0e\n\x06\x66\x61ults\x18\x02 \x03(\t\x12\x15\n\runrecoverable\x18\x03 \x01(\t\x12\x12\n\nrebuild_id\x18\x04 \x01(\x03\"`\n\x0fReplicaBaseline\x12+\n\tpositions\x18\x01 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0e\n\x06\x66\x61ults\x18\x02 \x03(\t\x12\x10\n\x08obstacle\x18\x03 \x01(\t*H\n\x07KeyForm\x12\x13\n\x0fKEY_FORM_NORMAL\x10\x00\x12\x11\n\rKEY_FORM_TEXT\x10\x01\x12\x15\n\x11KEY_FORM_VERBATIM\x10\x02\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.upgrade_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_KEYFORM']._serialized_start=122
-  _globals['_KEYFORM']._serialized_end=194
-  _globals['_BASELINE']._serialized_start=36
-  _globals['_BASELINE']._serialized_end=120
+  _globals['_KEYFORM']._serialized_start=243
+  _globals['_KEYFORM']._serialized_end=315
+  _globals['_BASELINE']._serialized_start=59
+  _globals['_BASELINE']._serialized_end=143
+  _globals['_REPLICABASELINE']._serialized_start=145
+  _globals['_REPLICABASELINE']._serialized_end=241
 # @@protoc_insertion_point(module_scope)

@@ -35,9 +35,9 @@ from alder_common.backup.manifest import CATALOG, LOG, owner, total_bytes
 from alder_common.backup.plan import Plan, log_ends
 from alder_common.backup.point_choice import time_text
 from alder_common.backup.store import BackupStore
-from alder_common.host.private_files import close_store
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import catalog_client, checkpoint_client
+from upgrade.private_files import close_store
 
 ASK_S_MAX: Final = 60.0
 PROGRESS_S: Final = 2.0

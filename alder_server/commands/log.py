@@ -25,7 +25,7 @@ from alder_common.interfaces.health import LOG_PART, problem_of, state_of
 from alder_log.guard import topic_of
 from alder_log.offline.salvage import Salvaged, salvage
 from alder_server.commands import log_growth
-from controller.store import CatalogStore
+from upgrade.catalog import open_catalog
 
 TIMEOUT_S: Final = 120.0
 
@@ -210,7 +210,7 @@ def repair(data: Path) -> None:
         raise CommandError(
             f"{data} must contain both log and catalog.sqlite; is it the right directory?"
         )
-    with closing(CatalogStore(catalog)) as store:
+    with closing(open_catalog(catalog)) as store:
         topics = dict.fromkeys(map(topic_of, store.load().snapshot.collections.values()))
     shutil.rmtree(new, ignore_errors=True)
     salvage(damaged, new, list(topics), _print_partition)

@@ -18,7 +18,7 @@ from alder_log.offline.to_kafka import copy_to_kafka
 from alder_log.settings import LogSettings
 from alder_log.storage import LogStorage
 from controller.changes import PutCollection
-from controller.store import CatalogStore
+from upgrade.catalog import open_catalog
 
 
 @click.command()
@@ -62,7 +62,7 @@ def move(data: Path, url: str) -> None:
     # The open log keeps a controller from starting meanwhile.
     with (
         closing(LogStorage(old)) as source,
-        closing(CatalogStore(data / manifest.CATALOG_FILE)) as catalog,
+        closing(open_catalog(data / manifest.CATALOG_FILE)) as catalog,
     ):
         state = catalog.load()
         collections = state.snapshot.collections.values()

@@ -20,9 +20,9 @@ from alder.config import NodeConfig, load_node
 from alder.rpc.ports import check_ports
 from alder.system.quick_import import quick_import
 from alder_common.host.machine import THIS_HOST
-from alder_common.host.private_files import close_data_directory, close_store
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.nodes.security import auth_of, check_security, warnings_of
+from upgrade.private_files import close_data_directory, close_store
 
 Start = Callable[[AsyncExitStack, NodeConfig], Awaitable[str]]
 

@@ -16,7 +16,6 @@ from alder.cli.options import (
 from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
 from alder.rpc.ports import check_ports
 from alder_common.host.machine import THIS_HOST
-from alder_common.host.private_files import close_data_directory, close_store
 from alder_server.nodes.gateways import listening
 from alder_server.nodes.process import run_until_signal, server_process
 from alder_server.nodes.processes.shares import starts_on_demand
@@ -29,6 +28,7 @@ from alder_server.serve.shares import (
     within_budget,
 )
 from alder_server.serve.standalone import Standalone, StandaloneSettings, standalone
+from upgrade.private_files import close_data_directory, close_store
 
 
 @click.command()

@@ -198,7 +198,7 @@ def _print(report: Report) -> None:
             click.echo(_format_finding(finding, shard.leaf))
     for finding in report.findings:
         click.echo(_format_finding(finding))
-    for refusal in (*report.coverage.refusals, *report.absent):
+    for refusal in report.all_refusals:
         click.echo(f"not verified: {refusal.part}: {refusal.why}")
     click.echo(_summary(report))
 
@@ -244,8 +244,9 @@ def _summary(report: Report) -> str:
     verdict = "differs"
     if not report.all_findings:
         verdict = "matches its log"
-        if report.coverage.refusals or report.absent:
-            why = "a part of its log is gone" if coverage.refusals else "a leaf is down"
+        if report.all_refusals:
+            why = "a leaf is down" if report.absent else "an earlier release has decoded a part"
+            why = "a part of its log is gone" if coverage.refusals else why
             verdict = f"is not verified: {why}"
             verdict += ", and the rest is equal" if report.shards else ""
     return f"{compared}\n{report.collection} {verdict}"

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
-from alder.common_errors import unavailable, unsupported
+from alder.common_errors import unavailable
 from alder.config import NodeConfig, settings_from
 from alder.errors import AlderError
 from alder.v1 import backup_pb2
@@ -56,6 +56,8 @@ from controller.election.term import Term
 from controller.jobs.service import Cluster
 from controller.service import Controller
 from controller.settings import ControllerSettings
+from upgrade.catalog import read_collection, upgrade_catalog
+from upgrade.recovery import Recovery
 
 logger = logging.getLogger(__name__)
 
@@ -75,7 +77,8 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
     async def lead_for(stack: AsyncExitStack, term: Term) -> Leading:
         log = log_of(data, config.log, log_settings, term.holds, _archive(stack, config.storage))
         await start(stack, log.start, log.close)
-        controller = await _controller(stack, SharedCatalog(term), log, settings, config.log)
+        catalog = SharedCatalog(term, read_collection)
+        controller = await _controller(stack, catalog, log, settings, config.log)
         # The election has decided that this controller takes the store over.
         (data / NOTE_FILE).unlink(missing_ok=True)
         await _start_saving(stack, data, controller, log, settings, _fail_if_stopping)
@@ -140,7 +143,8 @@ async def lead(
     trimmer = LogTrimmer(log, lambda: controller.snapshot, directory, controller.grace_us)
     cluster = controller.cluster(directory, reach)
     erase_log = partial(_erase, log.eraser, data) if log.eraser else None
-    for one in (trimmer, cluster, controller.erasure_jobs(cluster, erase_log)):
+    erasures = controller.erasure_jobs(cluster, erase_log)
+    for one in (trimmer, cluster, erasures, Recovery(controller, cluster.survey)):
         await start(stack, one.start, one.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
@@ -183,6 +187,7 @@ async def control_plane(
             "If you have no backup, create the missing file as an empty file, delete the data of "
             "the leaves, and create the collections again; they reload their records from the log"
         )
+    await asyncio.to_thread(upgrade_catalog, catalog)
     controller = await _controller(stack, catalog, log, settings, log_url)
     await _start_saving(stack, data, controller, log, settings, FAIL.get())
     return controller, log
@@ -259,11 +264,6 @@ async def control_checkpoints(
         if (target / manifest.LOG).exists():
             checkpoint.parts.add(
                 directory=manifest.LOG, objects=map(as_chunk, objects), storage=url
-            )
-        if objects and not request.knows_objects:
-            raise unsupported(
-                "the log has records in object storage, which the caller's version of Alder would "
-                "leave out; upgrade it"
             )
         for name in topics.keys() & snapshot.collections.keys():
             topic = checkpoint.topics[name]

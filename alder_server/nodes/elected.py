@@ -4,6 +4,7 @@ The controller always listens on its port, but serves requests only while it is 
 services are created again for each term as leader, so no state survives from an earlier term.
 """
 
+import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -40,6 +41,7 @@ from controller.election.location import store_at
 from controller.election.shared_catalog import import_file
 from controller.election.shared_store import check_conditions, retried
 from controller.election.term import RENEWALS_PER_LEASE, Term, read_record
+from upgrade.catalog import upgrade_catalog
 
 LEADER_LEASE_S_MIN: Final = 1.0
 START_TIMEOUT_S: Final = 10.0
@@ -118,6 +120,7 @@ class ElectedController:
             await retried(partial(check_conditions, store))
             await retried(partial(read_record, store))
             if (file := data_of(self._config) / CATALOG_FILE).exists():
+                await asyncio.to_thread(upgrade_catalog, file)
                 await import_file(file, store, partial(check_kind, url=self._config.log))
         finally:
             await store.close()

@@ -51,6 +51,7 @@ from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from tailer.decode import DecodeLimits
 from tailer.rows.patched_documents import merged_documents
+from upgrade.replicas import upgrade_replica
 
 
 class LeafPlace(NamedTuple):
@@ -73,17 +74,19 @@ async def start_leaf(
     warms_up: bool = True,
 ) -> Leaf:
     """Starts a leaf of a cluster or of ``alder serve``."""
+    documents = merged_documents(limits)
     leaf = Leaf(
         place.node_id,
         place.data,
         follower,
         settings,
         history=SourceHistory(log, TailersReach(follower, directory)),
-        documents=merged_documents(limits),
+        documents=documents,
         peers=directory,
         checkpoints=place.checkpoints,
         storage=place.storage,
         fail=FAIL.get(),
+        migrate=partial(upgrade_replica, documents=documents),
     )
     await start(stack, partial(leaf.start, warms_up), leaf.close)
     return leaf

@@ -32,6 +32,7 @@ from alder_log.topics import TopicSpec
 from alder_server.saving import contents
 from controller.changes import CatalogState
 from controller.election.encoding import decode_state
+from upgrade.catalog import read_collection
 
 
 @dataclass
@@ -77,7 +78,9 @@ class Composer:
             raise invalid(
                 f"the store has the server {server} only since {time_text(first_us + 10**6)}"
             )
-        catalog = _combined(*(decode_state(one.catalog, self._store.url) for one in (then, newest)))
+        catalog = _combined(
+            *(decode_state(one.catalog, self._store.url, read_collection) for one in (then, newest))
+        )
         last_us = servers[server].written_us
         manifest = BackupManifest(
             backup_id=server, run=server, created_us=min(at_us or last_us, last_us)
@@ -151,7 +154,7 @@ class Composer:
                 f"{self._store.location} has no intact restore point of the collection with the "
                 f"topic {topic_id}; restore a backup with --id"
             )
-        entries = [Collection.from_proto(one) for one in base.collections]
+        entries = [read_collection(one) for one in base.collections]
         snapshot, name = composed.catalog.snapshot, entries[0].name
         collections = {**snapshot.collections, **{one.name: one for one in entries}}
         composed.catalog = replace(
@@ -194,7 +197,7 @@ class Composer:
             if 0 < one.begin >= offsets[-1] != one.end:
                 return None
         cut, ends = _vector(offsets), _vector([one.end for one in point.log.partitions])
-        erased = contents.erased_until(Collection.from_proto(point.collections[0]), ends)
+        erased = contents.erased_until(read_collection(point.collections[0]), ends)
         is_possible = offsets and all(cut[key] >= min(erased[key], ends[key]) for key in cut)
         return cut if is_possible else None
 

@@ -18,6 +18,7 @@ from alder_common.backup.pruning import Pruner
 from alder_common.backup.shard_checkpoints import SHARDS, ShardName
 from alder_common.backup.store import BackupStore
 from controller.election.encoding import decode_state
+from upgrade.catalog import read_collection
 
 
 def forget(store: BackupStore, server: str, tell: Callable[[str], None]) -> int:
@@ -77,6 +78,6 @@ def _owners(store: BackupStore, own: Sequence[Point]) -> set[Owner]:
             content = read_point(store, point)
             entries |= {(one.collection_id, one.restore_id): one for one in content.collections}
             if content.catalog:
-                snapshot = decode_state(content.catalog, store.url).snapshot
+                snapshot = decode_state(content.catalog, store.url, read_collection).snapshot
     collections = map(Collection.from_proto, entries.values())
     return {owner_of(snapshot, one) for one in collections} if snapshot else set()

@@ -4,6 +4,10 @@ The serving shards continue to receive rows, so every request specifies the log 
 to compare. The serving shards may also delete old rows meanwhile. Each request therefore goes to
 the serving shard first. The response says which old rows are gone, and the request to the rebuilt
 shard excludes the same rows.
+
+A replica may have a baseline: positions up to which an earlier release has decoded its rows. Their
+documents are compared too, but a difference is no finding, and the comparison then starts at the
+baseline. Filters and totals never cover those rows, because their columns may have other types.
 """
 
 import asyncio
@@ -23,6 +27,7 @@ from alder_common.interfaces.health import state_of
 from alder_common.interfaces.tiers import VerifyClient
 from alder_common.records.erasures import ERASURES_PARTITION
 from alder_server.verify import bisect
+from alder_server.verify.coverage import from_baseline, split_at
 from alder_server.verify.model import Coverage, Finding, Kind, Range, ShardResult
 from leaf.calls.proof import VerifyCalls
 from leaf.verify.predicate_digests import Condition
@@ -76,20 +81,26 @@ class ShardComparison:
     """The leaf whose replica is compared; if it is empty, any replica is used."""
     _findings: list[Finding] = field(default_factory=list)
     _more: int = 0
+    _baseline: PositionVector = field(default_factory=PositionVector)
 
     async def run(self) -> ShardResult:
         """Compares the replica with the rebuilt shard, and returns the differences and counts.
 
         Raises AlderError if the replica does not respond.
         """
-        asked = [
-            part
-            for one in self.coverage.ranges
-            for part in bisect.cut_up(one, FIRST_PARTS, FIRST_OFFSETS_MIN)
-        ]
+        known_refusals = self.coverage.refusals
+        self._baseline = await self._fetch_baseline()
+        old, new = map(_first_parts, split_at(self.coverage.ranges, self._baseline))
+        asked = [*old, *new]
         serving, log = await self._digests(asked)
         for damage in serving.damaged:
             self._add(_damaged(self.shard, damage))
+        pairs = zip(serving.ranges[: len(old)], log.ranges, strict=False)
+        if not all(bisect.same(*pair, self.coverage.deaths) for pair in pairs):
+            self.coverage = from_baseline(self.coverage, self.collection, self._baseline)
+            asked = new if self.coverage.ranges else []
+            for response in (serving, log):
+                del response.ranges[: len(response.ranges) - len(asked)]
         taken_in = self._compare_totals(serving, log)
         await self._bisect(asked, serving, log)
         intact = not serving.damaged
@@ -112,7 +123,15 @@ class ShardComparison:
             blocks=stored.blocks,
             taken_in=taken_in,
             findings=tuple(self._findings),
+            refusals=tuple(one for one in self.coverage.refusals if one not in known_refusals),
         )
+
+    async def _fetch_baseline(self) -> PositionVector:
+        if self.collection.baseline is None:
+            return PositionVector()
+        request = proof_pb2.DigestRequest(**self._replica)
+        response = await with_retries(lambda: self.serving.digest(request, self.limits.timeout_s))
+        return PositionVector.from_proto(response.baseline)
 
     @property
     def _replica(self) -> dict[str, Any]:
@@ -178,7 +197,7 @@ class ShardComparison:
         rebuilt, or if a shard has already read past the compared positions. It also happens after a
         shard split or merge in a collection that removes old rows.
         """
-        if not totals_compare(self.collection):
+        if not totals_compare(self.collection) or self._baseline.offsets:
             return False
         at = self.coverage.at
         positions_reached = [PositionVector.from_proto(one.positions) for one in (serving, log)]
@@ -219,6 +238,8 @@ class ShardComparison:
 
         Returns the number of conditions that were compared.
         """
+        if not split_at(self.coverage.ranges, self._baseline)[1]:
+            return 0
         key = (self.collection.collection_id, self.shard)
         made = await self.log.conditions(
             self.collection.name, key, self.limits.seed, self.limits.conditions
@@ -236,10 +257,12 @@ class ShardComparison:
         return compared
 
     async def _compare_some(self, conditions: Sequence[Condition]) -> int:
+        _, ranges = split_at(self.coverage.ranges, self._baseline)
+        is_whole = self.coverage.whole and not self._baseline.offsets
         request = proof_pb2.ProbeRequest(
             **self._replica,
             at=self.coverage.at.to_proto(),
-            ranges=[] if self.coverage.whole else map(_range, self.coverage.ranges),
+            ranges=[] if is_whole else map(_range, ranges),
             conditions=[one.to_proto() for one in conditions],
         )
         serving = await with_retries(lambda: self.serving.probe(request, self.limits.timeout_s))
@@ -273,6 +296,10 @@ class ShardComparison:
             self._findings.append(finding)
         else:
             self._more += 1
+
+
+def _first_parts(ranges: Sequence[Range]) -> list[Range]:
+    return [part for one in ranges for part in bisect.cut_up(one, FIRST_PARTS, FIRST_OFFSETS_MIN)]
 
 
 def _range(one: Range) -> proof_pb2.OffsetRange:

@@ -69,6 +69,23 @@ def coverage_of(
     return coverage
 
 
+def split_at(ranges: Sequence[Range], at: PositionVector) -> tuple[list[Range], list[Range]]:
+    """Returns the parts of the ranges before some positions, and the parts from there on."""
+    before = [replace(one, end=min(one.end, at[one.key])) for one in ranges]
+    after = [replace(one, begin=max(one.begin, at[one.key])) for one in ranges]
+    return [one for one in before if one.offsets > 0], [one for one in after if one.offsets > 0]
+
+
+def from_baseline(coverage: Coverage, collection: Collection, baseline: PositionVector) -> Coverage:
+    """Leaves out the rows from before an upgrade, which today's rules decode otherwise."""
+    before, after = split_at(coverage.ranges, baseline)
+    why = "an earlier release has decoded these records by other rules; a rebuild applies today's"
+    refusals = (*coverage.refusals, *(Refusal(str(one), why) for one in before))
+    coverage = replace(coverage, ranges=tuple(after), whole=False, refusals=refusals)
+    is_dependent = collection.keyed or collection.has_deletions
+    return _without_beginning(coverage, collection) if is_dependent else coverage
+
+
 def _left(
     everything: Sequence[Range],
     begins: Mapping[PartitionKey, int],
@@ -92,18 +109,19 @@ def _left(
 
 
 def _without_beginning(coverage: Coverage, collection: Collection) -> Coverage:
-    """Limits the comparison for a keyed collection whose log no longer has its oldest records.
+    """Limits the comparison for a keyed collection whose oldest records can't be compared.
 
     Without those records, the rebuild can't tell which rows were replaced or deleted, so only the
     content of the documents is compared. If the collection also removes old rows (it has a
-    retention or history limit), nothing is compared.
+    retention or history limit), or builds documents on earlier ones, nothing is compared.
     """
     kept = collection.settings
-    if kept.history_us or kept.retain_us:
-        why = "the records that determine which rows have expired can no longer be read"
+    if kept.history_us or kept.retain_us or collection.builds_on_earlier:
+        what = "the documents" if collection.builds_on_earlier else "which rows have expired"
+        why = f"the records that determine {what} can't be compared"
         refusal = Refusal("all rows", why)
         return replace(coverage, ranges=(), refusals=(*coverage.refusals, refusal))
-    why = "the latest version of each key depends on records that can no longer be read"
+    why = "the latest version of each key depends on records that can't be compared"
     refusal = Refusal("deletions and query results", why)
     return replace(coverage, deaths=False, refusals=(*coverage.refusals, refusal))
 

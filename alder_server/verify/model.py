@@ -84,6 +84,8 @@ class ShardResult:
     findings: tuple[Finding, ...] = ()
     leaf: str = ""
     """The leaf that has the replica. Empty if the shard has only one replica."""
+    refusals: tuple[Refusal, ...] = ()
+    """What could not be compared in this replica, because an earlier release has decoded it."""
 
     @property
     def damaged(self) -> bool:
@@ -143,8 +145,14 @@ class Report:
         return [*(one for shard in self.shards for one in shard.findings), *self.findings]
 
     @property
+    def all_refusals(self) -> list[Refusal]:
+        """All that could not be verified, without repetitions."""
+        of_shards = (refusal for shard in self.shards for refusal in shard.refusals)
+        return list(dict.fromkeys([*self.coverage.refusals, *of_shards, *self.absent]))
+
+    @property
     def exit_code(self) -> int:
         """The exit code: 0 for a match, 3 for a difference, 4 if some data was unverifiable."""
         if self.all_findings:
             return EXIT_DIFFERS
-        return EXIT_NOT_PROVEN if self.coverage.refusals or self.absent else EXIT_EQUAL
+        return EXIT_NOT_PROVEN if self.all_refusals else EXIT_EQUAL

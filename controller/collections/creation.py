@@ -8,7 +8,6 @@ from typing import Final
 from alder.catalog.kafka_url import KAFKA_SCHEME, TopicUrl
 from alder.catalog.model import (
     DEBEZIUM_DELETED,
-    RULES_NEWEST,
     Collection,
     CollectionSettings,
     LogTrimming,
@@ -80,7 +79,6 @@ def created(
         ),
         shards=place_shards(state.snapshot, shards, replicas),
         replicas=replicas,
-        rules=RULES_NEWEST,
         log_trimming=LogTrimming.EXPIRED,
         table=TableCopy() if any(kind_of(url).is_database for url in request.source_urls) else None,
     )

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from operator import attrgetter
 
-from alder.catalog.model import LOG_SOURCE, RULES_NEWEST, Collection, next_name
+from alder.catalog.baseline import KeyForm
+from alder.catalog.model import LOG_SOURCE, Collection, next_name
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import SkippedRange, SourcePartition
 from alder.common_errors import conflict, invalid
@@ -128,7 +129,7 @@ def _with_layout(
         other = colocated_with(state.snapshot, colocate_with, shards)
         if other.name == wanted.name:
             raise invalid(f"{wanted.name} can't be colocated with itself")
-        return join_group(state.snapshot, replace(wanted, rules=RULES_NEWEST), other)
+        return join_group(state.snapshot, replace(wanted, key_form=KeyForm.NORMAL), other)
     if colocate_with is not None:
         wanted = replace(wanted, group=0)
     if wanted.group and (shards not in (0, len(wanted.shards)) or not wanted.sharded_by):
@@ -161,7 +162,9 @@ def copy_of(state: CatalogState, wanted: Collection) -> Collection:
         in_transit=(),
         epoch=1,
         topic=wanted.name,
-        rules=RULES_NEWEST,
+        key_form=KeyForm.NORMAL,
+        baseline=None,
+        diverged_shards=(),
         verdicts=(),
         lost_objects=(),
     )

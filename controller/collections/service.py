@@ -69,6 +69,10 @@ class CollectionRequests:
         self._reach: SourceReach | None = None
         self._guard: LogValidator | None = None
 
+    async def change(self, decide: Decision) -> CatalogState:
+        """Commits the changes that ``decide`` computes; see :meth:`Catalog.change`."""
+        return await self._catalog.change(decide)
+
     async def note_backup(self, store: str) -> None:
         """Remembers where a backup goes, for the receipts of erasures. Raises AlderError."""
         await self._catalog.change(lambda now: erasures.with_backup_store(now.snapshot, store))

@@ -3,43 +3,36 @@
 A value consists of a checksum, a format version and a compressed protobuf message.
 """
 
+from collections.abc import Callable
 from typing import Final, TypeVar
 
 import xxhash
 import zstandard
 from google.protobuf.message import Message
 
-from alder.catalog.model import Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.common_errors import corrupt, unsupported
 from alder.errors import AlderError
 from alder.states.jobs import Job
+from alder.v1 import catalog_pb2
 from alder.v1.election_pb2 import StoredCatalog
 from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from controller.changes import CatalogState
 
-SHARED_FORMAT: Final = 5
-"""The format version of a catalog that has the server's identity, shared partitions or history.
+SHARED_FORMAT: Final = 6
+"""The format version of all values. Each version has only added fields.
 
-Older releases reject each later version. Otherwise they would silently drop what it adds.
-"""
-_WITH_COPIES: Final = 4
-"""The format version of a catalog that has copies of database tables, but no identity."""
-_WITH_ALERTS: Final = 3
-"""The format version of a catalog that has alerts, but no copies."""
-_WITH_ACCESS: Final = 2
-"""The format version of a catalog that has users or roles, but no alerts."""
-_FIRST: Final = 1
-"""The format version of all other values.
-
-Older releases can read this version, so controllers can be upgraded one by one.
+A release refuses later versions, because it would silently drop those fields.
 """
 _CHECKSUM_BYTES: Final = 8
 _Message = TypeVar("_Message", bound=Message)
+ReadCollection = Callable[[catalog_pb2.Collection], Collection]
+"""Converts an entry that any release has stored; see :func:`upgrade.catalog.read_collection`."""
 
 
-def encode(message: Message, version: int = _FIRST) -> bytes:
+def encode(message: Message) -> bytes:
     """Encodes a message for the shared store."""
-    body = bytes([version]) + zstandard.compress(message.SerializeToString(), 1)
+    body = bytes([SHARED_FORMAT]) + zstandard.compress(message.SerializeToString(), 1)
     return xxhash.xxh3_64_digest(body) + body
 
 
@@ -48,7 +41,7 @@ def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
     checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
     if not body or checksum != xxhash.xxh3_64_digest(body):
         raise damaged(url, "its checksum does not match")
-    if not _FIRST <= body[0] <= SHARED_FORMAT:
+    if not 1 <= body[0] <= SHARED_FORMAT:
         raise unsupported(
             f"the catalog {url} is stored in format {body[0]}, but this version reads formats up "
             f"to {SHARED_FORMAT}; run the version that wrote it"
@@ -73,25 +66,16 @@ def encode_state(state: CatalogState, snapshots: SnapshotEncoder) -> bytes:
             jobs=[job.to_proto() for job in state.jobs.values()],
             auto_balance=state.auto_balance,
             alerts=state.alerts.values(),
-        ),
-        _format_of(state),
+        )
     )
 
 
-def _format_of(state: CatalogState) -> int:
-    sources = [source for one in state.snapshot.collections.values() for source in one.sources]
-    has_blocks = any(entry.blocks for source in sources for entry in source.partitions)
-    if state.snapshot.identity.name or has_blocks or any(one.is_history for one in sources):
-        return SHARED_FORMAT
-    if any(one.table for one in state.snapshot.collections.values()):
-        return _WITH_COPIES
-    return _WITH_ALERTS if state.alerts else _WITH_ACCESS if state.snapshot.access else _FIRST
-
-
-def decode_state(data: bytes, url: str) -> CatalogState:
+def decode_state(
+    data: bytes, url: str, read_collection: ReadCollection = Collection.from_proto
+) -> CatalogState:
     """Decodes a whole catalog. Raises AlderError(CORRUPT, UNSUPPORTED)."""
     stored = decode(StoredCatalog, data, url)
     jobs = {job.job_id: Job.from_proto(job) for job in stored.jobs}
-    snapshot = Snapshot.from_proto(stored.snapshot)
+    snapshot = Snapshot.from_proto(stored.snapshot, read_collection)
     alerts = {one.name: one for one in stored.alerts}
     return CatalogState(snapshot, stored.next_collection_id, jobs, stored.auto_balance, alerts)

@@ -17,14 +17,14 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from alder.catalog.model import Snapshot
+from alder.catalog.model import Collection, Snapshot
 from alder.common_errors import conflict, unavailable
 from alder.errors import AlderError
 from alder.v1.election_pb2 import LeaderRecord
 from alder_common.catalog.snapshot_messages import SnapshotEncoder
 from alder_common.tasks.supervisor import keep_running
 from controller.changes import CatalogState, Change
-from controller.election.encoding import damaged, decode_state, encode, encode_state
+from controller.election.encoding import ReadCollection, damaged, decode_state, encode, encode_state
 from controller.election.shared_store import VALUE_BYTES_MAX, SharedStore, retried
 from controller.election.term import LEADER_KEY, Term, read_record
 from controller.store import FIRST_REVISION, CatalogStore
@@ -45,7 +45,8 @@ class SharedCatalog:
     The caller must run one commit at a time.
     """
 
-    def __init__(self, term: Term) -> None:
+    def __init__(self, term: Term, read_collection: ReadCollection = Collection.from_proto) -> None:
+        self._read_collection = read_collection
         self._term = term
         self._store = term.store
         self._state = CatalogState(Snapshot(FIRST_REVISION))
@@ -65,7 +66,9 @@ class SharedCatalog:
                 raise damaged(self._store.url, f"{key} is missing")
             parts.append(found.value)
         if parts:
-            self._state = await asyncio.to_thread(decode_state, b"".join(parts), self._store.url)
+            self._state = await asyncio.to_thread(
+                decode_state, b"".join(parts), self._store.url, self._read_collection
+            )
         return self._state
 
     async def commit(self, expected: CatalogState, changes: Sequence[Change]) -> CatalogState:

@@ -8,13 +8,14 @@ two.
 import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
 import orjson
 from pyroaring import FrozenBitMap
 
+from alder.catalog.model import RULES_NEWEST
 from alder.catalog.positions import PositionVector
 from alder.common_errors import corrupt
 from alder.v1 import common_pb2
@@ -51,9 +52,13 @@ FAMILIES: Final[Mapping[str, FamilyOptions]] = {
 SEGMENT_FAMILIES: Final = (COLUMNS, POSTINGS)
 """The column families with the blocks of segments; keys begin with the segment's number."""
 
-LEAF_FORMAT: Final = b"6"
-"""The newest version. A replica gets it when it first archives tombstones or uploads a segment."""
-LEAF_BASE_VERSION: Final = b"5"
+LEAF_FORMAT: Final = b"7"
+LEAF_FORMATS_READ: Final = (b"5", b"6", LEAF_FORMAT)
+"""Each version has only added keys: 6 archived tombstones and objects, and 7 the next two."""
+RULES_KEY: Final = b"rules"
+"""The key of the version of the rules that the replica has been migrated to."""
+BASELINE_KEY: Final = b"baseline"
+"""The key of a ``ReplicaBaseline``, in a replica with rows that earlier rules have decoded."""
 FORMAT_KEY: Final = b"format"
 COUNTERS_KEY: Final = b"counters"
 SCHEMA_KEY: Final = b"schema"
@@ -103,7 +108,7 @@ class StreamRecord:
       :mod:`leaf.rows.retention`). The list is stored under the name ``marks``.
     - ``leader_epoch``: Kafka's leader epoch of the last record before ``next_offset``, or -1 if it
       is unknown.
-    - ``truncations``: the truncate events so far. Only collections with rules 3 or later have any.
+    - ``truncations``: the truncate events so far.
     """
 
     source: str
@@ -268,11 +273,14 @@ def decode_counters(data: bytes) -> Counters:
     )
 
 
+def encode_versions() -> dict[bytes, bytes]:
+    """The metadata entries that mark a replica as one of today's format and rules."""
+    return {FORMAT_KEY: LEAF_FORMAT, RULES_KEY: b"%d" % RULES_NEWEST}
+
+
 def encode_manifest(manifest: Manifest) -> bytes:
     """Serializes a shard's segment manifest."""
-    names = [one.name for one in fields(manifest)]
-    stored = names if manifest.runs else names[: names.index("runs")]  # As in LEAF_BASE_VERSION.
-    return orjson.dumps({name: getattr(manifest, name) for name in stored})
+    return orjson.dumps(manifest)
 
 
 def decode_manifest(data: bytes) -> Manifest:

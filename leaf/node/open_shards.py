@@ -28,7 +28,6 @@ from pathlib import Path
 from typing import Final, Protocol, TypeVar
 
 from alder.catalog.model import Collection, Snapshot
-from alder.catalog.origins import Origins
 from alder.common_errors import corrupt
 from alder.errors import AlderError, Reason
 from alder.states.health import State
@@ -39,7 +38,7 @@ from alder_common.store.failures import store_failure
 from leaf.node.placement import Placement
 from leaf.node.placement import ShardKey as ShardKey
 from leaf.node.replica_directory import beyond_repair
-from leaf.node.replica_stores import ReplicaStores
+from leaf.node.replica_stores import Migrate, ReplicaStores
 from leaf.remote.reading import ObjectStorage
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
@@ -87,9 +86,10 @@ class Shards:
         history: History | None = None,
         documents: MakeDocumentColumns | None = None,
         storage: ObjectStorage | None = None,
+        migrate: Migrate | None = None,
     ) -> None:
         self.node_id = node_id
-        self._stores = ReplicaStores(directory, settings, documents, storage)
+        self._stores = ReplicaStores(directory, settings, documents, storage, migrate)
         self._executor = executor
         self._open_stores_max = settings.open_stores
         self._history = history or WholeHistory()
@@ -259,8 +259,6 @@ class Shards:
                     self._served_in.pop(key, None)
                     await self._close(self._open.pop(key))
                     look = True
-            if earlier.snapshot.origins == Origins() != stores.origins:
-                await self._on_thread(partial(stores.note_origins, self.all()))
             if look:
                 try:
                     await self._on_thread(partial(stores.remove_unplaced, now))

@@ -6,12 +6,12 @@ newest leaf generation (the leaf's start counter) in which the replica may have 
 
 import logging
 import shutil
-from collections.abc import Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from alder.catalog.model import Collection
+from alder.catalog.model import RULES_NEWEST, Collection
 from alder.catalog.origins import Origins
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unsupported
@@ -23,7 +23,7 @@ from alder_common.interfaces.tiers import MakeDocumentColumns
 from alder_common.store.options import StoreMemory
 from alder_common.telemetry.metrics import Cache
 from leaf.node import replica_directory
-from leaf.node.placement import Placement, ShardKey
+from leaf.node.placement import Placement
 from leaf.node.replica_directory import UNPLACED_FILE
 from leaf.remote.reading import ObjectStorage
 from leaf.segment.page_cache import PageCache
@@ -32,6 +32,8 @@ from leaf.shard.recovery import past_of
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
+Migrate = Callable[[Path, Collection, ObjectStorage | None], None]
+"""Takes a closed replica to today's rules; see :func:`upgrade.replicas.upgrade_replica`."""
 
 
 class ReplicaStores:
@@ -43,7 +45,9 @@ class ReplicaStores:
         settings: LeafSettings,
         documents: MakeDocumentColumns | None,
         storage: ObjectStorage | None = None,
+        migrate: Migrate | None = None,
     ) -> None:
+        self._migrate = migrate
         self._storage = storage
         self._directory = directory
         self._settings = settings
@@ -66,15 +70,22 @@ class ReplicaStores:
         return self._directory / f"{collection.collection_id}-{collection.log_topic}" / f"{shard}"
 
     def open(self, path: Path, collection: Collection, last: int) -> Shard:
-        """Opens or creates a replica."""
+        """Opens or creates a replica. One of an earlier release is migrated first."""
         replica_directory.install_successor(path)
         shard = self._create_shard(path, collection)
         try:
             replica_directory.check_partitions(path, shard.identities, collection)
-            self._open_in_generation(shard, path, last)
+            if shard.rules == RULES_NEWEST:
+                self._open_in_generation(shard, path, last)
         except AlderError:
             shard.close()
             raise
+        if shard.rules != RULES_NEWEST:
+            shard.close()
+            if self._migrate is None:
+                raise unsupported(f"this leaf was started without the migrations that {path} needs")
+            self._migrate(path, collection, self._storage)
+            return self.open(path, collection, last)
         shard.store.forget_summary()
         self.kept.discard(path)
         with suppress(OSError):
@@ -139,15 +150,6 @@ class ReplicaStores:
             logger.info("removing %s, which the catalog has dropped", path)
             replica_directory.delete(path)
             sync(path.parent)
-
-    def note_origins(self, opened: Mapping[ShardKey, Shard]) -> None:
-        """Writes each open replica's origin file, which identifies the catalog that placed it.
-
-        This is needed for replicas that were opened while the controller did not yet provide the
-        catalog's id.
-        """
-        for key, shard in opened.items():
-            replica_directory.note_origin(shard.path, self.origins.of(key[0]))
 
     def _move_aside_if_kept(self, path: Path) -> None:
         """Frees a path for a new replica, by renaming an old replica that is not in the catalog.

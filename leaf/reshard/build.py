@@ -20,6 +20,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
+from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.catalog.schema import Schema
 from alder_common.interfaces.tiers import MakeDocumentColumns
 from alder_common.store.rocksdb import Store
@@ -83,8 +84,20 @@ def build_shard(
         built = stack.enter_context(closing(Store(target, keyspace.FAMILIES)))
         writer = ChildWriter(built, child.streams, kept, settings)
         _copy(opened, collection, SlotFinder(collection, documents), writer)
-        writer.finish(_meta(opened, records, writer.log_times_us.tolist()))
+        meta = _meta(opened, records, writer.log_times_us.tolist())
+        writer.finish({**meta, keyspace.BASELINE_KEY: _baseline(states).SerializeToString()})
     return at
+
+
+def _baseline(parents: Sequence[Recovered]) -> ReplicaBaseline:
+    """A baseline that covers the rows which earlier rules have decoded in any parent."""
+    baselines = [parent.baseline for parent in parents]
+    positions = (PositionVector.from_proto(baseline.positions) for baseline in baselines)
+    return ReplicaBaseline(
+        positions=reduce(PositionVector.merged, positions).to_proto(),
+        faults=sorted({fault for baseline in baselines for fault in baseline.faults}),
+        obstacle=max(baseline.obstacle for baseline in baselines),
+    )
 
 
 def _stream_records(
@@ -128,7 +141,7 @@ def _copy(
         copy_quarantine(parent, finder, writer)
         rows = copy_rows(parent, finder, writer)
         if collection.keyed:
-            KeyCopier(parent, finder, writer, collection.capabilities.typed_patches).copy(rows)
+            KeyCopier(parent, finder, writer).copy(rows)
         else:
             copy_tombstones(parent, writer, rows)
         copy_pending(parent, writer)

@@ -14,7 +14,7 @@ roll one shard back to the positions of the other.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from itertools import accumulate, compress, pairwise
+from itertools import compress
 
 import numpy as np
 import pyarrow as pa
@@ -28,7 +28,7 @@ from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
 from leaf.rows import key_map
 from leaf.rows.document_types import SHOWN_BY_JSON, encode_types, has_base64
-from leaf.rows.key_map import ROW_ID, TIME_US, Version, Versions
+from leaf.rows.key_map import ROW_ID, TIME_US, Version
 from leaf.rows.merge_patches import KeyDocument, name_prefix
 from leaf.rows.row_ids import RowIds, streams_of
 from leaf.rows.tombstones import TombstoneBlock, chain_ends, chains, is_member
@@ -55,11 +55,8 @@ class KeyCopier:
     It reads one of the shards that are replaced, and copies only the keys in the new shard's slots.
     """
 
-    def __init__(
-        self, parent: Parent, finder: SlotFinder, writer: ChildWriter, keeps_types: bool
-    ) -> None:
+    def __init__(self, parent: Parent, finder: SlotFinder, writer: ChildWriter) -> None:
         self._finder = finder
-        self._keeps_types = keeps_types
         self._parent = parent
         self._writer = writer
         every = parent.view.tombstones.whole()
@@ -117,7 +114,7 @@ class KeyCopier:
         versions[:, ROW_ID] = self._parent.renumbered(lasts)
         streams = streams_of(versions[:, ROW_ID])
         np.maximum.at(self._writer.log_times_us, streams, versions[:, TIME_US])
-        self._writer.put(keyspace.KEYS, _with_versions(entries, versions))
+        self._writer.put(keyspace.KEYS, key_map.with_versions(entries, versions))
         return lasts
 
     def _roll_back(self, key: bytes, entry: bytes) -> bytes:
@@ -144,7 +141,7 @@ class KeyCopier:
             values = self._inherited({name[len(old) :]: value for name, value in chunk.items()})
             changed = {key: rolled_back[key] for key in values.keys() & rolled_back.keys()}
             wanted = [one.version.row_id for one in changed.values() if one.version]
-            texts = _documents(self._parent.view, wanted, self._keeps_types) if wanted else {}
+            texts = _documents(self._parent.view, wanted) if wanted else {}
             values |= {
                 key: _document(one, texts, KeyDocument.stored(values[key]).snapshot).value()
                 for key, one in changed.items()
@@ -152,19 +149,7 @@ class KeyCopier:
             self._writer.put(keyspace.LIVING, {new + key: value for key, value in values.items()})
 
 
-def _with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:
-    """Replaces the contents of key map entries with the values in the array ``versions``.
-
-    The values are assigned to the entries in order, and each entry keeps its size.
-    """
-    data = versions.astype(">i8").tobytes()
-    bounds = pairwise(accumulate(map(len, entries.values()), initial=0))
-    return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
-
-
-def _documents(
-    view: ShardView, row_ids: Sequence[int], with_types: bool
-) -> dict[int, tuple[bytes, str]]:
+def _documents(view: ShardView, row_ids: Sequence[int]) -> dict[int, tuple[bytes, str]]:
     """Maps row ids to their documents and declared types, omitting rows that are not stored."""
     wanted = np.sort(row_ids)
     found: dict[int, tuple[bytes, str]] = {}
@@ -173,7 +158,7 @@ def _documents(
         if len(rows := np.flatnonzero(is_member(stored, wanted))):
             selected = SelectedRows(part, rows)
             texts = stored_column(selected, "_doc").cast(pa.binary()).to_pylist()
-            types = _stored_types(view, selected, texts) if with_types else [""] * len(texts)
+            types = _stored_types(view, selected, texts)
             found.update(zip(stored[rows].tolist(), zip(texts, types, strict=True), strict=True))
     return found
 

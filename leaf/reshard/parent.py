@@ -1,6 +1,6 @@
 """Describes the new shard of a split or merge (the child) and those it replaces (the parents)."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
@@ -108,16 +108,21 @@ class Parent:
 
     def chunks(self, family: str, prefix: bytes = b"") -> Iterator[dict[bytes, bytes]]:
         """Yields the entries of a column family whose keys start with ``prefix``, in batches."""
-        chunk: dict[bytes, bytes] = {}
-        size_bytes = 0
-        for key, value in self.store.scan(family, prefix, prefix_end(prefix)):
-            chunk[key] = value
-            size_bytes += len(key) + len(value)
-            if len(chunk) >= CHUNK_ENTRIES_MAX or size_bytes >= CHUNK_BYTES_MAX:
-                yield chunk
-                chunk, size_bytes = {}, 0
-        if chunk:
+        return in_chunks(self.store.scan(family, prefix, prefix_end(prefix)))
+
+
+def in_chunks(entries: Iterable[tuple[bytes, bytes]]) -> Iterator[dict[bytes, bytes]]:
+    """Groups the entries of a store into batches of limited size."""
+    chunk: dict[bytes, bytes] = {}
+    size_bytes = 0
+    for key, value in entries:
+        chunk[key] = value
+        size_bytes += len(key) + len(value)
+        if len(chunk) >= CHUNK_ENTRIES_MAX or size_bytes >= CHUNK_BYTES_MAX:
             yield chunk
+            chunk, size_bytes = {}, 0
+    if chunk:
+        yield chunk
 
 
 def too_far_apart(why: str) -> AlderError:

@@ -97,7 +97,7 @@ class ChildWriter:
         own = {
             keyspace.COUNTERS_KEY: keyspace.encode_counters(counters),
             keyspace.MANIFEST_KEY: keyspace.encode_manifest(manifest),
-            keyspace.FORMAT_KEY: keyspace.LEAF_BASE_VERSION,
+            **keyspace.encode_versions(),
         }
         self.put(keyspace.META, {**records, **own})
 

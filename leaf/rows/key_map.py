@@ -8,6 +8,7 @@ whole push. The few other entries stay as bytes until they are needed.
 import struct
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -116,6 +117,16 @@ def all_versions(entries: Sequence[bytes]) -> tuple[Versions, NDArray[np.int64]]
         raise corrupt("an entry of the shard's key-to-row map is truncated")
     versions = np.frombuffer(b"".join(entries), dtype=">i8").astype(np.int64).reshape(-1, 3)
     return versions, np.repeat(np.arange(len(entries)), counts)
+
+
+def with_versions(entries: Mapping[bytes, bytes], versions: Versions) -> dict[bytes, bytes]:
+    """Replaces the contents of key map entries with the values in the array ``versions``.
+
+    The values are assigned to the entries in order, and each entry keeps its size.
+    """
+    data = versions.astype(">i8").tobytes()
+    bounds = pairwise(accumulate(map(len, entries.values()), initial=0))
+    return {key: data[begin:end] for key, (begin, end) in zip(entries, bounds, strict=True)}
 
 
 def encoded(lasts: Versions) -> list[bytes]:

@@ -160,10 +160,8 @@ class Offloading:
             tombstones = view.tombstones
             if (dead := tombstones.archive.dead.get(old.number)) is not None:
                 tombstones = tombstones.with_dead({old.number: None, new.number: dead})
-            batch = replica.store.batch()
-            batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
             replica.publish(
-                batch,
+                replica.store.batch(),
                 replace(manifest, segment_next=number_next, segments=entries),
                 replace(view, segments=segments, tombstones=tombstones),
             )

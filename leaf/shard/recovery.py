@@ -14,11 +14,12 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from alder.catalog.model import CollectionSettings
+from alder.catalog.model import RULES_NEWEST, CollectionSettings
 from alder.catalog.positions import PartitionKey, PositionVector
 from alder.common_errors import corrupt, unavailable, unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2
+from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.catalog.schema import Schema
 from alder_common.store.options import StoreMemory
 from alder_common.store.resting import RestingStore
@@ -42,7 +43,7 @@ from leaf.snapshot.view import ShardView
 
 @dataclass(frozen=True, slots=True)
 class Recovered:
-    """The committed state of a store."""
+    """The committed state of a store. ``rules`` is None if the store does not say."""
 
     streams: tuple[StreamRecord, ...]
     counters: Counters
@@ -54,6 +55,8 @@ class Recovered:
     rebuild_to: PositionVector = field(default_factory=PositionVector)
     erasures: ErasureState = field(default_factory=ErasureState)
     rows_redriven: int = 0
+    rules: int | None = RULES_NEWEST
+    baseline: ReplicaBaseline = field(default_factory=ReplicaBaseline)
 
     def acceptance(self, collection_id: int) -> AcceptanceState:
         """The initial state for accepting pushes. The epoch is set with the first push."""
@@ -186,6 +189,7 @@ def recover(
     )
     erasures = ErasureState.decode(store.get(keyspace.META, keyspace.ERASURES_KEY) or b"")
     marks = store.scan(keyspace.META, keyspace.SETTLED_PREFIX, prefix_end(keyspace.SETTLED_PREFIX))
+    rules = store.get(keyspace.META, keyspace.RULES_KEY)
     return Recovered(
         streams,
         counters,
@@ -197,6 +201,8 @@ def recover(
         _rebuild_to(store),
         erasures,
         sum(mark == keyspace.REDRIVEN for _, mark in marks),
+        None if rules is None else int(rules),
+        ReplicaBaseline.FromString(store.get(keyspace.META, keyspace.BASELINE_KEY) or b""),
     )
 
 
@@ -220,7 +226,7 @@ def _initialised(store: Store) -> Recovered:
             raise corrupt("the shard's store has data, but no format version")
     empty = Recovered((), Counters(), Manifest(), Schema(), Segments(), (), Tombstones())
     batch = store.batch()
-    batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_BASE_VERSION)
+    batch.put_all(keyspace.META, keyspace.encode_versions())
     batch.put(keyspace.META, keyspace.COUNTERS_KEY, keyspace.encode_counters(empty.counters))
     batch.put(keyspace.META, keyspace.MANIFEST_KEY, keyspace.encode_manifest(empty.manifest))
     store.write(batch, sync=True)
@@ -230,7 +236,7 @@ def _initialised(store: Store) -> Recovered:
 def checked_format(store: Store) -> str:
     """The store's format version. Raises AlderError(UNSUPPORTED) for one that is unknown."""
     found = required_record(store, keyspace.FORMAT_KEY)
-    if found not in (keyspace.LEAF_BASE_VERSION, keyspace.LEAF_FORMAT):
+    if found not in keyspace.LEAF_FORMATS_READ:
         raise unsupported(
             f"the shard is stored in format {found.decode(errors='replace')}, but this version of "
             f"Alder supports format {keyspace.LEAF_FORMAT.decode()}; run the version that wrote it"

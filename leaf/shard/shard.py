@@ -97,6 +97,8 @@ class Shard:
         self._acceptance = recovered.acceptance(collection_id)
         self.identities: Final = self._acceptance.identities
         """The identities of the topics and files that the shard had read when it was opened."""
+        self.rules: Final = recovered.rules
+        self.baseline: Final = recovered.baseline
         view = recovered.view(self._collection, self._acceptance)
         self._replica = ReplicaState(store, segments, recovered.manifest, view)
         self._writer = StoreWriter(self._replica, recovered.streams, keyed, clock)

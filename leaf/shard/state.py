@@ -85,7 +85,6 @@ class ReplicaState:
                 batch.delete(keyspace.META, keyspace.dead_key(segment))
             else:
                 batch.put(keyspace.META, keyspace.dead_key(segment), keyspace.encode_dead(rows))
-        batch.put(keyspace.META, keyspace.FORMAT_KEY, keyspace.LEAF_FORMAT)
         runs = tuple(run.number for run in archive.runs)
         return replace(
             manifest,

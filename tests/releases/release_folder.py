@@ -22,7 +22,7 @@ from waiting import WAIT_S_MAX, eventually
 from alder import connect
 from alder.client import Connection, Token
 from controller.changes import CatalogState
-from controller.store import CatalogStore
+from upgrade.catalog import open_catalog
 
 ROOT = Path(__file__).resolve().parents[2]
 FOLDERS = Path(__file__).parent
@@ -77,7 +77,7 @@ def unpack(folder: Path, root: Path) -> None:
 
 
 def catalog_of(root: Path) -> CatalogState:
-    with closing(CatalogStore(root / "data" / "catalog.sqlite")) as store:
+    with closing(open_catalog(root / "data" / "catalog.sqlite")) as store:
         return store.load()
 
 

@@ -4,6 +4,7 @@ If a recorded result was wrong and is now right, correct it in the release's `an
 why in the commit.
 """
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,7 @@ from webhook_receiver import receiving, shown
 
 from alder.auth.model import Grant, Publisher, Right
 from controller.election.encoding import decode_state
+from upgrade.catalog import read_collection
 
 RELEASES = sorted(path.parent for path in FOLDERS.glob(f"*/{ANSWERS}"))
 ALIKE = (
@@ -76,9 +78,13 @@ def test_stored_data_can_be_sealed_and_merged(folder: Path, tmp_path: Path) -> N
 @pytest.mark.smoke
 def test_a_shared_catalog_opens_completely(path: Path, tmp_path: Path) -> None:
     unpack(path.parent, tmp_path)
-    state = decode_state(path.read_bytes(), "here")
+    state = decode_state(path.read_bytes(), "here", read_collection)
     assert state.jobs
-    assert state == catalog_of(tmp_path)
+    # The migration of the file is a commit.
+    stored = catalog_of(tmp_path)
+    assert state == replace(
+        stored, snapshot=replace(stored.snapshot, revision=state.snapshot.revision)
+    )
 
 
 @pytest.mark.parametrize("path", sorted(FOLDERS.glob(f"*/{TOKEN}")), ids=lambda p: p.parent.name)

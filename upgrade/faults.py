@@ -1,0 +1,133 @@
+"""What earlier rules have lost or misread, and the signs of that in a replica.
+
+A collection is rebuilt only for a fault that its settings allow, and that its rows show wherever
+rows can show it. So an upgrade reads the sources of few collections again.
+"""
+
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+import numpy as np
+import pyarrow as pa
+
+from alder.catalog.kafka_url import KAFKA_SCHEME
+from alder.catalog.model import DEBEZIUM_DELETED
+from alder.catalog.paths import RECORD_FIELDS
+from alder_common.records import patch_modes
+from alder_common.records.change_events import precedes_commit
+from leaf.format import keyspace
+from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
+from upgrade.stored_replica import StoredReplica
+
+_SAMPLED_ROWS: Final = 1_000
+"""How many rows without an event time are decoded again in each segment."""
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """A fault of earlier rules, as `alder status` describes it."""
+
+    description: str
+    affects: Callable[[StoredReplica], bool]
+
+
+def _reads_kafka(replica: StoredReplica) -> bool:
+    return any(source.url.startswith(KAFKA_SCHEME) for source in replica.collection.sources)
+
+
+def _has_changes(replica: StoredReplica) -> bool:
+    settings = replica.collection.settings
+    return bool(settings.envelope) or settings.deleted_path == DEBEZIUM_DELETED
+
+
+def _has_unequal_keys(replica: StoredReplica) -> bool:
+    path, fields = replica.collection.key_path, replica.view.schema.fields
+    is_object = any(name.startswith(f"{path}.") for name in fields)
+    return bool(path) and (is_object or not fields.get(path, frozenset()) <= {"string", "int"})
+
+
+def _has_other_flags(replica: StoredReplica) -> bool:
+    tags = replica.view.schema.fields.get(replica.collection.settings.deleted_path, frozenset())
+    return bool(tags - {"bool"})
+
+
+def _may_have_tombstones(replica: StoredReplica) -> bool:
+    collection = replica.collection
+    return collection.keyed and collection.key_path not in RECORD_FIELDS and _reads_kafka(replica)
+
+
+def _has_snapshots(replica: StoredReplica) -> bool:
+    settings = replica.collection.settings
+    return bool(settings.envelope) and precedes_commit(settings.version_path)
+
+
+def _has_quarantined(reason: str, replica: StoredReplica) -> bool:
+    """True if a quarantined record has a reason with the wording of the earlier rules."""
+    stream = keyspace.StreamRecord("", 0, "")
+    entries = replica.store.scan(keyspace.QUARANTINE)
+    records = (keyspace.decode_quarantined(stream, key, value) for key, value in entries)
+    return any(re.search(reason, record.reason) for record in records)
+
+
+def _has_unread_times(replica: StoredReplica) -> bool:
+    """True if today's rules find an event time in a row that has only the time of its arrival."""
+    if not replica.collection.time_path:
+        return False
+    decoder = replica.documents(replica.collection, replica.view.schema.fields)
+    parts = parts_of(replica.view)
+    for done, part in enumerate(parts):
+        replica.report("event times of segments", done, len(parts))
+        log_times = stored_column(SelectedRows(part, None), "_log_time").cast(pa.int64()).to_numpy()
+        rows = np.flatnonzero(part.times() == log_times)
+        if len(rows):
+            rows = rows[:: -(-len(rows) // _SAMPLED_ROWS)]
+            texts = stored_column(SelectedRows(part, rows), "_doc").cast(pa.string())
+            decoded, _ = decoder.columns(texts.combine_chunks(), log_times[rows])
+            if (decoded.column("_time").cast(pa.int64()).to_numpy() != log_times[rows]).any():
+                return True
+    return False
+
+
+UNEQUAL_KEYS: Final = Fault(
+    "equal objects or numbers that were written differently are different keys", _has_unequal_keys
+)
+IGNORED_DELETIONS: Final = Fault('the deletion flags 1 and "true" were ignored', _has_other_flags)
+IGNORED_TOMBSTONES: Final = Fault(
+    "tombstones with a binary or wrapped key deleted nothing", _may_have_tombstones
+)
+INEXACT_CHANGES: Final = Fault(
+    "change events lost the digits of decimals, large unchanged values, and truncations",
+    _has_changes,
+)
+REFUSED_LISTS: Final = Fault(
+    "documents with long lists of objects went to quarantine, from where a redrive takes them",
+    partial(_has_quarantined, r"^more than \d+ fields in one document"),
+)
+REFUSED_JSON: Final = Fault(
+    "documents with NaN or a repeated key went to quarantine, from where a redrive takes them",
+    partial(_has_quarantined, r"(NaN|Infinity) is not JSON|duplicate key"),
+)
+UNREAD_TIMES: Final = Fault(
+    "event times in some formats were not read, so rows have the time of their arrival",
+    _has_unread_times,
+)
+HIDDEN_CHANGES: Final = Fault(
+    "a snapshot hid the changes of transactions that were open during it", _has_snapshots
+)
+LOST_KEY_CHANGES: Final = Fault(
+    "a change of a key lost large values, and tombstones missed keys that are dates or decimals",
+    lambda replica: _has_changes(replica) and _reads_kafka(replica),
+)
+
+
+def rebuild_obstacle(replica: StoredReplica) -> str:
+    """Says what a rebuild would undo in this replica; empty if nothing."""
+    prefix = keyspace.SETTLED_PREFIX
+    if replica.store.last(keyspace.META, prefix):
+        return "records that were dropped or redriven from quarantine might return to it"
+    if replica.collection.settings.merge and patch_modes.MEMBER in replica.view.schema.fields:
+        return f"the field {patch_modes.MEMBER} would choose how its patches are applied"
+    return ""
