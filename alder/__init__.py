@@ -9,7 +9,6 @@ The client is loaded when one of these names is first used, because every Alder 
 package and most of them don't need the client.
 """
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 

@@ -4,13 +4,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from alder.catalog.model import (
-    PROTOCOL_CONNECTORS,
-    PROTOCOL_COPIES,
-    PROTOCOL_DELETIONS,
     Node,
     Snapshot,
 )
-from alder.common_errors import conflict, invalid, over_limit, unsupported
+from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, cluster_pb2
 from controller.changes import CatalogState, Change, PutCollection, PutNode, RemoveNode
@@ -20,34 +17,12 @@ from controller.collections.requests import TEXT_CHARACTERS_MAX
 def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change]:
     """Returns the catalog change for a node's heartbeat, if the node is new or has changed.
 
-    Raises AlderError(INVALID_ARGUMENT, LIMIT, UNSUPPORTED, CONFLICT, ALREADY_EXISTS).
+    Raises AlderError(INVALID_ARGUMENT, LIMIT, CONFLICT, ALREADY_EXISTS).
     """
     if not node.node_id or not node.role:
         raise invalid("a node needs an id and a role")
     if max(map(len, (node.node_id, node.address, node.zone))) > TEXT_CHARACTERS_MAX:
         raise over_limit("the id, the address or the zone of the node is too long")
-    if not node.protocol and node.live and has_replicas(snapshot):
-        raise unsupported(
-            f"{node.node_id} runs a release that does not support replicas; upgrade it, because "
-            "this cluster uses replicas"
-        )
-    is_old = node.live and node.protocol < PROTOCOL_DELETIONS
-    if is_old and any(one.has_deletions for one in snapshot.collections.values()):
-        raise unsupported(
-            f"{node.node_id} runs a release without DELETE; upgrade it, because this cluster has "
-            "deleted rows"
-        )
-    kinds = (source.kind for one in snapshot.collections.values() for source in one.sources)
-    if node.live and node.protocol < PROTOCOL_CONNECTORS and any(k.is_connector for k in kinds):
-        raise unsupported(
-            f"{node.node_id} runs a release that can't follow PostgreSQL or growing files; upgrade "
-            "it, because this cluster has such a source"
-        )
-    is_old = node.live and node.protocol < PROTOCOL_COPIES
-    if is_old and any(one.table for one in snapshot.collections.values()):
-        raise unsupported(
-            f"{node.node_id} runs a release that copies PostgreSQL tables differently; upgrade it"
-        )
     known = snapshot.nodes.get(node.node_id)
     if known is None:
         if len(snapshot.nodes) >= nodes_max:
@@ -67,8 +42,7 @@ def announced(snapshot: Snapshot, node: Node, nodes_max: int) -> Sequence[Change
             Reason.ALREADY_EXISTS,
             f"{node.node_id} is a leaf with replicas; give each process its own node_id",
         )
-    # Nodes of earlier versions send no generation. Keep the known one: leaves need it to
-    # recognise outdated copies of shards.
+    # The generation never decreases: leaves need it to recognise outdated copies of shards.
     node = replace(node, generation=max(node.generation, known.generation), drained=known.drained)
     return () if node == known else (PutNode(node),)
 
@@ -114,28 +88,6 @@ def _removed(snapshot: Snapshot, name: str) -> Sequence[Change]:
     if snapshot.nodes[name].live:
         raise conflict(f"{name} is running; stop it first")
     return changes
-
-
-def has_replicas(snapshot: Snapshot) -> bool:
-    """True if a shard has more than one replica, or a replica is being added or removed."""
-    return any(
-        one.in_transit or any(shard.other_leaves for shard in one.shards)
-        for one in snapshot.collections.values()
-    )
-
-
-def older_nodes(snapshot: Snapshot, protocol: int) -> list[str]:
-    """The live nodes that lack this version of the protocol, sorted."""
-    nodes = snapshot.nodes.values()
-    return sorted(one.node_id for one in nodes if one.live and one.protocol < protocol)
-
-
-def check_upgraded(snapshot: Snapshot) -> None:
-    """Raises AlderError(UNSUPPORTED) if a live node runs a release without replica support."""
-    if old := [name for name, one in snapshot.nodes.items() if one.live and not one.protocol]:
-        raise unsupported(
-            f"{min(old)} runs a release that does not support replicas; upgrade all nodes first"
-        )
 
 
 def found_leaf(snapshot: Snapshot, name: str) -> Node:

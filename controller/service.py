@@ -26,6 +26,7 @@ from controller.jobs.storage import Storage
 from controller.jobs.survey import Survey
 from controller.liveness import Liveness
 from controller.nodes import announced, other_holder
+from controller.refused_nodes import RefusedNodes
 from controller.settings import ControllerSettings
 
 
@@ -46,6 +47,7 @@ class Controller(CollectionRequests, AlertRequests):
         settings = settings or ControllerSettings()
         self._liveness = Liveness(settings.lease_s, monotonic_s)
         self._duplicates = Duplicates(settings.lease_s, monotonic_s)
+        self._refused_nodes = RefusedNodes(settings.nodes_max, monotonic_s)
         catalog = Catalog(store, settings.snapshot_bytes_max, self._liveness.holds)
         CollectionRequests.__init__(self, catalog, log, settings)
         AlertRequests.__init__(self, catalog, settings, monotonic_s)
@@ -101,8 +103,13 @@ class Controller(CollectionRequests, AlertRequests):
         )
 
     def _problems(self) -> list[common_pb2.Problem]:
-        of_nodes = *self._duplicates.problems(), *self._liveness.problems()
-        return [*of_nodes, *self.alert_problems(), *self.erasure_problems()]
+        return [
+            *self._refused_nodes.problems(),
+            *self._duplicates.problems(),
+            *self._liveness.problems(),
+            *self.alert_problems(),
+            *self.erasure_problems(),
+        ]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
         """Creates the runner of erasures. Start and close it like ``cluster``."""
@@ -163,13 +170,15 @@ class Controller(CollectionRequests, AlertRequests):
 
         Commits to the catalog only if the node is new or changed. Raises AlderError:
         INVALID_ARGUMENT for a node without id or role, LIMIT, CONFLICT while the id is leased to
-        another address, ALREADY_EXISTS if the process there is running.
+        another address, ALREADY_EXISTS if the process there is running, UNAVAILABLE for another
+        protocol.
         """
         # A drained controller still accepts heartbeats, because the nodes in its own process leave
         # only after the drain.
         if not self._catalog.is_open:
             self._catalog.check_open()
         node = replace(Node.from_proto(request.node), live=not request.leaving)
+        self._refused_nodes.check(node)
         if request.leaving and other_holder(self.snapshot, node):
             return catalog_pb2.HeartbeatResponse(revision=self.snapshot.revision)
         self._duplicates.check(self.snapshot, node)

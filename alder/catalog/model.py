@@ -26,22 +26,13 @@ from alder.catalog.sources import Source
 from alder.catalog.table_copy import TableCopy
 from alder.catalog.verdicts import Verdict
 from alder.common_errors import invalid
+from alder.protocol import PROTOCOL
 from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
 RULES_NEWEST: Final = 9
 """The version of today's rules: the last step in :mod:`upgrade.steps`."""
-PROTOCOL: Final = 5
-"""The version of the protocol between nodes. Nodes with version 0 don't support replicas."""
-PROTOCOL_DELETIONS: Final = 2
-"""The first version of that protocol with deletion and erasure records."""
-PROTOCOL_CONNECTORS: Final = 3
-"""The first version of that protocol with sources that append to the log."""
-PROTOCOL_COPIES: Final = 4
-"""The first version of that protocol with :mod:`alder.catalog.table_copy`."""
-PROTOCOL_ARCHIVES: Final = 5
-"""The first version of that protocol with partitions of several files, and with history sources."""
 COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
 HISTORY_SHARE: Final = 8

@@ -1,6 +1,6 @@
 """Chooses how appends reach the log behind one server address.
 
-The first append is an ordinary call, which every release understands. If its response has a route,
+The first append is an ordinary call. If its response has a route,
 later small appends use an open stream. Where the route allows it, all appends go to the log's own
 process, so that they never wait for a query. After a failure or a pause, the next append is an
 ordinary call again, because the server may have been replaced.
@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from alder.client.append_sockets import AppendSockets
 from alder.client.append_stream import AppendStream
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent
-from alder.conversion.log_records import as_arrow, request_bytes
+from alder.conversion.log_records import request_bytes
 from alder.rpc.append_streams import APPEND_BYTES_MAX, IDLE_S
 from alder.v1 import log_pb2
 
@@ -60,7 +60,7 @@ class AppendRoute:
         endpoint = self._server if is_small else self._for_large_append()
         try:
             answer: log_pb2.AppendResponse = endpoint.upload(
-                "Log.append", map(as_arrow, chain(head, requests)), timeout_s
+                "Log.append", chain(head, requests), timeout_s
             )
         except (NotSent, NoAnswer) as error:
             if isinstance(error, NotSent) and endpoint is not self._server:

@@ -19,8 +19,9 @@ from grpc.experimental import ChannelOptions
 
 from alder.client.forks import InsideGrpc, Interrupt, note_channel
 from alder.config import SERVER_VARIABLE
-from alder.dbapi_errors import Error, OperationalError, as_client_error
+from alder.dbapi_errors import Error, NotSupportedError, OperationalError, as_client_error
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
+from alder.protocol import PROTOCOL, UNNUMBERED_MAX
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
@@ -177,10 +178,10 @@ class Endpoint:
             name = f"{service.name}.{method.name}"
             channel = self._for_subscriptions if name == _SUBSCRIBE else self._channel
             # On the wire, a stream of one request equals a unary call, which needs no thread.
-            call = replace(method, client_streaming=False).on(channel)
+            call = replace(method, client_streaming=False).numbered().on(channel)
             self._calls[name] = partial(call, metadata=self._metadata)
             if method.client_streaming:
-                self._uploads[name] = method.on(self._channel)
+                self._uploads[name] = method.numbered().on(self._channel)
 
     def _outcome(
         self,
@@ -213,6 +214,13 @@ class Endpoint:
             return closed_error()
         if call.code() is grpc.StatusCode.CANCELLED:
             return NoAnswer(found.reason, found.message, found.retry_s)
+        if call.code() is grpc.StatusCode.UNIMPLEMENTED:
+            return NotSupportedError(
+                Reason.UNSUPPORTED,
+                f"the server at {self._address} uses protocol {UNNUMBERED_MAX} or lower, but this "
+                f"client needs protocol {PROTOCOL}; upgrade the server, or install the client of "
+                "the server's release",
+            )
         if call.code() is not grpc.StatusCode.UNAVAILABLE:
             return found
         if mistake := tls_mistake(call.details() or ""):

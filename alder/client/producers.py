@@ -171,15 +171,7 @@ class Producer:
         request = log_pb2.ProducerRequest(
             topic=self._collection, producer=self._name, forget=forget
         )
-        try:
-            response = endpoint.unary("Log.producer", request, left_s(limit.deadline_s))
-        except Error as error:
-            # This is gRPC's message; an aggregator may forward it from an older controller.
-            if "Method not found" not in error.message:
-                raise
-            raise NotSupportedError(
-                Reason.UNSUPPORTED, "this server is too old to support producers; upgrade it"
-            ) from error
+        response = endpoint.unary("Log.producer", request, left_s(limit.deadline_s))
         self._channel.append_route(endpoint).note(response)
         token = Token({self._collection: PositionVector.from_proto(response.token)})
         return Progress(response.next_sequence, token, response.topic_id)

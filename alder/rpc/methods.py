@@ -6,13 +6,15 @@ maintained.
 
 import re
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any, Final
 
 from google.protobuf import message_factory
 from google.protobuf.descriptor import ServiceDescriptor
 from google.protobuf.message import Message
+
+from alder.protocol import numbered_path
 
 MESSAGE_BYTES_MAX: Final = 64 << 20
 KEEPALIVE_MS: Final = 60_000
@@ -73,6 +75,10 @@ class Method:
         """gRPC's name for the streaming type of the method, such as ``unary_stream``."""
         names = ("unary", "stream")
         return f"{names[self.client_streaming]}_{names[self.server_streaming]}"
+
+    def numbered(self) -> "Method":
+        """This method under the path that has the protocol number (:mod:`alder.protocol`)."""
+        return replace(self, path=numbered_path(self.path))
 
     def on(
         self,

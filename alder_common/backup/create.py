@@ -281,11 +281,5 @@ def _naming(node_id: str) -> Iterator[None]:
     try:
         yield
     except AlderError as error:
-        # This text comes from gRPC. Nodes that forward the error keep it.
-        outdated = "Method not found" in error.message
-        why = (
-            "the server's version does not support backups; upgrade all nodes"
-            if outdated
-            else error.message
-        )
-        raise AlderError(error.reason, f"{_name(node_id)} can't be backed up: {why}") from error
+        message = f"{_name(node_id)} can't be backed up: {error.message}"
+        raise AlderError(error.reason, message) from error

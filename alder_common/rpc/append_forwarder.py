@@ -1,7 +1,7 @@
 """Sends a node's small appends to the log on one open stream, all that wait in one message.
 
-The first append is an ordinary call. Its response shows whether the log's release has streams. The
-same happens after a stream has ended, because another process may be listening by then.
+The first append is an ordinary call, so that a lone append opens no stream. Its response shows
+whether the process takes streams. The same happens after a stream has ended.
 """
 
 import asyncio

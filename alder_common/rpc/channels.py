@@ -7,6 +7,7 @@ from typing import Any, Self, cast
 import grpc
 import grpc.aio
 
+from alder.protocol import split_path
 from alder.rpc.methods import CHANNEL_OPTIONS
 from alder.rpc.security import EXPECTED_NAME, PLAIN, ChannelSecurity, Options
 from alder.rpc.tls import Pem
@@ -48,13 +49,15 @@ class _SecuredChannel:
         )
 
     def _method(self, kind: str, path: str, **codecs: Any) -> Callable[..., Any]:
+        plain_path, _ = split_path(path)
+
         def call(
             request: Any, timeout: float | None = None, metadata: Iterable[tuple[str, Any]] = ()
         ) -> Any:
             if self._tls and (pem := self._tls.pem()) is not self._pem:
                 self._open(pem)
             method = getattr(self._channel, kind)(path, **codecs)
-            if user := on_behalf_of(path):
+            if user := on_behalf_of(plain_path):
                 metadata = (*metadata, (ON_BEHALF_KEY, user))
             return method(request, timeout=timeout, metadata=(*self._metadata, *metadata))
 

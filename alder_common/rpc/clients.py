@@ -14,8 +14,8 @@ from typing import Any, Final, cast
 
 import grpc.aio
 
-from alder.conversion.log_records import as_arrow
 from alder.errors import DETAILS_KEY, AlderError, Reason, Silent, Unreachable, from_rpc_error
+from alder.protocol import protocol_mismatch
 from alder.rpc.methods import methods
 from alder.rpc.security import tls_mistake
 from alder.v1 import (
@@ -87,19 +87,12 @@ def cluster_client(channel: grpc.aio.Channel) -> ClusterClient:
 
 def log_client(channel: grpc.aio.Channel, open_stream: OpenStream | None = None) -> LogClient:
     """A client for the embedded log. Small appends use ``open_stream``, or else the channel."""
-    client = _client(
-        channel, log_pb2, "Log", {"append": _serialized_as_arrow}, {"read": parsed_read}
-    )
-    single = replace(_APPEND, client_streaming=False).on(channel, _serialized_as_arrow)
+    client = _client(channel, log_pb2, "Log", parsers={"read": parsed_read})
+    single = replace(_APPEND, client_streaming=False).numbered().on(channel)
     open_stream = open_stream or _client(channel, log_pb2, "Appends").stream
     forwarder = AppendForwarder(_unary(single, _PEERS["Log"]), open_stream)
     client.append = Upload(forwarder.send, client.append).send
     return cast(LogClient, client)
-
-
-def _serialized_as_arrow(request: log_pb2.AppendRequest) -> bytes:
-    """The log may be of an earlier release, which would ignore plain documents."""
-    return as_arrow(request).SerializeToString()
 
 
 def leaf_client(channel: grpc.aio.Channel) -> LeafClient:
@@ -160,9 +153,9 @@ def _client(
     for method in methods(module.DESCRIPTOR.services_by_name[service]):
         codecs = serializers.get(method.name), parsers.get(method.name)
         wrap = _stream if method.server_streaming else _unary
-        calls[method.name] = call = wrap(method.on(channel, *codecs), peer)
+        calls[method.name] = call = wrap(method.numbered().on(channel, *codecs), peer)
         if method.path in REUSABLE:
-            open_stream = partial(repeated(method).on(channel, bytes), None)
+            open_stream = partial(repeated(method).numbered().on(channel, bytes), None)
             convert = partial(_error, peer=peer)
             calls[method.name] = ReusedStreams(call, open_stream, convert, _late(peer)).call
     return SimpleNamespace(**calls)
@@ -202,6 +195,8 @@ def _error(failure: grpc.aio.AioRpcError, peer: str) -> AlderError:
     error = from_rpc_error(failure)
     if any(key == DETAILS_KEY for key, _ in failure.trailing_metadata() or ()):
         return error
+    if failure.code() is grpc.StatusCode.UNIMPLEMENTED:
+        return protocol_mismatch(peer, None, "its caller")
     if failure.details() == _WRITE_FAILED:
         return Unreachable(Reason.UNAVAILABLE, f"{peer} ended the call early; try again")
     if isinstance(error, Unreachable):

@@ -70,13 +70,12 @@ class ReusedStreams:
         self._convert, self._timed_out = convert, timed_out
         self._idle: dict[int, _Stream] = {}
         self._last_s = -math.inf
-        self._unsupported_until_s = -math.inf
 
     async def call(self, request: Any, timeout_s: float | None = None) -> AsyncIterator[Any]:
         """Yields the responses to a request. Raises AlderError."""
         now_s = time.monotonic()
         is_frequent, self._last_s = now_s - self._last_s < IDLE_S, now_s
-        if is_frequent and now_s > self._unsupported_until_s:
+        if is_frequent:
             stream, is_answered, is_complete = self._take(), False, False
             loop = asyncio.get_running_loop()
             timer = None if timeout_s is None else loop.call_later(timeout_s, stream.time_out)
@@ -94,9 +93,7 @@ class ReusedStreams:
                     raise AlderError(Reason.DEADLINE, self._timed_out) from None
                 raise
             except grpc.aio.AioRpcError as error:
-                if is_answered or not _is_unknown_method(error):
-                    raise self._convert(error) from error
-                self._unsupported_until_s = now_s + AGE_S_MAX
+                raise self._convert(error) from error
             finally:
                 if timer:
                     timer.cancel()
@@ -127,10 +124,3 @@ class ReusedStreams:
     def _close(self, stream: _Stream) -> None:
         del self._idle[id(stream)]
         stream.call.cancel()
-
-
-def _is_unknown_method(error: grpc.aio.AioRpcError) -> bool:
-    """Alder's own errors have details, also those with this status."""
-    return error.code() is grpc.StatusCode.UNIMPLEMENTED and not len(
-        error.trailing_metadata() or ()
-    )

@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
 from operator import methodcaller
-from typing import Any, Final, cast
+from typing import Any, Final, TypeAlias, cast
 
 import grpc
 import grpc.aio
@@ -25,17 +25,20 @@ from grpc_reflection.v1alpha import reflection, reflection_pb2
 
 from alder.auth import tokens
 from alder.auth.model import TOKEN_CHARACTERS_MAX, Credentials
-from alder.common_errors import invalid, unavailable
+from alder.common_errors import invalid, unavailable, unsupported
 from alder.errors import DETAILS_KEY, AlderError, Reason
+from alder.protocol import PROTOCOL, numbered_path, protocol_mismatch, split_path
 from alder.rpc.methods import CHANNEL_OPTIONS, IDLE_MS_MAX, LEADER_HEALTH, Method, methods
 from alder.rpc.security import AUTHORIZATION
 from alder.rpc.tls import TlsFiles
 from alder_common.logs.queries import QUERY_ID
 from alder_common.rpc.caller import CALLER, CREDENTIALS, ON_BEHALF_KEY
+from alder_common.rpc.older_callers import HEARTBEAT, for_older_callers
 from alder_common.rpc.reused_streams import REUSABLE, repeated, split_request
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
+Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
 Authenticate = Callable[[str], Awaitable[object]]
 """Authenticates a call to a method path. Raises AlderError if ``CREDENTIALS`` are not valid."""
 
@@ -99,6 +102,9 @@ class Server:
         self._tls = tls
         self._is_stopping = False
         self._names = [HEALTH.full_name, REFLECTION.full_name]
+        self._handlers: dict[str, Handler] = {}
+        """The handlers by path: with our protocol number, and without one for older callers."""
+        self._server.add_generic_rpc_handlers((_Router(self._route),))
 
     def add(self, service: ServiceDescriptor, implementation: object) -> None:
         """Serves ``implementation``, which has a snake-case method for each RPC of the service.
@@ -106,17 +112,18 @@ class Server:
         RPCs that stream their response are the long-running ones, such as queries. They get a
         separate gRPC queue, so that an append does not wait behind queries.
         """
-        works: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
-        others: dict[str, grpc.RpcMethodHandler[Any, Any]] = {}
+        works: dict[str, Handler] = {}
         for method in methods(service):
-            handlers = works if method.server_streaming else others
-            name = method.path.rsplit("/", 1)[1]
-            handlers[name] = self._handler(method, call := getattr(implementation, method.name))
+            call = getattr(implementation, method.name)
+            handlers = {numbered_path(method.path): self._handler(method, call)}
             if method.path in REUSABLE:
-                works[repeated(method).path.rsplit("/", 1)[1]] = self._repeating(method, call)
+                handlers[repeated(method).numbered().path] = self._repeating(method, call)
+            if older_call := for_older_callers(method.path, call):
+                handlers[method.path] = self._handler(method, older_call)
+            self._handlers |= handlers
+            if method.server_streaming:
+                works |= {path.rsplit("/", 1)[1]: handler for path, handler in handlers.items()}
         self._names.append(service.full_name)
-        generic = grpc.method_handlers_generic_handler(service.full_name, others)
-        self._server.add_generic_rpc_handlers((generic,))
         self._server.add_registered_method_handlers(service.full_name, works)
 
     def add_unparsed(
@@ -195,7 +202,36 @@ class Server:
         }
         self._server.add_registered_method_handlers(service.full_name, handlers)
 
-    def _handler(self, method: Method, call: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+    def _route(self, requested_path: str) -> "Handler | None":
+        """Finds the handler of a call by its method and the caller's protocol."""
+        if handler := self._handlers.get(requested_path):
+            return handler
+        path, protocol = split_path(requested_path)
+        if protocol is None:
+            return self._refusing(path, None) if numbered_path(path) in self._handlers else None
+        if path in self._handlers and (protocol < PROTOCOL or path == HEARTBEAT):
+            return self._handlers[path]
+        # The caller would mistake gRPC's own refusal for that of a server without numbers.
+        return self._refusing(path, protocol)
+
+    def _refusing(self, path: str, protocol: int | None) -> Handler:
+        method = Method("", path, Message, Message, client_streaming=True, server_streaming=True)
+
+        async def refuse(requests: Any, context: Context) -> None:
+            try:
+                await self._admit(method, requests, context)
+                if protocol == PROTOCOL:
+                    raise unsupported(f"this node does not serve {path}; check the address")
+                refusal = protocol_mismatch("the caller", protocol, "the node that it called")
+                logger.warning("refused a call from %s: %s", context.peer(), refusal.message)
+                raise refusal
+            except AlderError as error:
+                await _abort(context, method, error)
+
+        handler: Any = grpc.stream_stream_rpc_method_handler(refuse)
+        return cast(Handler, handler)
+
+    def _handler(self, method: Method, call: Any) -> Handler:
         async def unary(request: Any, context: Context) -> Message:
             try:
                 request = await self._admit(method, request, context)
@@ -241,7 +277,7 @@ class Server:
             return self._register(replace(method, server_streaming=False), result, bytes)
         return self._register(method, stream if method.server_streaming else unary)
 
-    def _repeating(self, method: Method, call: Any) -> "grpc.RpcMethodHandler[Any, Any]":
+    def _repeating(self, method: Method, call: Any) -> Handler:
         """Serves one call after another (:mod:`alder_common.rpc.reused_streams`)."""
 
         async def serve(requests: Any, context: Context) -> None:
@@ -260,17 +296,17 @@ class Server:
                 raise
 
         handler: Any = grpc.stream_stream_rpc_method_handler(serve, None, _SERIALIZE)
-        return cast("grpc.RpcMethodHandler[Any, Any]", handler)
+        return cast(Handler, handler)
 
     def _register(
         self, method: Method, answer: Any, serializer: Callable[[Any], bytes] = _SERIALIZE
-    ) -> "grpc.RpcMethodHandler[Any, Any]":
+    ) -> Handler:
         # gRPC reads a unary request completely before it calls the handler, but not a stream. Both
         # look the same on the wire, so declaring a stream lets us reject an unauthenticated caller
         # before a large request uses memory.
         declared = replace(method, client_streaming=True) if self._authenticate else method
         make = getattr(grpc, f"{declared.kind}_rpc_method_handler")
-        handler: grpc.RpcMethodHandler[Any, Any] = make(
+        handler: Handler = make(
             answer,
             request_deserializer=method.request.FromString,
             response_serializer=serializer,
@@ -293,6 +329,14 @@ class Server:
             if isinstance(single := await context.read(), Message):
                 return single
         raise invalid(f"the request to {method.path} is not a valid {method.request.__name__}")
+
+
+class _Router(grpc.GenericRpcHandler):
+    def __init__(self, route: Callable[[str], "Handler | None"]) -> None:
+        self._route = route
+
+    def service(self, details: grpc.HandlerCallDetails) -> "Handler | None":
+        return self._route(details.method)
 
 
 def address_taken(address: str) -> AlderError:

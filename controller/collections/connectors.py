@@ -7,20 +7,16 @@ from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
     LOG_SOURCE,
-    PROTOCOL_ARCHIVES,
-    PROTOCOL_CONNECTORS,
-    PROTOCOL_COPIES,
     Collection,
     Snapshot,
 )
 from alder.catalog.postgres_url import TableUrl
 from alder.catalog.source_kinds import kind_of
-from alder.common_errors import conflict, invalid, unsupported
+from alder.common_errors import conflict, invalid
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from alder_common.cluster.connectors import connector_id, slot_name
 from alder_common.interfaces.tiers import SourceReach
-from controller.nodes import older_nodes
 
 _RECORD_KEY: Final = "_key"
 _RELEASE_S_MAX: Final = 20.0
@@ -48,14 +44,7 @@ def complete_request(request: catalog_pb2.CreateCollectionRequest) -> None:
 
 def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str]) -> None:
     """Raises AlderError if a collection can't have its new sources, which have these URLs."""
-    nodes = snapshot.nodes.values()
-    old = [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_CONNECTORS]
-    if old and any(kind_of(url).is_connector for url in urls):
-        raise unsupported(f"{min(old)} runs a release without such sources; upgrade all nodes")
     added = [one for one in collection.sources if one.url in urls]
-    is_archive = any(one.is_history or one.kind.is_lake for one in added)
-    if is_archive and (old := older_nodes(snapshot, PROTOCOL_ARCHIVES)):
-        raise unsupported(f"{old[0]} runs a release without such sources; upgrade all nodes")
     if collection.settings.merge and any(one.is_history for one in added):
         raise invalid("all patches of a key must be in one source, so --merge can't have history")
     if urls and collection.has_lake_sources:
@@ -68,7 +57,6 @@ def check_added(snapshot: Snapshot, collection: Collection, urls: Sequence[str])
     if not fits or len(collection.sources) > 2:
         raise invalid(_OWN_COLLECTION)
     for source in (one for one in collection.sources if one.url in urls):
-        check_upgraded(snapshot)
         other = next(_sharing_slot(snapshot, collection, source.name), source.url)
         if not TableUrl.parse(other).shares_slot_with(TableUrl.parse(source.url)):
             raise invalid("the URLs of a mirror may differ only in the options table and exclude")
@@ -97,13 +85,6 @@ def check_lake_tables(collection: Collection) -> None:
                     f"the rows of {url} would replace newer records of the Kafka topic; add "
                     "the option history=true to its URL, or order the rows with --version"
                 )
-
-
-def check_upgraded(snapshot: Snapshot) -> None:
-    """Raises AlderError(UNSUPPORTED) if a live node would mix the copies of a table."""
-    nodes = snapshot.nodes.values()
-    if old := [one.node_id for one in nodes if one.live and one.protocol < PROTOCOL_COPIES]:
-        raise unsupported(f"{min(old)} runs a release that copies tables differently; upgrade it")
 
 
 def _sharing_slot(snapshot: Snapshot, collection: Collection, source: str) -> Iterator[str]:

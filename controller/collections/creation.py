@@ -22,7 +22,6 @@ from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import connectors, requests
-from controller.nodes import check_upgraded
 from controller.placement.colocation import join_group
 from controller.placement.new_shards import open_leaves, place_shards
 from controller.settings import ControllerSettings
@@ -62,8 +61,6 @@ def created(
         )
     shards = request.shards or settings.shards_default or _spread(state.snapshot)
     replicas = request.replicas or settings.replicas_default
-    if replicas > 1:
-        check_upgraded(state.snapshot)
     kept = CollectionSettings.from_proto(request.settings)
     if _may_be_flat_changes(request):
         kept = replace(kept, deleted_path=DEBEZIUM_DELETED)

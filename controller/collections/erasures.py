@@ -12,7 +12,7 @@ from alder.v1 import common_pb2, erasure_pb2, log_pb2
 from alder_common.cluster.work_states import ERASURE_PART, WorkState
 from alder_common.records.erasures import RECORDS_MAX, RecordSet
 from controller.changes import Change, PutCollection
-from controller.collections import deletions, rebuild
+from controller.collections import rebuild
 
 KEPT_MAX: Final = 1_000
 KEPT_BYTES_MAX: Final = 8 << 20
@@ -51,7 +51,6 @@ def begun(
     snapshot: Snapshot, collection: Collection, collection_id: int, erasure: Erasure
 ) -> Sequence[Change]:
     """Adds an erasure. Raises AlderError(CONFLICT, LIMIT, UNSUPPORTED)."""
-    deletions.check_upgraded(snapshot)
     rebuild.check_no_table_copy(collection, snapshot.collections.get(next_name(collection.name)))
     if collection.collection_id != collection_id:
         raise conflict(f"{collection.name} was rebuilt or replaced; repeat the statement")

@@ -74,7 +74,6 @@ def changed(
     after = _extended(without_sources(after, request.remove_sources), request, settings)
     connectors.check_added(state.snapshot, after, request.add_urls)
     if request.copy_again:
-        connectors.check_upgraded(state.snapshot)
         after = _with_copy_requested(after)
     elif not any(one.kind.is_database for one in after.sources):
         after = after.outdated(False)

@@ -14,7 +14,6 @@ from alder.common_errors import conflict
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import rebuild
-from controller.collections.connectors import check_upgraded
 from controller.collections.sources import joined
 
 
@@ -25,7 +24,6 @@ def declared(
     names = {one.name for one in serving.sources}
     if serving.source(LOG_SOURCE).topic_id != request.topic_id or request.source not in names:
         raise conflict(f"the source {request.source} of {serving.name} was removed")
-    check_upgraded(state.snapshot)
     wanted = TableCopy.from_proto(request.table)
     if wanted.is_outdated:
         return () if serving.outdated() is serving else (PutCollection(serving.outdated()),)

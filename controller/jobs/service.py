@@ -130,7 +130,6 @@ class Cluster:
         self._catalog.check_open()
         state = self._catalog.state
         _check_options(request)
-        nodes.check_upgraded(state.snapshot)
         reports = await self.survey.reports(state.snapshot)
 
         def planned() -> Job:
@@ -197,7 +196,6 @@ class Cluster:
         requests.check_replicas(request.replicas)
 
         def decide(state: CatalogState) -> Sequence[Change]:
-            nodes.check_upgraded(state.snapshot)
             known = state.snapshot.collections
             copies = [one for one in known.values() if one.log_topic == request.collection]
             if not copies:

@@ -19,7 +19,7 @@ from alder.errors import AlderError
 from alder.states.jobs import Job, JobState, Operation, Step
 from controller.changes import CatalogState, Change, PutCollection, PutJob, PutNode
 from controller.jobs.shard_map import collection_of, serving
-from controller.nodes import check_takes_replicas, check_upgraded, found_leaf
+from controller.nodes import check_takes_replicas, found_leaf
 
 OPERATIONS_MAX: Final = 10_000
 """The maximum number of unfinished operations in all jobs together.
@@ -42,7 +42,6 @@ def submitted(state: CatalogState, plan: Job, now_us: int) -> Sequence[Change]:
     if job_of_plan(state, plan):
         return ()
     snapshot = state.snapshot
-    check_upgraded(snapshot)
     others = [one for job in state.jobs.values() for one in job.operations if not one.has_ended]
     _check_limits(plan, len(others))
     numbered: dict[int, Collection] = {}

@@ -137,8 +137,6 @@ async def _tried(
             tailer = server.directory.tailer(node.node_id)
             return await tailer.check_records(request, server.queries.left_s(run))
         except AlderError as error:
-            if "Method not found" in error.message:
-                return None  # During an upgrade, statements work as in the tailer's release.
             if error.reason is not Reason.UNAVAILABLE:
                 raise
             failure = error

@@ -13,8 +13,6 @@ from alder.client.calls import checked_count
 from alder.client.channel import Channel, deadline_of
 from alder.client.cluster.model import MEASURES, ClusterDescription, NodeInfo, ShardInfo
 from alder.dbapi_errors import (
-    InternalError,
-    NotSupportedError,
     OperationalError,
     ProgrammingError,
     invalid_argument,
@@ -227,15 +225,7 @@ class Cluster:
         return Job.from_proto(self._call("change_job", request))
 
     def _call(self, method: str, request: Message, timeout_s: float = CALL_S_MAX) -> Any:
-        try:
-            return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
-        except InternalError as error:
-            # This is gRPC's message; an aggregator may forward it from an older controller.
-            if "Method not found" not in error.message:
-                raise
-            raise NotSupportedError(
-                Reason.UNSUPPORTED, "the server is too old for replicas and jobs; upgrade all nodes"
-            ) from error
+        return self._open_channel().unary(f"Cluster.{method}", request, timeout_s)
 
 
 def _id_of(job: Job | int) -> int:

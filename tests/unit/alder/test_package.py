@@ -22,7 +22,7 @@ def test_libraries_are_loaded_when_they_are_needed() -> None:
 import sys, alder, alder.cli.main
 assert not {'grpc', 'pyarrow', 'numpy', 'rich', 'alder.client'} & sys.modules.keys()
 assert 'connect' in dir(alder) and not hasattr(alder, 'conect')
-assert alder.catalog.model.CollectionSettings is alder.CollectionSettings
+assert alder.CollectionSettings is alder.catalog.model.CollectionSettings
 from alder import *
 assert issubclass(Error, alder.errors.AlderError) and connect is alder.client.connect
 assert not {'duckdb', 'pandas', 'polars'} & sys.modules.keys()

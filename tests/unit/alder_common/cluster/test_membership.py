@@ -216,7 +216,7 @@ def test_a_leaf_that_starts_again_leaves_no_connection_behind() -> None:
         for generation in range(1, 5):
             leaf = Node("a", catalog_pb2.NODE_ROLE_LEAF, f"127.0.0.1:{port}", generation=generation)
             follower.snapshot = Snapshot(generation, {}, {"a": leaf})
-            with pytest.raises(AlderError, match="Method not found"):
+            with pytest.raises(AlderError, match="does not serve"):
                 await directory.leaf("a").replicas(leaf_pb2.ReplicasRequest())
         await until(lambda: connections(port) == 1)
         await directory.close()

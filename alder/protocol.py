@@ -1,0 +1,44 @@
+"""The protocol number, which keeps nodes that don't understand each other apart.
+
+Nodes and the Python client append the number to the path of each gRPC method that they call, as in
+``/alder.v1.Leaf/Apply.6``. So the check costs nothing, and holds for every call, even if another
+release has taken over the address: a server without that number never runs the method.
+
+The paths without a number serve programs that use gRPC directly, and the clients of protocol 5 and
+lower. :mod:`alder_common.rpc.older_callers` says which methods they may call.
+"""
+
+from typing import Final
+
+from alder.common_errors import unavailable
+from alder.errors import AlderError
+
+PROTOCOL: Final = 6
+"""Raise it if a node of the last release would misread a message, or must not ignore a field."""
+UNNUMBERED_MAX: Final = 5
+"""The last protocol whose paths have no number."""
+
+
+def numbered_path(path: str) -> str:
+    """The path under which this release calls a gRPC method."""
+    return f"{path}.{PROTOCOL}"
+
+
+def split_path(path: str) -> tuple[str, int | None]:
+    """The plain path of a gRPC method, and the caller's protocol number if the path has one."""
+    plain, _, number = path.rpartition(".")
+    if number.isascii() and number.isdigit() and len(number) < 10:
+        return plain, int(number)
+    return path, None
+
+
+def protocol_mismatch(peer: str, number: int | None, own: str) -> AlderError:
+    """The error for a ``peer`` with another protocol; None stands for the unnumbered ones.
+
+    The reason is UNAVAILABLE, so that nodes keep retrying, and recover once all are upgraded.
+    """
+    theirs = f"{UNNUMBERED_MAX} or lower" if number is None else number
+    return unavailable(
+        f"{peer} uses protocol {theirs}, but {own} uses protocol {PROTOCOL}; stop all nodes, "
+        "upgrade them all to the same release, and start them (see docs/operate/upgrade.md)"
+    )
