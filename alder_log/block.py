@@ -6,8 +6,8 @@ compressed Arrow IPC stream. With Arrow, blocks are concatenated, sliced and rea
 loop over records.
 
 The stream has the schema ``alder.conversion.log_records.SCHEMA``. If a record declares value types
-that JSON can't express, the stream also has the column ``TYPES``, and the block uses the newest
-format version. All other blocks use the previous version, so older releases can read those blocks.
+that JSON can't express, the stream also has the column ``TYPES``. The format version in the
+header says which of the two layouts a block has.
 
 The checksum covers key, header and records, so a block that is damaged or stored under the wrong
 key is never served.

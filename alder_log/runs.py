@@ -2,7 +2,7 @@
 
 A *run* is a range of sequence numbers at consecutive offsets. The producer's own entry describes
 its newest run. Earlier runs are in numbered *pages*, of which only the last one, the *open* page,
-changes. Pages are stored as producer entries with a state, which earlier releases can load too.
+changes. Pages are stored as producer entries with a state.
 """
 
 import struct

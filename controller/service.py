@@ -103,13 +103,9 @@ class Controller(CollectionRequests, AlertRequests):
         )
 
     def _problems(self) -> list[common_pb2.Problem]:
-        return [
-            *self._refused_nodes.problems(),
-            *self._duplicates.problems(),
-            *self._liveness.problems(),
-            *self.alert_problems(),
-            *self.erasure_problems(),
-        ]
+        of_nodes = *self._refused_nodes.problems(), *self._duplicates.problems()
+        of_work = *self.alert_problems(), *self.erasure_problems()
+        return [*of_nodes, *self._liveness.problems(), *of_work]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:
         """Creates the runner of erasures. Start and close it like ``cluster``."""

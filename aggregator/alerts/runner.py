@@ -48,7 +48,7 @@ class AlertRunner:
         try:
             response = await self._services.node.catalog.claim_alerts(request, _TIMEOUT_S)
         except AlderError as error:
-            # The catalog's follower logs an outage, and an older controller has no alerts.
+            # The catalog's follower logs an outage.
             logger.debug("can't claim alerts: %s", error)
             return _RETRY_S
         await self._assign(response.generations)

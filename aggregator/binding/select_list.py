@@ -201,7 +201,7 @@ def _edit_star(items: list[Item], star: Star, are_open: bool) -> list[Item]:
         for number, position in enumerate(meant([entry.name])):
             edited[position] = None if number else Item(entry.name, entry.value, is_alias=True)
     if star.is_published:
-        # A view may be meant to hide the column, and did so in earlier releases.
+        # A view may be meant to hide the column, so its other copies are excluded too.
         firsts = compress(
             zip(items, edited, strict=True), first_occurrences(one.joined for one in items)
         )

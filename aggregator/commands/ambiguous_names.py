@@ -1,13 +1,10 @@
-"""Checks views and saved queries for the names of :mod:`aggregator.statement.ambiguities`.
-
-A definition that depends on its reader chooses a tenant's rows, so it is held to stricter rules.
-"""
+"""Checks views and saved queries for the names of :mod:`aggregator.statement.ambiguities`."""
 
 from dataclasses import replace
 
 from aggregator.commands.model import Server
 from aggregator.execution.model import Run
-from aggregator.statement.ambiguities import Ambiguity
+from aggregator.statement.ambiguities import find_refused
 from alder.catalog.definitions import Version
 from alder.common_errors import invalid
 from alder.rpc.plan_classes import PlanClass
@@ -20,10 +17,8 @@ async def advice_for(run: Run, server: Server, version: Version, is_view: bool) 
     request.parameters.extend(run.request.parameters)
     run = replace(run, sql=version.sql, version=replace(version, strict=False), request=request)
     found = (await server.queries.prepare(run)).plan.ambiguities
-    counted = {Ambiguity.OUTER, Ambiguity.CONTESTED} if is_view or run.depends_on_reader else set()
-    if run.depends_on_reader and not version.is_bound:
-        counted = set(Ambiguity)
-    return next((advice for kind, advice in found if kind in counted), ""), run.depends_on_reader
+    advice = find_refused(found, is_view, run.depends_on_reader, version.is_bound)
+    return advice, run.depends_on_reader
 
 
 async def checked(run: Run, server: Server, version: Version, is_view: bool) -> Version:

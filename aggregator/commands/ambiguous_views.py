@@ -1,4 +1,4 @@
-"""Reports the stored views and saved queries with names that CREATE now refuses as ambiguous."""
+"""Reports the stored views and saved queries that fail because a name in them is ambiguous."""
 
 import asyncio
 import time

@@ -146,12 +146,8 @@ async def _read_part(
 
 
 async def _run_checked(run: Run, queries: Queries, cut: PinnedCut, prepared: Prepared) -> Answered:
-    """Runs a plan, and checks that the leaves have sent the rows of the part."""
+    """Runs a plan, and checks that no rows were rewritten since the cut was pinned."""
     answered = await queries.run_plan(run, prepared)
-    for read, answer in zip(answered.prepared.plan.reads, answered.answers, strict=True):
-        is_whole = not all(scan.in_record_range for scan in answer.scans)
-        if is_whole and read.collection in run.record_ranges:
-            raise unsupported("a leaf of an earlier release can't read parts; upgrade all leaves")
     # An erasure or a redrive may have arrived between the request for positions and the fragments.
     for route in prepared.at.routes.values():
         _, state = await queries.scatter.state(route, PositionVector(), queries.left_s(run))

@@ -132,7 +132,7 @@ class EarlyPlans:
         key, shards = collection.collection_id, [one.shard for one in collection.shards]
         seen = self.scatter.last_seen[key]
         fingerprints = seen.schemas.fingerprints
-        if seen.has_old_leaves or not all(map(fingerprints.__contains__, shards)):
+        if not all(map(fingerprints.__contains__, shards)):
             return None
         least, at = self.cuts.least_positions(run, collection), None
         if len(collection.shards_by_leaf()) > 1:
@@ -161,7 +161,7 @@ class EarlyPlans:
     ) -> Outline | None:
         whole = collections.values()
         seen = [self.scatter.last_seen[one.collection_id] for one in whole]
-        if any(one.has_old_leaves or not one.schemas.parts for one in seen):
+        if not all(one.schemas.parts for one in seen):
             return None
         states = {one.collection_id: self.scatter.seen_state(one) for one in whole}
         at = Cut(collections, {}, states, {})

@@ -120,7 +120,6 @@ def finished_directly(
         if not _has_finished_groups(plan.reads[0], answers[0]):
             groups = final_groups(answers[0].rows, plan.reads[0].fragment.aggregation)
             return None if groups is None else finish_result(*plan.direct, groups)
-    # A leaf of another release need not sort its rows.
     is_sorted = shares_memory and _is_sorted(plan.direct[0], plan.reads[0], answers[0])
     if is_in_file(answers[0].rows) and (plan.direct[0].orders or plan.direct[0].constants):
         return None  # Arrow would compute whole columns in memory.

@@ -52,7 +52,7 @@ from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import Plan, State
 from aggregator.statement import published, sorted_numbers, views
-from aggregator.statement.ambiguities import Ambiguity
+from aggregator.statement.ambiguities import Ambiguity, ambiguous_definition, find_refused
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Keys, Names
 from alder.catalog.definitions import BoundTable, Version
@@ -429,6 +429,8 @@ class Queries:
         async def run_at(at: Cut, plan: Plan | None = None) -> T:
             while True:
                 run.prepared, plan = Prepared(plan, at) if plan else await prepare_at(at), None
+                if runs and run.version is not None:
+                    _check_saved_query(run, run.version, run.prepared.plan)
                 try:
                     return await step(run.prepared)
                 except AlderError as error:
@@ -448,6 +450,12 @@ class Queries:
         finally:
             if is_trial:
                 self.poison_statements.tried(run.sql, succeeded)
+
+
+def _check_saved_query(run: Run, version: Version, plan: Plan) -> None:
+    """Views are checked while they are bound, but a saved query is the statement itself."""
+    if advice := find_refused(plan.ambiguities, False, run.depends_on_reader, version.is_bound):
+        raise ambiguous_definition(advice)
 
 
 @contextmanager

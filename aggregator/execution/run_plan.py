@@ -299,11 +299,7 @@ async def rollup_scans(
     for read in prepared.plan.reads:
         if read.read_class is PlanClass.PARTIALS:
             request = _request(run, prepared.at, read, None)
-            request.explained.CopyFrom(request.fragment)
-            nothing = leaf_pb2.Fragment(
-                sql="SELECT 1 LIMIT 0", time_zone=request.explained.time_zone
-            )
-            request.fragment.CopyFrom(nothing)
+            request.explains = True
             route, budget = prepared.at.route(read.collection), Budget(SMALL_BYTES, run.progress)
             found[read.table] = (await scatter.run(route, request, timeout_s, budget)).scans
     return found

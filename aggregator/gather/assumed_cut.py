@@ -12,7 +12,6 @@ from dataclasses import dataclass
 from aggregator.gather.answers import Answer
 from alder.catalog.positions import PositionVector, cut
 from alder.v1 import leaf_pb2
-from alder_common.fragments.assumed_state import outdated
 
 
 @dataclass(slots=True)
@@ -39,8 +38,6 @@ class AssumedCut:
     def close(self, answers: Mapping[str, Sequence[Answer]]) -> list[str]:
         """Fixes the cut from the first responses. Returns the leaves that must be asked again."""
         trailers = [(leaf, one.trailer) for leaf, own in answers.items() for one, _ in own]
-        if not all(trailer.knows_assumed for _, trailer in trailers):
-            raise outdated("a leaf runs an older release")
         ahead: dict[str, None] = {}
         if self.is_open:
             read = [

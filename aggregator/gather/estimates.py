@@ -1,7 +1,7 @@
 """Estimates the sizes of a join's tables without reading their rows.
 
 The rows that a collection stores are known from the cut. For a large table, leaves add what their
-indexes and zone maps say. A leaf of an older release counts the matching rows instead.
+indexes and zone maps say.
 """
 
 from collections.abc import Awaitable, Callable

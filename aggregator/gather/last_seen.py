@@ -32,8 +32,6 @@ class LastSeen:
     """The last reports about one collection. Use it on one event loop only."""
 
     schemas: SeenSchemas = SeenSchemas()
-    has_old_leaves: bool = False
-    """Some leaf is of a release that can't check what a query assumes."""
     surveyed_s: float = -math.inf
     """When all shards were last asked for their schemas."""
     silent: frozenset[int] = frozenset()
@@ -54,17 +52,16 @@ class LastSeen:
     ) -> None:
         """Stores responses to a positions request. ``is_whole``: they cover all shards."""
         fingerprints = {one.shard: one.schema_fingerprint for one in entries}
-        is_old, known = not all(fingerprints.values()), self.schemas
+        known = self.schemas
         if is_whole:
-            self.schemas, self.has_old_leaves = SeenSchemas(tuple(parts), fingerprints), is_old
+            self.schemas = SeenSchemas(tuple(parts), fingerprints)
             self.rows_stored, self.quarantined, self.silent = {}, {}, frozenset()
             self._positions = {n: one for n, one in self._positions.items() if n in fingerprints}
-        elif is_old or not fingerprints.items() <= known.fingerprints.items():
+        elif not fingerprints.items() <= known.fingerprints.items():
             merged = reduce(Schema.merged, (one.schema for one in (*known.parts, *parts)), Schema())
             self.schemas = SeenSchemas(
                 (LeafSchema(merged, ()),), {**known.fingerprints, **fingerprints}
             )
-            self.has_old_leaves |= is_old
         for one in entries:
             self.rows_stored[one.shard] = one.rows_stored
             self.quarantined[one.shard] = one.quarantined

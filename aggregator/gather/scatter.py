@@ -36,13 +36,13 @@ from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
 from alder.conversion.arrow_ipc import SMALL_BYTES
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import Take
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
 from alder_common.lru import LruCache
-from alder_common.sql.inner_strings import is_about_values, merged_for, structure_path
+from alder_common.sql.inner_strings import merged_for
 from alder_common.sql.spellings import NONE
 
 LATE_SHARE: Final = 1 / 3
@@ -135,7 +135,6 @@ class Scatter:
                 {own.shard: one.leaf for one in reported for own in one.answer.shards}
             )
             route = replace(route, reported=positions)
-        checked = all(one.answer.knows_spellings for one in reported)
         parts = self._note(collection, reported, asked_s).schemas.parts
         if route.missing:  # Otherwise the fields of skipped shards count too.
             parts = tuple(one.schema for one in reported)
@@ -146,7 +145,7 @@ class Scatter:
             sum(entry.rows_stored for entry in entries),
             {entry.shard: entry.opening for entry in entries},
             {entry.shard: entry.incomplete for entry in entries if entry.incomplete},
-            self.spellings.of(collection.collection_id) if checked else None,
+            self.spellings.of(collection.collection_id),
             {entry.shard: entry.rewrites for entry in entries if entry.rewrites},
             all(entry.only_appended for entry in entries),
             sum(entry.quarantined for entry in entries),
@@ -200,10 +199,10 @@ class Scatter:
 
     async def spellings_of(
         self, route: Route, paths: Sequence[str], timeout_s: float
-    ) -> KnownSpellings | None:
+    ) -> KnownSpellings:
         """Fetches the spellings of some paths, and returns them with those that are remembered.
 
-        Returns None if a leaf is too old to report spellings. Raises AlderError.
+        Raises AlderError.
         """
         collection = route.collection
 
@@ -223,10 +222,7 @@ class Scatter:
         kind = collection.collection_id, "spellings"
         call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
         found = dict.fromkeys(paths, NONE)
-        of_members = any(structure_path(one) or is_about_values(one) for one in paths)
         for answer in await self._hedger.ask_all(route, call):
-            if not (answer.knows_members if of_members else answer.knows_spellings):
-                return None
             for path, own in zip(paths, answer.spellings, strict=True):
                 found[path] = merged_for(path, found[path], frozenset(own.flags))
         return self.spellings.learn(collection.collection_id, found)
@@ -326,17 +322,6 @@ class Scatter:
                 answer = await client.answer(own, take, timeout_s, unfinished)
             if answer.release is not None:
                 budget.streams.callback(answer.release)
-            if _is_unchecked(request, answer.trailer):
-                raise AlderError(
-                    Reason.UNAVAILABLE if hedge else Reason.SCHEMA_CHANGED,
-                    f"{leaf_of(leaf)} runs an older release than the plan needs; try again",
-                )
-            if answer.trailer.time_zone != request.fragment.time_zone:
-                raise AlderError(
-                    Reason.UNAVAILABLE if hedge else Reason.UNSUPPORTED,
-                    f"{leaf_of(leaf)} runs an older release, which can't compute in the time zone "
-                    f"{request.fragment.time_zone}; finish the upgrade, or run RESET TimeZone",
-                )
             if hedge and request.latest and not request.fragment.HasField("estimate"):
                 _check_freshness(answer.trailer.shards, route.reported)
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))
@@ -445,16 +430,6 @@ def _positions_in(
             message, vector = one.positions, PositionVector.from_proto(one.positions)
         found[one.shard] = vector
     return found
-
-
-def _is_unchecked(request: leaf_pb2.FragmentRequest, trailer: leaf_pb2.FragmentTrailer) -> bool:
-    """True if a leaf of an older release has ignored what the plan assumes."""
-    if trailer.knows_members:
-        return False
-    columns = (*request.fragment.columns, *request.joined.columns)
-    if trailer.knows_spellings:
-        return any(one.spellings.keys for one in columns)
-    return any(one.HasField("spellings") for one in columns)
 
 
 def _check_freshness(

@@ -3,8 +3,8 @@
 A part that reads one table becomes a *local step*. It follows the table's usual fragment, which so
 keeps its indexes, kernels and cached partials. A leaf runs the step over the fragment's rows that
 have a key, and returns the other rows as they are. The aggregator runs the same step over all rows
-that leaves have returned. So a leaf may also decline the step: because its rows are few, because
-it lacks the memory, or because it is of an older release.
+that leaves have returned. So a leaf may also decline the step: because its rows are few, or because
+it lacks the memory.
 
 A part that joins two tables by their shard keys becomes the fragment of a colocated join.
 """

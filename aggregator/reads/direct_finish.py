@@ -184,8 +184,7 @@ def describe_select(query: Select) -> leaf_pb2.Selection | None:
     for order in query.orders:
         nulls_last, descending = order.nulls != "FIRST", order.direction == "DESC"
         if column := tree.last_name(order.expression):
-            name = {"column" if nulls_last else "nulls_first_column": column}
-            selection.orders.add(**name, descending=descending)
+            selection.orders.add(column=column, descending=descending, nulls_first=not nulls_last)
         elif nulls_last and (value := described_value(order.expression)):
             selection.orders.add(value=value, descending=descending)
         else:

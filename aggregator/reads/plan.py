@@ -238,7 +238,7 @@ class State:
     ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
     at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
     ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
-    remembered of the collection's strings; None if a leaf is too old to check spellings.
+    remembered of the collection's strings; None if a plan may assume nothing about them.
     ``rewrites`` by shard, ``only_appended``, ``quarantined``: see ShardPositions in ``leaf.proto``.
     """
 

@@ -4,7 +4,7 @@ A collection has no fixed columns, so a view must say what it means. Otherwise i
 tenant the rows of another. :mod:`aggregator.binding.ambiguous_names` finds such names.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 from typing import Final
@@ -29,8 +29,32 @@ class Ambiguity(Enum):
     """A search takes it for a field that is yet to appear, which a definition would never see."""
 
 
-FROM_FIRST_ROWS: Final = frozenset({Ambiguity.OUTER, Ambiguity.SHADOWED, Ambiguity.RESPELLED})
-"""The kinds that can arise between the publication of a view and the binding of its names."""
+_IN_SUBQUERIES: Final = frozenset({Ambiguity.OUTER, Ambiguity.CONTESTED})
+"""The kinds that no view may have. A strict definition may have none at all."""
+
+
+def find_refused(
+    found: Iterable[tuple[Ambiguity, str]], is_view: bool, depends_on_reader: bool, is_bound: bool
+) -> str:
+    """The advice for the first name that a definition must not have; "" if there is none.
+
+    A definition that depends on its reader chooses a tenant's rows, so its rules are stricter.
+    """
+    for kind, advice in found:
+        if depends_on_reader and not is_bound:
+            return advice
+        if kind in _IN_SUBQUERIES and (is_view or depends_on_reader):
+            return advice
+    return ""
+
+
+def ambiguous_definition(advice: str) -> AlderError:
+    """The error for the reader of a stored view or saved query that has an ambiguous name."""
+    return AlderError(
+        Reason.UNKNOWN_COLUMN,
+        f"a view or saved query is ambiguous (`alder status` names it): {advice}, and publish it "
+        "again with CREATE OR REPLACE",
+    )
 
 
 class Ambiguities:
@@ -58,5 +82,5 @@ class Ambiguities:
             self.outer += [advice] * (kind is Ambiguity.OUTER)
         elif kind is Ambiguity.ABSENT:
             raise AlderError(Reason.UNKNOWN_COLUMN, advice)
-        elif self._is_strict and kind in FROM_FIRST_ROWS:
-            raise AlderError(Reason.UNKNOWN_COLUMN, f"{advice}, and publish the definition again")
+        elif self._is_strict or kind in _IN_SUBQUERIES:
+            raise ambiguous_definition(advice)

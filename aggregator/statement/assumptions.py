@@ -26,7 +26,7 @@ class KnownSpellings:
 class Assumptions:
     """Gives spellings to the planner, and records which it used and which were missing.
 
-    ``known`` omits the collections whose leaves can't report or check spellings. ``consulted``:
+    ``known`` omits the collections about whose strings a plan may assume nothing. ``consulted``:
     the paths whose flags in a structure the plan depends on. ``needs_missing``: some missing
     spellings could not be guessed.
 

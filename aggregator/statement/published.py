@@ -89,7 +89,7 @@ def member_paths(bound: BoundTable) -> list[str]:
 
 
 def with_members(tables: Iterable[BoundTable], resolved: Sequence[str]) -> tuple[BoundTable, ...]:
-    """Adds members of lists to the reserved names, where earlier releases ignore them."""
+    """Adds members of lists to the reserved names."""
     return tuple(replace(one, reserved=(*one.reserved, *resolved)) for one in tables)
 
 

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
+from aggregator.functions.allowed import OF_READER
 from aggregator.statement import barriers, published, tables_read
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.table_name import TableName
@@ -168,6 +169,8 @@ class _Expansion:
                 if key not in self._parts:
                     node = published.attach_bindings(self.parsed[view.version.sql], view.version)
                     node = node.replace(is_postgres=bool(node.is_postgres), is_view=True)
+                    if not view.version.is_bound and tree.calls(node, OF_READER):
+                        node = node.replace(is_strict=True)
                     node = node if name.as_of is None else tables_read.read_at(node, name.as_of)
                     self.add(node, view)
                     self._parts[key] = _Part(view, node)

@@ -37,7 +37,7 @@ class Grant:
 
 
 FIRST_RIGHTS: Final = Right.QUERY, Right.APPEND, Right.DEFINE, Right.OPERATE
-"""The privileges that releases up to 0.2.0 know. On all names, they make an administrator."""
+"""These privileges on all names make an administrator, even without ``delete``."""
 EVERY_GRANT: Final = frozenset(map(Grant, Right))
 
 

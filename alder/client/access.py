@@ -14,8 +14,7 @@ from alder.auth.quotas import Quotas
 from alder.auth.tokens import id_of
 from alder.catalog.periods import PERIOD_US_MAX
 from alder.client.channel import Channel
-from alder.dbapi_errors import NotSupportedError, invalid_argument
-from alder.errors import Reason
+from alder.dbapi_errors import invalid_argument
 from alder.v1 import access_pb2
 
 _CALL_S_MAX: Final = 30.0
@@ -126,11 +125,6 @@ class Access:
         except (TypeError, ValueError) as error:
             message = f"invalid quota ({error}); counts and bytes must be 64-bit integers"
             raise invalid_argument(message) from error
-        # An older server would ignore the quotas and report success.
-        known = self._call("who_am_i", access_pb2.WhoAmIRequest()).quotas
-        if not all(known.HasField(one.name) for one, _ in quotas.ListFields()):
-            message = "this server is too old to support these quotas; upgrade it"
-            raise NotSupportedError(Reason.UNSUPPORTED, message)
         self._call("change_role", access_pb2.ChangeRoleRequest(role=role, quotas=quotas))
 
     def quotas(self) -> dict[str, Quotas]:

@@ -209,7 +209,7 @@ class Cursor:
         self._insert_sets(sql, waiting)
 
     def _insert_sets(self, sql: str, sets: Sequence[query_pb2.ParameterList]) -> None:
-        """A result has a row for each set that was used. Earlier releases use only the first."""
+        """A result has a row for each set that was used."""
         settings, done, count = self.connection.settings, 0, len(sets)
         while done < len(sets):
             request = request_of(settings, None)

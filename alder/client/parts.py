@@ -78,10 +78,6 @@ def _start(
         try:
             return run(request, timeout_s)
         except Error as error:
-            # An earlier release sees only the request's empty `sql`.
-            if request.parts.sql.strip() and error.message.startswith("there is no statement;"):
-                message = "the server's release can't read a result in parts; upgrade the server"
-                raise as_client_error(AlderError(Reason.UNSUPPORTED, message)) from None
             pause_s = (error.retry_s or 0.5) * random.uniform(1, 2)
             if error.reason is not Reason.OVERLOADED or time.monotonic() + pause_s > deadline_s:
                 raise

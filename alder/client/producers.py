@@ -78,10 +78,7 @@ class Producer:
         self.repeated = 0
 
     def progress(self, timeout_s: float | None = None) -> Progress:
-        """Returns how many documents the log has stored from this producer.
-
-        Raises NotSupportedError if the server is too old to support producers.
-        """
+        """Returns how many documents the log has stored from this producer."""
         limit = Limit(deadline_of(timeout_s))
         return _retried(
             self._channel, limit, lambda endpoint: self._fetch_progress(endpoint, limit)

@@ -113,7 +113,7 @@ def batches(documents: Iterable[Document] | Table) -> Iterator[Batch]:
         return
     rows = tables.batches_of(documents)
     if rows is not None:
-        # A client may be newer than its server, which would refuse the declaration of an interval.
+        # Collections that clients have written store intervals as strings.
         for texts, types in tables.documents_of(rows, intervals=False):
             yield from batches_of_rows(texts, types)
         return
@@ -167,10 +167,7 @@ def message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
 
 
 def small_message(target: Target, batch: Batch) -> log_pb2.AppendRequest:
-    """Like :func:`message`, but a few plain documents are sent as they are, without Arrow.
-
-    Earlier releases don't understand the result; see :func:`log_records.as_arrow`.
-    """
+    """Like :func:`message`, but a few plain documents are sent as they are, without Arrow."""
     values, sizes, types, size_bytes = batch
     if size_bytes > SMALL_BYTES_MAX or not isinstance(values, list) or any(sizes) or any(types):
         return message(target, batch)

@@ -117,7 +117,7 @@ def request_bytes(request: AppendRequest) -> int:
 
 
 def as_arrow(request: AppendRequest) -> AppendRequest:
-    """Returns the message with its documents as Arrow records, which all releases understand."""
+    """Returns the message with its documents as Arrow records."""
     if not request.documents or request.records:
         return request
     converted = AppendRequest()

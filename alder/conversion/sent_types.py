@@ -81,8 +81,8 @@ def types_of(
     None if no column needs a declaration, or if the declaration would be longer than
     ``SIZE_BYTES_MAX``.
 
-    Intervals are declared only if the flag ``intervals`` is set. Clients don't set it, because an
-    older server refuses that tag, and because their intervals are strings in existing collections.
+    Intervals are declared only if the flag ``intervals`` is set. Clients don't set it, because
+    their intervals are strings in existing collections.
     """
     tags = _tags("", names, columns, binary, intervals)
     told = {path: tag for path, tag in tags if tag is not None}
@@ -119,8 +119,7 @@ def _tags(
         else:
             yield path, _scalar_tag(values, binary, intervals)
             if pa.types.is_map(values.type):
-                # All writers escape the bytes in a map. Only the outermost map is declared as json,
-                # because an older server would take the key in a deeper path literally.
+                # All writers escape the bytes in a map. Only the outermost map is declared as json.
                 items = map_entries(values).flatten().field(1)
                 inside = _tags(path, [_ANY_KEY], [items], "binary", intervals)
                 yield from (entry for entry in inside if entry[1] != "json")

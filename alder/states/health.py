@@ -38,4 +38,4 @@ class State(enum.StrEnum):
     HELD = "held"
     """A restored server does not act as its original until it is promoted."""
     AMBIGUOUS = "ambiguous"
-    """A name in a view's subquery may mean another table than its author meant."""
+    """A view or saved query fails, because a name in it may not mean what its author meant."""

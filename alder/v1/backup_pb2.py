@@ -26,7 +26,7 @@ from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/backup.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\"\xa2\x01\n\x15HoldCheckpointRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12)\n\x06shards\x18\x02 \x03(\x0b\x32\x19.alder.v1.CheckpointShard\x12\x11\n\twith_data\x18\x03 \x01(\x08\x12\r\n\x05scrub\x18\x04 \x01(\x08\x12\x14\n\x0c\x62\x61\x63kup_store\x18\x05 \x01(\t\x12\x15\n\rknows_objects\x18\x06 \x01(\x08\"I\n\x0f\x43heckpointShard\x12\x15\n\rcollection_id\x18\x01 \x01(\x03\x12\r\n\x05shard\x18\x02 \x01(\x05\x12\x10\n\x08\x63omplete\x18\x03 \x01(\x08\"\xa0\x01\n\x16HoldCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.alder.v1.Checkpoint\x12&\n\x04part\x18\x02 \x01(\x0b\x32\x18.alder.v1.CheckpointPart\x12\"\n\x05piece\x18\x03 \x01(\x0b\x32\x13.alder.v1.FilePiece\x12\x10\n\x08sound_in\x18\x04 \x01(\t\"6\n\tFilePiece\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\r\n\x05\x63rc32\x18\x03 \x01(\x07\"\x9a\x02\n\nCheckpoint\x12\x15\n\rcheckpoint_id\x18\x01 \x01(\t\x12\'\n\x05parts\x18\x02 \x03(\x0b\x32\x18.alder.v1.CheckpointPart\x12*\n\x07\x63\x61talog\x18\x03 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12\x30\n\x06topics\x18\x04 \x03(\x0b\x32 .alder.v1.Checkpoint.TopicsEntry\x12\x0b\n\x03run\x18\x05 \x01(\t\x12\x17\n\x0fsince_redrive_s\x18\x06 \x01(\x01\x1aH\n\x0bTopicsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12(\n\x05value\x18\x02 \x01(\x0b\x32\x19.alder.v1.CheckpointTopic:\x02\x38\x01\"\x9b\x01\n\x0f\x43heckpointTopic\x12\'\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12%\n\x03\x65nd\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0e\n\x06paused\x18\x03 \x01(\x08\x12(\n\x06\x65rased\x18\x04 \x01(\x0b\x32\x18.alder.v1.PositionVector\"\xd3\x01\n\x0e\x43heckpointPart\x12\x11\n\tdirectory\x18\x01 \x01(\t\x12\'\n\x05\x66iles\x18\x02 \x03(\x0b\x32\x18.alder.v1.CheckpointFile\x12\r\n\x05topic\x18\x03 \x01(\t\x12+\n\tpositions\x18\x04 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x12\n\ngeneration\x18\x05 \x01(\x03\x12$\n\x07objects\x18\x06 \x03(\x0b\x32\x13.alder.v1.FileChunk\x12\x0f\n\x07storage\x18\x07 \x01(\t\"C\n\x0e\x43heckpointFile\x12\x0c\n\x04name\x18\x01 \x01(\t\x12#\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x13.alder.v1.FileChunk\"?\n\tFileChunk\x12\x0e\n\x06sha256\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\r\x12\x0e\n\x06\x66older\x18\x03 \x01(\t\"Z\n\x10ReadChunkRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x15\n\rcheckpoint_id\x18\x02 \x01(\t\x12\x0e\n\x06sha256\x18\x03 \x01(\t\x12\x0e\n\x06offset\x18\x04 \x01(\x03\"!\n\x11ReadChunkResponse\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xcb\x02\n\x0e\x42\x61\x63kupManifest\x12\x11\n\tbackup_id\x18\x01 \x01(\t\x12\x12\n\ncreated_us\x18\x02 \x01(\x03\x12\x0b\n\x03run\x18\x03 \x01(\t\x12\x34\n\x06topics\x18\x04 \x03(\x0b\x32$.alder.v1.BackupManifest.TopicsEntry\x12\'\n\x05parts\x18\x05 \x03(\x0b\x32\x18.alder.v1.CheckpointPart\x12\x13\n\x0b\x61\x64\x64\x65\x64_bytes\x18\x06 \x01(\x03\x12\x10\n\x08revision\x18\x07 \x01(\x03\x12\x0f\n\x07\x63ontent\x18\x08 \x01(\t\x12\x14\n\x0cpurged_until\x18\t \x01(\x03\x12\x0e\n\x06server\x18\n \x01(\t\x1aH\n\x0bTopicsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12(\n\x05value\x18\x02 \x01(\x0b\x32\x19.alder.v1.CheckpointTopic:\x02\x38\x01\x32\xa0\x01\n\x0b\x43heckpoints\x12K\n\x04Hold\x12\x1f.alder.v1.HoldCheckpointRequest\x1a .alder.v1.HoldCheckpointResponse0\x01\x12\x44\n\tReadChunk\x12\x1a.alder.v1.ReadChunkRequest\x1a\x1b.alder.v1.ReadChunkResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/backup.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\"\x91\x01\n\x15HoldCheckpointRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12)\n\x06shards\x18\x02 \x03(\x0b\x32\x19.alder.v1.CheckpointShard\x12\x11\n\twith_data\x18\x03 \x01(\x08\x12\r\n\x05scrub\x18\x04 \x01(\x08\x12\x14\n\x0c\x62\x61\x63kup_store\x18\x05 \x01(\tJ\x04\x08\x06\x10\x07\"I\n\x0f\x43heckpointShard\x12\x15\n\rcollection_id\x18\x01 \x01(\x03\x12\r\n\x05shard\x18\x02 \x01(\x05\x12\x10\n\x08\x63omplete\x18\x03 \x01(\x08\"\xa0\x01\n\x16HoldCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.alder.v1.Checkpoint\x12&\n\x04part\x18\x02 \x01(\x0b\x32\x18.alder.v1.CheckpointPart\x12\"\n\x05piece\x18\x03 \x01(\x0b\x32\x13.alder.v1.FilePiece\x12\x10\n\x08sound_in\x18\x04 \x01(\t\"6\n\tFilePiece\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\x12\r\n\x05\x63rc32\x18\x03 \x01(\x07\"\x9a\x02\n\nCheckpoint\x12\x15\n\rcheckpoint_id\x18\x01 \x01(\t\x12\'\n\x05parts\x18\x02 \x03(\x0b\x32\x18.alder.v1.CheckpointPart\x12*\n\x07\x63\x61talog\x18\x03 \x01(\x0b\x32\x19.alder.v1.CatalogSnapshot\x12\x30\n\x06topics\x18\x04 \x03(\x0b\x32 .alder.v1.Checkpoint.TopicsEntry\x12\x0b\n\x03run\x18\x05 \x01(\t\x12\x17\n\x0fsince_redrive_s\x18\x06 \x01(\x01\x1aH\n\x0bTopicsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12(\n\x05value\x18\x02 \x01(\x0b\x32\x19.alder.v1.CheckpointTopic:\x02\x38\x01\"\x9b\x01\n\x0f\x43heckpointTopic\x12\'\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12%\n\x03\x65nd\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0e\n\x06paused\x18\x03 \x01(\x08\x12(\n\x06\x65rased\x18\x04 \x01(\x0b\x32\x18.alder.v1.PositionVector\"\xd3\x01\n\x0e\x43heckpointPart\x12\x11\n\tdirectory\x18\x01 \x01(\t\x12\'\n\x05\x66iles\x18\x02 \x03(\x0b\x32\x18.alder.v1.CheckpointFile\x12\r\n\x05topic\x18\x03 \x01(\t\x12+\n\tpositions\x18\x04 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x12\n\ngeneration\x18\x05 \x01(\x03\x12$\n\x07objects\x18\x06 \x03(\x0b\x32\x13.alder.v1.FileChunk\x12\x0f\n\x07storage\x18\x07 \x01(\t\"C\n\x0e\x43heckpointFile\x12\x0c\n\x04name\x18\x01 \x01(\t\x12#\n\x06\x63hunks\x18\x02 \x03(\x0b\x32\x13.alder.v1.FileChunk\"?\n\tFileChunk\x12\x0e\n\x06sha256\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\r\x12\x0e\n\x06\x66older\x18\x03 \x01(\t\"Z\n\x10ReadChunkRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x15\n\rcheckpoint_id\x18\x02 \x01(\t\x12\x0e\n\x06sha256\x18\x03 \x01(\t\x12\x0e\n\x06offset\x18\x04 \x01(\x03\"!\n\x11ReadChunkResponse\x12\x0c\n\x04\x64\x61ta\x18\x01 \x01(\x0c\"\xcb\x02\n\x0e\x42\x61\x63kupManifest\x12\x11\n\tbackup_id\x18\x01 \x01(\t\x12\x12\n\ncreated_us\x18\x02 \x01(\x03\x12\x0b\n\x03run\x18\x03 \x01(\t\x12\x34\n\x06topics\x18\x04 \x03(\x0b\x32$.alder.v1.BackupManifest.TopicsEntry\x12\'\n\x05parts\x18\x05 \x03(\x0b\x32\x18.alder.v1.CheckpointPart\x12\x13\n\x0b\x61\x64\x64\x65\x64_bytes\x18\x06 \x01(\x03\x12\x10\n\x08revision\x18\x07 \x01(\x03\x12\x0f\n\x07\x63ontent\x18\x08 \x01(\t\x12\x14\n\x0cpurged_until\x18\t \x01(\x03\x12\x0e\n\x06server\x18\n \x01(\t\x1aH\n\x0bTopicsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12(\n\x05value\x18\x02 \x01(\x0b\x32\x19.alder.v1.CheckpointTopic:\x02\x38\x01\x32\xa0\x01\n\x0b\x43heckpoints\x12K\n\x04Hold\x12\x1f.alder.v1.HoldCheckpointRequest\x1a .alder.v1.HoldCheckpointResponse0\x01\x12\x44\n\tReadChunk\x12\x1a.alder.v1.ReadChunkRequest\x1a\x1b.alder.v1.ReadChunkResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -38,33 +38,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_BACKUPMANIFEST_TOPICSENTRY']._loaded_options = None
   _globals['_BACKUPMANIFEST_TOPICSENTRY']._serialized_options = b'8\001'
   _globals['_HOLDCHECKPOINTREQUEST']._serialized_start=83
-  _globals['_HOLDCHECKPOINTREQUEST']._serialized_end=245
-  _globals['_CHECKPOINTSHARD']._serialized_start=247
-  _globals['_CHECKPOINTSHARD']._serialized_end=320
-  _globals['_HOLDCHECKPOINTRESPONSE']._serialized_start=323
-  _globals['_HOLDCHECKPOINTRESPONSE']._serialized_end=483
-  _globals['_FILEPIECE']._serialized_start=485
-  _globals['_FILEPIECE']._serialized_end=539
-  _globals['_CHECKPOINT']._serialized_start=542
-  _globals['_CHECKPOINT']._serialized_end=824
-  _globals['_CHECKPOINT_TOPICSENTRY']._serialized_start=752
-  _globals['_CHECKPOINT_TOPICSENTRY']._serialized_end=824
-  _globals['_CHECKPOINTTOPIC']._serialized_start=827
-  _globals['_CHECKPOINTTOPIC']._serialized_end=982
-  _globals['_CHECKPOINTPART']._serialized_start=985
-  _globals['_CHECKPOINTPART']._serialized_end=1196
-  _globals['_CHECKPOINTFILE']._serialized_start=1198
-  _globals['_CHECKPOINTFILE']._serialized_end=1265
-  _globals['_FILECHUNK']._serialized_start=1267
-  _globals['_FILECHUNK']._serialized_end=1330
-  _globals['_READCHUNKREQUEST']._serialized_start=1332
-  _globals['_READCHUNKREQUEST']._serialized_end=1422
-  _globals['_READCHUNKRESPONSE']._serialized_start=1424
-  _globals['_READCHUNKRESPONSE']._serialized_end=1457
-  _globals['_BACKUPMANIFEST']._serialized_start=1460
-  _globals['_BACKUPMANIFEST']._serialized_end=1791
-  _globals['_BACKUPMANIFEST_TOPICSENTRY']._serialized_start=752
-  _globals['_BACKUPMANIFEST_TOPICSENTRY']._serialized_end=824
-  _globals['_CHECKPOINTS']._serialized_start=1794
-  _globals['_CHECKPOINTS']._serialized_end=1954
+  _globals['_HOLDCHECKPOINTREQUEST']._serialized_end=228
+  _globals['_CHECKPOINTSHARD']._serialized_start=230
+  _globals['_CHECKPOINTSHARD']._serialized_end=303
+  _globals['_HOLDCHECKPOINTRESPONSE']._serialized_start=306
+  _globals['_HOLDCHECKPOINTRESPONSE']._serialized_end=466
+  _globals['_FILEPIECE']._serialized_start=468
+  _globals['_FILEPIECE']._serialized_end=522
+  _globals['_CHECKPOINT']._serialized_start=525
+  _globals['_CHECKPOINT']._serialized_end=807
+  _globals['_CHECKPOINT_TOPICSENTRY']._serialized_start=735
+  _globals['_CHECKPOINT_TOPICSENTRY']._serialized_end=807
+  _globals['_CHECKPOINTTOPIC']._serialized_start=810
+  _globals['_CHECKPOINTTOPIC']._serialized_end=965
+  _globals['_CHECKPOINTPART']._serialized_start=968
+  _globals['_CHECKPOINTPART']._serialized_end=1179
+  _globals['_CHECKPOINTFILE']._serialized_start=1181
+  _globals['_CHECKPOINTFILE']._serialized_end=1248
+  _globals['_FILECHUNK']._serialized_start=1250
+  _globals['_FILECHUNK']._serialized_end=1313
+  _globals['_READCHUNKREQUEST']._serialized_start=1315
+  _globals['_READCHUNKREQUEST']._serialized_end=1405
+  _globals['_READCHUNKRESPONSE']._serialized_start=1407
+  _globals['_READCHUNKRESPONSE']._serialized_end=1440
+  _globals['_BACKUPMANIFEST']._serialized_start=1443
+  _globals['_BACKUPMANIFEST']._serialized_end=1774
+  _globals['_BACKUPMANIFEST_TOPICSENTRY']._serialized_start=735
+  _globals['_BACKUPMANIFEST_TOPICSENTRY']._serialized_end=807
+  _globals['_CHECKPOINTS']._serialized_start=1777
+  _globals['_CHECKPOINTS']._serialized_end=1937
 # @@protoc_insertion_point(module_scope)

@@ -9,20 +9,18 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class HoldCheckpointRequest(_message.Message):
-    __slots__ = ("node_id", "shards", "with_data", "scrub", "backup_store", "knows_objects")
+    __slots__ = ("node_id", "shards", "with_data", "scrub", "backup_store")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     WITH_DATA_FIELD_NUMBER: _ClassVar[int]
     SCRUB_FIELD_NUMBER: _ClassVar[int]
     BACKUP_STORE_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     node_id: str
     shards: _containers.RepeatedCompositeFieldContainer[CheckpointShard]
     with_data: bool
     scrub: bool
     backup_store: str
-    knows_objects: bool
-    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ..., backup_store: _Optional[str] = ..., knows_objects: _Optional[bool] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[CheckpointShard, _Mapping]]] = ..., with_data: _Optional[bool] = ..., scrub: _Optional[bool] = ..., backup_store: _Optional[str] = ...) -> None: ...
 
 class CheckpointShard(_message.Message):
     __slots__ = ("collection_id", "shard", "complete")

@@ -202,30 +202,19 @@ class LeaderEpoch(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class PositionsResponse(_message.Message):
-    __slots__ = ("shards", "schema", "reached", "knows_spellings", "spellings", "knows_members")
+    __slots__ = ("shards", "schema", "reached", "spellings")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardPositions]
     schema: _common_pb2.Schema
     reached: bool
-    knows_spellings: bool
     spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
-    knows_members: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., knows_members: _Optional[bool] = ...) -> None: ...
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
 
 class Spellings(_message.Message):
-    __slots__ = ("flags", "members", "keys")
-    class MembersEntry(_message.Message):
-        __slots__ = ("key", "value")
-        KEY_FIELD_NUMBER: _ClassVar[int]
-        VALUE_FIELD_NUMBER: _ClassVar[int]
-        key: str
-        value: Spellings
-        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
+    __slots__ = ("flags", "keys")
     class KeysEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -234,12 +223,10 @@ class Spellings(_message.Message):
         value: Spellings
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[Spellings, _Mapping]] = ...) -> None: ...
     FLAGS_FIELD_NUMBER: _ClassVar[int]
-    MEMBERS_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     flags: _containers.RepeatedScalarFieldContainer[str]
-    members: _containers.MessageMap[str, Spellings]
     keys: _containers.MessageMap[str, Spellings]
-    def __init__(self, flags: _Optional[_Iterable[str]] = ..., members: _Optional[_Mapping[str, Spellings]] = ..., keys: _Optional[_Mapping[str, Spellings]] = ...) -> None: ...
+    def __init__(self, flags: _Optional[_Iterable[str]] = ..., keys: _Optional[_Mapping[str, Spellings]] = ...) -> None: ...
 
 class ColumnBinding(_message.Message):
     __slots__ = ("name", "path", "sql_type", "types", "overflow", "other_types", "spellings", "members")
@@ -340,16 +327,16 @@ class TopGroups(_message.Message):
     def __init__(self, sql: _Optional[str] = ..., columns: _Optional[_Iterable[str]] = ..., descending: _Optional[bool] = ..., rows: _Optional[int] = ..., result: _Optional[str] = ..., with_null_keys: _Optional[bool] = ...) -> None: ...
 
 class RowOrder(_message.Message):
-    __slots__ = ("column", "descending", "value", "nulls_first_column")
+    __slots__ = ("column", "descending", "value", "nulls_first")
     COLUMN_FIELD_NUMBER: _ClassVar[int]
     DESCENDING_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
-    NULLS_FIRST_COLUMN_FIELD_NUMBER: _ClassVar[int]
+    NULLS_FIRST_FIELD_NUMBER: _ClassVar[int]
     column: str
     descending: bool
     value: RowValue
-    nulls_first_column: str
-    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ..., value: _Optional[_Union[RowValue, _Mapping]] = ..., nulls_first_column: _Optional[str] = ...) -> None: ...
+    nulls_first: bool
+    def __init__(self, column: _Optional[str] = ..., descending: _Optional[bool] = ..., value: _Optional[_Union[RowValue, _Mapping]] = ..., nulls_first: _Optional[bool] = ...) -> None: ...
 
 class Selection(_message.Message):
     __slots__ = ("columns", "orders", "limit")
@@ -488,7 +475,7 @@ class AssumedState(_message.Message):
     def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explained", "shape_id", "hands_over_only_few", "assumed", "record_range")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explains", "shape_id", "hands_over_only_few", "assumed", "record_range")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -508,7 +495,7 @@ class FragmentRequest(_message.Message):
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     ALL_STORED_FIELD_NUMBER: _ClassVar[int]
-    EXPLAINED_FIELD_NUMBER: _ClassVar[int]
+    EXPLAINS_FIELD_NUMBER: _ClassVar[int]
     SHAPE_ID_FIELD_NUMBER: _ClassVar[int]
     HANDS_OVER_ONLY_FEW_FIELD_NUMBER: _ClassVar[int]
     ASSUMED_FIELD_NUMBER: _ClassVar[int]
@@ -532,12 +519,12 @@ class FragmentRequest(_message.Message):
     traceparent: str
     user: str
     all_stored: bool
-    explained: Fragment
+    explains: bool
     shape_id: int
     hands_over_only_few: bool
     assumed: AssumedState
     record_range: RecordRange
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explained: _Optional[_Union[Fragment, _Mapping]] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ...) -> None: ...
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ...) -> None: ...
 
 class RecordRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -548,7 +535,7 @@ class RecordRange(_message.Message):
     def __init__(self, begin: _Optional[_Union[_common_pb2.Position, _Mapping]] = ..., end: _Optional[_Union[_common_pb2.Position, _Mapping]] = ...) -> None: ...
 
 class ShardScan(_message.Message):
-    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments", "storage_requests", "storage_bytes", "storage_hits", "in_record_range")
+    __slots__ = ("shard", "positions", "rows_total", "rows_scanned", "segments_total", "segments_pruned", "access_paths", "rows_candidate", "partials_hits", "partials_misses", "engine", "pages_read", "pages_cached", "partials_stored", "operators", "rollup", "rollup_segments", "storage_requests", "storage_bytes", "storage_hits")
     SHARD_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     ROWS_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -569,7 +556,6 @@ class ShardScan(_message.Message):
     STORAGE_REQUESTS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     STORAGE_HITS_FIELD_NUMBER: _ClassVar[int]
-    IN_RECORD_RANGE_FIELD_NUMBER: _ClassVar[int]
     shard: int
     positions: _common_pb2.PositionVector
     rows_total: int
@@ -590,11 +576,10 @@ class ShardScan(_message.Message):
     storage_requests: int
     storage_bytes: int
     storage_hits: int
-    in_record_range: bool
-    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ..., in_record_range: _Optional[bool] = ...) -> None: ...
+    def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
-    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "knows_spellings", "time_zone", "knows_members", "knows_assumed")
+    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     ELAPSED_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
@@ -603,10 +588,6 @@ class FragmentTrailer(_message.Message):
     SEALED_NAME_FIELD_NUMBER: _ClassVar[int]
     SEALED_ROWS_FIELD_NUMBER: _ClassVar[int]
     SEALED_KNOWN_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
-    TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_MEMBERS_FIELD_NUMBER: _ClassVar[int]
-    KNOWS_ASSUMED_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardScan]
     elapsed_us: int
     groups_left_out: bool
@@ -615,11 +596,7 @@ class FragmentTrailer(_message.Message):
     sealed_name: bytes
     sealed_rows: int
     sealed_known: bool
-    knows_spellings: bool
-    time_zone: str
-    knows_members: bool
-    knows_assumed: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., knows_spellings: _Optional[bool] = ..., time_zone: _Optional[str] = ..., knows_members: _Optional[bool] = ..., knows_assumed: _Optional[bool] = ...) -> None: ...
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ...) -> None: ...
 
 class FragmentResponse(_message.Message):
     __slots__ = ("arrow", "trailer", "step_arrow")
@@ -876,7 +853,7 @@ class PushDigest(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., from_offset: _Optional[int] = ..., added: _Optional[bytes] = ...) -> None: ...
 
 class ReplicasResponse(_message.Message):
-    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes", "fragments", "restarting", "unused_replicas", "storage_copies", "has_storage", "lost_objects")
+    __slots__ = ("replicas", "disk_free_bytes", "disk_total_bytes", "fragments", "restarting", "unused_replicas", "storage_copies", "lost_objects")
     class LostObjectsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -891,7 +868,6 @@ class ReplicasResponse(_message.Message):
     RESTARTING_FIELD_NUMBER: _ClassVar[int]
     UNUSED_REPLICAS_FIELD_NUMBER: _ClassVar[int]
     STORAGE_COPIES_FIELD_NUMBER: _ClassVar[int]
-    HAS_STORAGE_FIELD_NUMBER: _ClassVar[int]
     LOST_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaReport]
     disk_free_bytes: int
@@ -900,6 +876,5 @@ class ReplicasResponse(_message.Message):
     restarting: bool
     unused_replicas: _containers.RepeatedScalarFieldContainer[str]
     storage_copies: _containers.RepeatedScalarFieldContainer[str]
-    has_storage: bool
     lost_objects: _containers.ScalarMap[str, int]
-    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ..., restarting: _Optional[bool] = ..., unused_replicas: _Optional[_Iterable[str]] = ..., storage_copies: _Optional[_Iterable[str]] = ..., has_storage: _Optional[bool] = ..., lost_objects: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    def __init__(self, replicas: _Optional[_Iterable[_Union[ReplicaReport, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_total_bytes: _Optional[int] = ..., fragments: _Optional[_Iterable[_Union[Fragment, _Mapping]]] = ..., restarting: _Optional[bool] = ..., unused_replicas: _Optional[_Iterable[str]] = ..., storage_copies: _Optional[_Iterable[str]] = ..., lost_objects: _Optional[_Mapping[str, int]] = ...) -> None: ...

@@ -95,9 +95,7 @@ class Backup:
         before, begun_s = await self.catalog(), time.monotonic()
         try:
             held = await self._hold_shards(stack, before)
-            request = HoldCheckpointRequest(
-                node_id=CONTROLLER, backup_store=self.store.url, knows_objects=True
-            )
+            request = HoldCheckpointRequest(node_id=CONTROLLER, backup_store=self.store.url)
             held.append(await self._hold(stack, request))
         except AlderError:
             if _placement(await self.catalog()) != _placement(before):
@@ -132,7 +130,7 @@ class Backup:
             first = next(iter(left.values()))
             leaf, is_last = first[0], len(first) == 1
             keys = [key for key, one in left.items() if (one[0], len(one) == 1) == (leaf, is_last)]
-            request = HoldCheckpointRequest(node_id=leaf, knows_objects=True)
+            request = HoldCheckpointRequest(node_id=leaf)
             for owner, shard in keys:
                 request.shards.add(collection_id=owner, shard=shard, complete=not is_last)
             try:

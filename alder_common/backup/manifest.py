@@ -14,9 +14,7 @@ from alder.v1.backup_pb2 import BackupManifest, CheckpointPart, FileChunk
 from alder_common.backup.checkpoints import CHECKPOINTS
 
 BACKUP_FORMAT: Final = 3
-"""The newest format version, for a manifest that names objects of the log."""
-_WITH_SEGMENTS: Final = 2
-BASE_VERSION: Final = 1
+"""Version 2 adds the segments in object storage, and version 3 the objects of the log."""
 LOG: Final = "log"
 CATALOG: Final = "catalog"
 CATALOG_FILE: Final = "catalog.sqlite"
@@ -30,9 +28,7 @@ SHA256: Final = re.compile(r"[0-9a-f]{64}")
 def encode(manifest: BackupManifest) -> bytes:
     """Serializes a manifest for the backup store."""
     content = json_format.MessageToDict(manifest, preserving_proto_field_name=True)
-    folders = {one.folder for one in objects_of(manifest.parts)}
-    version = BACKUP_FORMAT if any(folders) else _WITH_SEGMENTS if folders else BASE_VERSION
-    return orjson.dumps({"format": version, "sha256": _checksum(content), "backup": content})
+    return orjson.dumps({"format": BACKUP_FORMAT, "sha256": _checksum(content), "backup": content})
 
 
 def decode(data: bytes, where: str) -> BackupManifest:

@@ -166,7 +166,7 @@ class ShardCheckpoints:
             purged_until=purged_until,
             server=server,
         )
-        request = HoldCheckpointRequest(knows_objects=True)
+        request = HoldCheckpointRequest()
         request.shards.add(collection_id=name.collection_id, shard=name.shard, complete=True)
         async with aclosing(node.hold(request)) as held:
             checkpoint_id = (await anext(held)).checkpoint.checkpoint_id

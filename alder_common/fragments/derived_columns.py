@@ -1,8 +1,7 @@
 """Derived columns: one value for each row, which a leaf computes from all fields below some paths.
 
 They keep the size of a plan, and the work of a leaf, independent of the number of fields. A
-fragment binds a derived column by a path that describes it, without types. A leaf of an earlier
-release finds that path malformed, and so refuses the fragment instead of reading nulls.
+fragment binds a derived column by a path that describes it, without types.
 """
 
 from dataclasses import dataclass
@@ -104,8 +103,5 @@ def _parsed(path: str) -> DerivedColumn:
         found = DerivedColumn(Derivation(kind), tuple(map(str, roots)), str(argument))
         arrow_type(found.tag)
     except (ValueError, TypeError) as error:
-        raise invalid(
-            f"the fragment has a derived column that this leaf does not know ({error}); upgrade "
-            "the leaves before the aggregators"
-        ) from error
+        raise invalid(f"the fragment has a malformed derived column ({error})") from error
     return found

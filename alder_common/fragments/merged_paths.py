@@ -1,6 +1,6 @@
 """The paths of index terms about a field whose stored columns are converted to one type.
 
-Such a term only narrows the rows. A leaf of an earlier release knows no such path, and ignores it.
+Such a term only narrows the rows.
 """
 
 from typing import Final, NamedTuple

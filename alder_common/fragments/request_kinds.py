@@ -10,11 +10,11 @@ class RequestKind(NamedTuple):
 
     collection_id: int
     statement: int | str
-    """The id of the statement's shape; the fragment's SQL if an older aggregator sent none."""
+    """The id of the statement's shape; the fragment's SQL if the request has none."""
     columns: tuple[tuple[str, str], ...]
     """The generated names tell the fragments of one statement apart."""
     is_aggregate: bool
-    is_estimate: bool
+    reads_no_rows: bool
 
 
 def kind_of(request: leaf_pb2.FragmentRequest) -> RequestKind:
@@ -25,5 +25,5 @@ def kind_of(request: leaf_pb2.FragmentRequest) -> RequestKind:
         request.shape_id or fragment.sql,
         tuple([(one.name, one.path) for one in fragment.columns]),
         fragment.partial_aggregate,
-        fragment.HasField("estimate"),
+        fragment.HasField("estimate") or request.explains,
     )

@@ -2,14 +2,12 @@
 
 They are kept apart from those of the path's own strings, under a key that no path can have. The
 structure of a field's lists (:mod:`alder_common.catalog.members`) is requested and checked like
-spellings, under another such key. Only aggregators of release 0.2.0 request the spellings inside
-JSON, and those of all members that have one name.
+spellings, under another such key.
 """
 
 import json
-import re
 from collections.abc import Container
-from functools import partial, reduce
+from functools import reduce
 from typing import Final
 
 import pyarrow as pa
@@ -17,13 +15,13 @@ import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
 from alder_common.sql import declared_types, integer_widths
-from alder_common.sql.spellings import DIGIT, NONE, NUMBER, Spellings, merged, spellings_of
+from alder_common.sql.spellings import DIGIT, NUMBER, Spellings, merged, spellings_of
 from alder_common.sql.time_formats import BYTES_MAX
 
 JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 """The spellings of JSON's numbers, which are read as text just as its strings are."""
 
-_INSIDE: Final = "\\["
+_INSIDE: Final = "\\[]"
 MAPS: Final[Spellings] = frozenset({"maps"})
 _MAPS: Final = "\\%"
 _STRUCTURE: Final = "\\{"
@@ -33,17 +31,14 @@ _ESCAPED_BYTES_MAX: Final = BYTES_MAX * len(r"\u0030")
 _BATCH_ROWS: Final = 8_192
 
 
-def inner_key(path: str, member: str = "") -> str:
-    """The key for the spellings of the strings inside the values at a path, or of one member."""
-    return f"{_INSIDE}{member}]{path}"
+def inner_key(path: str) -> str:
+    """The key for the spellings of the strings inside the values at a path."""
+    return _INSIDE + path
 
 
-def split_key(key: str) -> tuple[str, str]:
-    """The path of a key, and its member; "" if it has none."""
-    if not is_inner(key):
-        return key, ""
-    member, _, path = key.removeprefix(_INSIDE).partition("]")
-    return path, member
+def key_path(key: str) -> str:
+    """The path of an inner key, or the key itself."""
+    return key.removeprefix(_INSIDE)
 
 
 def structure_key(path: str) -> str:
@@ -88,18 +83,11 @@ def key_for(path: str, tags: Container[str]) -> str:
 
 def columns_of(key: str) -> list[str]:
     """The stored columns that have the strings for a path or an inner key."""
-    path, member = split_key(key)
-    tags = ("json",) if member else _TAGS if is_inner(key) else ("string",)
-    return [column_name(tag, path) for tag in tags]
+    return [column_name(tag, key_path(key)) for tag in (_TAGS if is_inner(key) else ("string",))]
 
 
-def spellings_inside(
-    column: str, values: pa.Array | pa.ChunkedArray, member: str = ""
-) -> Spellings:
-    """The spellings of a stored column of lists or JSON. Those of JSON may be too wide.
-
-    Those of a ``member`` include JSON_SCALARS if it has values other than strings and null.
-    """
+def spellings_inside(column: str, values: pa.Array | pa.ChunkedArray) -> Spellings:
+    """The spellings of a stored column of lists or JSON. Those of JSON may be too wide."""
     if split_column_name(column)[0] != "json":
         return spellings_of(pc.list_flatten(values))
     chunks = values.chunks if isinstance(values, pa.ChunkedArray) else [values]
@@ -108,8 +96,6 @@ def spellings_inside(
         for one in chunks
         for at in range(0, len(one), _BATCH_ROWS)
     )
-    if member:
-        return reduce(merged, map(partial(_of_member, member), batches), NONE)
     return reduce(merged, map(_of_json, batches), JSON_SCALARS)
 
 
@@ -124,22 +110,6 @@ def _without_escaped_quotes(texts: pa.Array) -> pa.Array:
 def _of_json(texts: pa.Array) -> Spellings:
     """Examines all text between quotes, which includes keys and what lies between two strings."""
     return _of_strings(pc.list_flatten(pc.split_pattern(texts, '"')))
-
-
-def _of_member(member: str, texts: pa.Array) -> Spellings:
-    found = NONE
-    # JSON may escape any character, so these rows may have the member in another spelling.
-    codes = "|".join(re.findall("....", member.encode("utf-16-be").hex()))
-    unclear = texts.filter(pc.match_substring_regex(texts, rf"\\u(?i:{codes})"))
-    if len(unclear):
-        found = merged(JSON_SCALARS, _of_json(unclear))
-    pieces = pc.split_pattern_regex(texts, rf'"\Q{member}\E"\s*:\s*')
-    values = pc.list_flatten(pc.list_slice(pieces, 1))
-    is_string = pc.starts_with(values, '"')
-    if is_string.true_count + pc.starts_with(values, "null").true_count < len(values):
-        found = merged(found, JSON_SCALARS)
-    quoted = pc.split_pattern(values.filter(is_string), '"', max_splits=2)
-    return merged(found, _of_strings(pc.list_element(quoted, 1)))
 
 
 def _of_strings(pieces: pa.Array) -> Spellings:

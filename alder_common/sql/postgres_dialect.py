@@ -1,8 +1,7 @@
 """The keyword that selects PostgreSQL's dialect, and PostgreSQL's array literals.
 
 The dialect is part of a statement's text. So every cache that is keyed by that text keeps the
-dialects apart, a view keeps the dialect that it was written in, and an older release refuses such a
-view instead of computing other results.
+dialects apart, and a view keeps the dialect that it was written in.
 """
 
 import re

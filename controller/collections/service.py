@@ -209,7 +209,7 @@ class CollectionRequests:
                 now.snapshot, self._collection(now, request.collection), request
             )
         )
-        return catalog_pb2.AddColumnsResponse(revision=state.snapshot.revision, has_altered=True)
+        return catalog_pb2.AddColumnsResponse(revision=state.snapshot.revision)
 
     async def define(
         self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None

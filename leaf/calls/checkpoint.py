@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 
 from alder.catalog.positions import PositionVector
-from alder.common_errors import unavailable, unsupported
+from alder.common_errors import unavailable
 from alder.v1 import backup_pb2
 from leaf.calls.readiness import Readiness
 from leaf.format.segment_object import Location
@@ -80,11 +80,6 @@ class CheckpointCalls:
                 directory = "/".join(shard.path.parts[-2:])
                 at, objects = await uninterrupted(
                     self.threads, partial(_copy, shard, target, directory)
-                )
-            if objects and not request.knows_objects:
-                raise unsupported(
-                    f"shard {key[1]} of {collection.name} has segments in object storage, which "
-                    "the caller's version of Alder would leave out; upgrade it"
                 )
             checkpoint.parts.add(
                 directory=directory,

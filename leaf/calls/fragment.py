@@ -305,8 +305,8 @@ class FragmentCalls:
             keyed = other.collection.keyed
             joined = JoinedCollection(request.joined, other.views(shards), other.cut, keyed)
         mode = FragmentMode.of(request, unfinished)
-        if request.HasField("explained"):
-            fragment, mode = request.explained, replace(mode, explains=True)
+        if request.explains:
+            mode = replace(mode, explains=True)
 
         def answer(cancellation: Cancellation) -> tuple[T, FragmentResult]:
             requested = NONE_REQUESTED

@@ -65,7 +65,6 @@ class ReplicaCalls:
             restarting=WATCHDOG.restarting,
             unused_replicas=map(str, shards.unused()),
             storage_copies=self.tier.copies_of(request.collection_id) if self.tier else (),
-            has_storage=self.tier is not None,
         )
         if request.with_fragments:
             response.fragments.extend(self.activity.fragments(request.collection_id))

@@ -107,10 +107,6 @@ def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrail
         shards=result.scans,
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
-        knows_spellings=True,
-        knows_members=True,
-        knows_assumed=True,
-        time_zone=result.zone,
     )
     if result.omitted is not None:
         trailer.groups_left_out = True
@@ -160,8 +156,6 @@ def positions_response(
         ],
         schema=schema,
         reached=reached,
-        knows_spellings=True,
-        knows_members=True,
     )
 
 

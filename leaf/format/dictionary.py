@@ -23,7 +23,7 @@ import pyarrow.compute as pc
 
 from alder.common_errors import corrupt
 from leaf.compiled.page_loops import Malformed, are_loaded
-from leaf.format.frame import BASE_VERSION, Frames, all_unframed, framed, unframed
+from leaf.format.frame import Frames, all_unframed, framed, unframed
 from leaf.format.pages import decode_values, encode_values
 from leaf.format.string_runs import Strings, copied
 
@@ -89,9 +89,9 @@ def repeats_little(values: pa.Array) -> bool:
     return bool(2 * pc.count_distinct(sample).as_py() > len(sample))
 
 
-def encode_terms(terms: pa.Array, version: int = BASE_VERSION) -> bytes:
-    """Serializes strings or int64 values as one block of this frame version."""
-    return framed(_tagged(terms), version)
+def encode_terms(terms: pa.Array) -> bytes:
+    """Serializes strings or int64 values as one block."""
+    return framed(_tagged(terms))
 
 
 def encode_dictionary(terms: pa.Array) -> list[bytes]:

@@ -22,8 +22,6 @@ from alder.catalog.field_types import arrow_type, split_column_name
 from alder.catalog.paths import child
 from alder.common_errors import corrupt
 from alder_common.arrays.json_tokens import escaped
-from alder_common.records.row_layout import LAYOUT_START
-from leaf.format.frame import BASE_VERSION, LAYOUTS_VERSION, TYPED_VERSION
 
 _SPACE: Final = re.compile(r"[ \t\n\r]*")
 _STRING: Final = re.compile(r'"(?:[^"\\]|\\.)*"')
@@ -137,15 +135,6 @@ class Template:
             for part in self.parts
         ]
         return pc.binary_join_element_wise(*parts, pa.scalar("", pa.string()))
-
-
-def frame_version(templates: pa.Array) -> int:
-    """The oldest frame version whose readers understand all these templates and row layouts."""
-    if pc.starts_with(templates, LAYOUT_START).true_count:
-        return LAYOUTS_VERSION
-    # Only the end of a placeholder matches this pattern: in literal text, quotes are escaped.
-    are_typed = pc.match_substring_regex(templates, r'(time|short decimal)"\]')
-    return TYPED_VERSION if are_typed.true_count else BASE_VERSION
 
 
 def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template | None:

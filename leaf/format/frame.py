@@ -25,15 +25,12 @@ from leaf.compiled.frame_source import crc_product, open_frames
 from leaf.compiled.page_loops import Malformed, are_loaded, integers, run
 
 FRAME_FORMAT: Final = 8
-"""The newest frame version, for the metadata of a segment that has a directory of its blocks.
+"""The newest frame version. All versions from BASE_VERSION on have the same header.
 
-Earlier releases refuse such a segment by its metadata, so its other blocks keep their versions.
+A segment's metadata has it, so a release that can't read the segment refuses it as a whole.
 """
-LAYOUTS_VERSION: Final = 7
-"""The version for document templates that include a row layout."""
-TYPED_VERSION: Final = 5
-"""The version for document templates that have a time or SHORT_DECIMAL placeholder."""
 BASE_VERSION: Final = 4
+"""The version of the other blocks of a segment."""
 _HEADER: Final = struct.Struct(">BII")
 CHECKSUM: Final = slice(_HEADER.size - 4, _HEADER.size)
 """Where a framed block has its checksum."""

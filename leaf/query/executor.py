@@ -150,7 +150,7 @@ def run_fragment(
     for shard in shards:
         shard.note_reads(counts)
     result.final_scans = partial(_scans, shards, run.notes)
-    result.scans, result.zone = result.final_scans(), fragment.time_zone
+    result.scans = result.final_scans()
     if others:
         result.joined = _scans(others)
     return result

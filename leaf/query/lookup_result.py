@@ -126,7 +126,7 @@ class ResultColumns:
         self.selected: Final = RowColumns(columns, selection.columns, for_engine=False)
         self._orders: dict[str, leaf_pb2.RowOrder] = {}
         for one in selection.orders:
-            self._orders.setdefault(one.column or one.nulls_first_column, one)
+            self._orders.setdefault(one.column, one)
         self._keys = RowColumns(columns, [*self._orders], for_engine=False)
         if not all(columns.reader(name).kind in TAGS for name in self._orders):
             raise Unsupported
@@ -153,7 +153,7 @@ class ResultColumns:
         """The indexes of the top-N rows, in order. Raises Unsupported for NaN."""
         keys, selection = self._keys.table(found, reader), self._selection
         for column, one in zip(keys.columns, self._orders.values(), strict=True):
-            if column.null_count and one.nulls_first_column:
+            if column.null_count and one.nulls_first:
                 raise Unsupported
             if column.type == pa.float64() and pc.any(pc.is_nan(column)).as_py():
                 raise Unsupported

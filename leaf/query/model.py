@@ -82,7 +82,7 @@ class FragmentResult:
     ``fixed`` names those that never change, so that the caller can keep them. They may come as a
     ``stream`` instead of the table; ``final_scans`` then gives the statistics after it was read.
     ``build`` fills the kernels' caches for the next such fragment; it should run in the background.
-    ``zone`` is the fragment's time zone. ``stepped`` is the result of its local step, if that has
+    ``stepped`` is the result of its local step, if that has
     run; ``table`` then has only the rows that the step has not read. If there is an ``owner``,
     nobody will ask for the same result once that is gone.
     """
@@ -97,7 +97,6 @@ class FragmentResult:
     stream: RowStream | None = None
     build: Callable[[Cancellation], None] | None = None
     final_scans: Callable[[], tuple[leaf_pb2.ShardScan, ...]] | None = None
-    zone: str = ""
     stepped: pa.Table | None = None
     owner: object = None
 

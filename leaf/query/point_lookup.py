@@ -130,8 +130,9 @@ class PointLookup:
         return search.rows(selection.limit if accepts_any_rows(self._fragment) else None)
 
     def _sort_column(self) -> str:
-        """The stored column of the first sort key, if it has numbers; else ""."""
-        binding = self._prepared.columns.by_name.get(self._fragment.selection.orders[0].column)
+        """The stored column of the first sort key, if it has numbers and NULL is last; else ""."""
+        order = self._fragment.selection.orders[0]
+        binding = None if order.nulls_first else self._prepared.columns.by_name.get(order.column)
         column = (binding and plain_column(binding)) or ""
         return column if column.startswith(_NUMBERS) else ""
 

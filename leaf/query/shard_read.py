@@ -225,7 +225,6 @@ class ShardAtCut:
             engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,
             rollup=self.rollup,
             rollup_segments=len(self.kept),
-            in_record_range=isinstance(self.subset, RowsInRange),
         )
         for scope, fetched in self.reading.fetched.copy().items() if self.reading else ():
             if scope in self.view.segments.scope_set:

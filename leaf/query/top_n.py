@@ -132,14 +132,14 @@ def keep_first_rows(
     column = "" if key.sql else str(key.stored)
     if not row_filter.complete and not all(shard.terms_decide for shard in shards):
         raise Unsupported("a condition needs DuckDB")
-    if fragment.terms or row_filter.conditions or selection.orders[0].nulls_first_column:
+    if fragment.terms or row_filter.conditions or selection.orders[0].nulls_first:
         reader.cancellation.may_take_long()
     if fragment.terms and not _more_may_match(shards, selection.limit):
         return
     first = _First(selection.limit, selection.orders[0].descending, len(selection.orders) == 1)
     search = _Search(key, column, first, row_filter, tools)
     found: list[_Found] = []
-    nulls = search.nulls(shards) if selection.orders[0].nulls_first_column else []
+    nulls = search.nulls(shards) if selection.orders[0].nulls_first else []
     only_nulls = sum(len(one.nulls) for one in nulls if one.exact) >= first.limit
     parts = [part for shard in shards for part in _best_first(shard, column, first)]
     for best, shard, task in merge(*parts, key=itemgetter(0), reverse=first.descending):
@@ -361,7 +361,7 @@ def _select(found: Sequence[_Found], nulls: Sequence[_Found], first: _First) -> 
 def _sort_key(fragment: leaf_pb2.Fragment) -> RowValue:
     """The value by which rows are ordered first. Raises Unsupported if a search does not pay."""
     order = fragment.selection.orders[0]
-    names = order.value.columns or [order.column or order.nulls_first_column]
+    names = order.value.columns or [order.column]
     bindings = tuple(one for one in fragment.columns if one.name in names)
     if (
         len(bindings) < len(names)

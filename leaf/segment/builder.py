@@ -24,7 +24,6 @@ from alder_common.records.template_hashes import TEMPLATE_HASHES
 from alder_common.sql.spellings import spellings_of
 from leaf.format import dictionary, keyspace, postings
 from leaf.format.directory import encode_directory, entry_of
-from leaf.format.document_templates import frame_version
 from leaf.format.hashing import hash_strings
 from leaf.format.meta_block import encode_meta
 from leaf.format.pages import PAGE_BYTES_TARGET, PAGE_ROWS, encode_pages
@@ -280,7 +279,7 @@ def template_column(
     The column has no index, because queries never search it.
     """
     zones, pages = _pages(number, encoded.codes, PAGE_ROWS, 0, _zone_without_bounds)
-    terms = dictionary.encode_terms(encoded.terms, frame_version(encoded.terms))
+    terms = dictionary.encode_terms(encoded.terms)
     blocks = (*dictionary_blocks(number, [terms]), *pages, *zone_blocks(number, zones))
     return column_meta(number, PAGE_ROWS, zones, coded=True, zone_rows=PAGE_ROWS), blocks
 

@@ -25,13 +25,12 @@ from alder_common.sql import declared_types, integer_widths
 from alder_common.sql.inner_strings import (
     MAPS,
     columns_of,
-    inner_key,
     is_about_values,
     key_for,
+    key_path,
     maps_path,
     merged_for,
     spellings_inside,
-    split_key,
     structure_key,
     structure_path,
 )
@@ -45,15 +44,15 @@ from leaf.snapshot.view import ShardView
 
 _PARSED: Final = frozenset({"json", EMPTY_LIST})
 _WIDTH: Final = "]"
-"""In place of a member, whose name can't have this character: the width of the integers.
+"""An *aspect* says what to examine in a column: "" for its spellings, or this for its integers.
 
 Before an SQL type, it stands for the flags of a conversion to that type.
 """
 _MAPS: Final = "]{"
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
-_MEMBERS_MAX: Final = 65_536
-"""For how many pairs of a segment and a member of JSON objects the spellings are cached."""
+_ASPECTS_MAX: Final = 65_536
+"""For how many pairs of a segment's column and an aspect the flags are cached."""
 
 
 class _Examined(NamedTuple):
@@ -71,14 +70,13 @@ class StoredSpellings:
         self._tails: LruCache[tuple[int, str, str], list[_Examined]] = LruCache(
             _TAILS_MAX, Cache.SPELLINGS
         )
-        self._members: LruCache[tuple[int, str, str], Spellings] = LruCache(
-            _MEMBERS_MAX, Cache.SPELLINGS
+        self._aspects: LruCache[tuple[int, str, str], Spellings] = LruCache(
+            _ASPECTS_MAX, Cache.SPELLINGS
         )
 
     def of(self, views: Iterable[ShardView], key: str) -> Spellings:
         """The spellings or the structure under a key. Raises AlderError(CORRUPT)."""
         found: set[Spellings] = set()
-        _, member = split_key(key)
         for view in views:
             if integer_widths.is_key(key):
                 found.update(self._widths(view, key))
@@ -95,7 +93,7 @@ class StoredSpellings:
                 found.update(_of_members(view, key))
                 continue
             for column in columns_of(key):
-                found.update(self._of_column(view, column, member))
+                found.update(self._of_column(view, column, ""))
         return reduce(partial(merged_for, key), found, NONE)
 
     def check(
@@ -149,10 +147,10 @@ class StoredSpellings:
             if single_sql_type(tag) != target:
                 yield from self._of_column(view, column_name(tag, path), _WIDTH + target)
 
-    def _of_column(self, view: ShardView, column: str, member: str) -> Iterator[Spellings]:
-        of_segment = partial(self._of_segment, column=column, member=member)
-        yield from _of_segments(view, _note_of(column, member), [column], of_segment)
-        yield from (one.spellings for one in self._of_tail(view, column, member))
+    def _of_column(self, view: ShardView, column: str, aspect: str) -> Iterator[Spellings]:
+        of_segment = partial(self._of_segment, column=column, aspect=aspect)
+        yield from _of_segments(view, _note_of(column, aspect), [column], of_segment)
+        yield from (one.spellings for one in self._of_tail(view, column, aspect))
 
     def _widths_of_segments(self, view: ShardView, column: str) -> Iterable[Spellings]:
         if column.startswith("int:"):
@@ -171,23 +169,23 @@ class StoredSpellings:
             return NONE
         return self._of_segment(segment, column, _WIDTH)
 
-    def _of_segment(self, segment: Segment, column: str, member: str) -> Spellings:
-        if not member:
+    def _of_segment(self, segment: Segment, column: str, aspect: str) -> Spellings:
+        if not aspect:
             return segment.spellings(column)
-        found = self._members.get((segment.scope, column, member))
+        found = self._aspects.get((segment.scope, column, aspect))
         if found is None:
-            found = _examined(column, segment.column(column, None), member)
-            self._members.put((segment.scope, column, member), found)
+            found = _examined(column, segment.column(column, None), aspect)
+            self._aspects.put((segment.scope, column, aspect), found)
         return found
 
-    def _of_tail(self, view: ShardView, column: str, member: str) -> list[_Examined]:
+    def _of_tail(self, view: ShardView, column: str, aspect: str) -> list[_Examined]:
         """Examines only the rows that arrived since the last call.
 
         Chunks are concatenated but never split, so a chunk begins with the rows of earlier chunks.
         """
-        earlier = self._tails.get((view.replica, column, member)) or []
+        earlier = self._tails.get((view.replica, column, aspect)) or []
         ends = [*(chunk.first_block for chunk in view.tail[1:]), inf]
-        examined, combine = [], frozenset.union if member.startswith(_WIDTH) else merged
+        examined, combine = [], frozenset.union if aspect.startswith(_WIDTH) else merged
         for chunk, end in zip(view.tail, ends, strict=False):
             parts = [one for one in earlier if chunk.first_block <= one.first_block < end]
             if parts and parts[0].first_block != chunk.first_block:
@@ -196,28 +194,28 @@ class StoredSpellings:
             rows = sum(one.rows for one in parts)
             if rows < chunk.rows and chunk.has(column):
                 new = chunk.columns.column(column).slice(rows)
-                found = combine(found, _examined(column, new, member))
+                found = combine(found, _examined(column, new, aspect))
             examined.append(_Examined(chunk.first_block, chunk.rows, found))
-        self._tails.put((view.replica, column, member), examined)
+        self._tails.put((view.replica, column, aspect), examined)
         return examined
 
 
-def _examined(column: str, values: pa.Array | pa.ChunkedArray, member: str) -> Spellings:
-    if member == _WIDTH:
+def _examined(column: str, values: pa.Array | pa.ChunkedArray, aspect: str) -> Spellings:
+    if aspect == _WIDTH:
         return integer_widths.of_values(values)
-    if member == _MAPS:
+    if aspect == _MAPS:
         return MAPS if pc.any(pc.match_substring_regex(values, r'^\{\s*"')).as_py() else NONE
-    if member.startswith(_WIDTH):
-        tag, target = split_column_name(column)[0], SqlType(member.removeprefix(_WIDTH))
+    if aspect.startswith(_WIDTH):
+        tag, target = split_column_name(column)[0], SqlType(aspect.removeprefix(_WIDTH))
         source = sql_types.JSON if tag in _PARSED else single_sql_type(tag)
         flags = evaluated(declared_types.flags_sql(source, target, "t"), values)
         return frozenset(filter(None, flags[0].as_py()))
     is_text = column.startswith("string:")
-    return spellings_of(values) if is_text else spellings_inside(column, values, member)
+    return spellings_of(values) if is_text else spellings_inside(column, values)
 
 
 def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
-    """The structure of a field, or the spellings of a member, in each part of a shard."""
+    """The structure of a field, or the spellings of a aspect, in each part of a shard."""
     path = members.field_path(structure_path(key) or key)
     columns = [column_name(tag, path) for tag in _PARSED]
     if structure_path(key):
@@ -264,7 +262,7 @@ def _of_segments(
     return segments.derived(name, of_all)
 
 
-def _note_of(column: str, member: str) -> str:
+def _note_of(column: str, aspect: str) -> str:
     return f"\0{column}\0{member}"
 
 
@@ -294,7 +292,7 @@ def check_assumptions(
             elif is_about_values(key):
                 found, what = stored(key), "a field has values of a form"
             else:
-                found, name = stored(key), members.shown(split_key(key)[0])
+                found, name = stored(key), members.shown(key_path(key))
                 what = f"the strings in {name!r} include times or numbers in a format"
             if merged_for(key, assumed, found) != assumed:
                 raise AlderError(
@@ -308,7 +306,5 @@ def _assumed(binding: leaf_pb2.ColumnBinding) -> dict[str, Spellings]:
     """The spellings that a fragment assumes for a column, by key."""
     if not binding.HasField("spellings"):
         return {}
-    sent = {inner_key(binding.path, name): one for name, one in binding.spellings.members.items()}
-    sent[key_for(binding.path, binding.types)] = binding.spellings
-    sent.update(binding.spellings.keys)
+    sent = {key_for(binding.path, binding.types): binding.spellings, **binding.spellings.keys}
     return {key: frozenset(one.flags) for key, one in sent.items()}

@@ -101,8 +101,6 @@ class AddColumns:
             )
         if request.columns or request.altered:
             added = await server.catalog.add_columns(request, timeout_s=server.queries.left_s(run))
-            if request.altered and not added.has_altered:
-                raise unsupported("the controller can't change a type yet; finish the upgrade")
             await wait_for_revision(server, run, added.revision)
         return replace(Answer.of_rows(self.result, [(collection.name,)]), warnings=warnings)
 

@@ -201,9 +201,8 @@ class Reservation:
         request = log_pb2.AppendRequest(topic=self.name, partition=-1, statement=statement)
         try:
             await self.server.guarded_log.append(as_stream(request), seconds or _RELEASE_S_MAX)
-        except AlderError as error:
-            # The log of an earlier release takes this for an empty append.
-            if seconds and error.reason is not Reason.UNKNOWN_COLLECTION:
+        except AlderError:
+            if seconds:  # A reservation that can't be released expires by itself.
                 raise
 
 
@@ -233,11 +232,8 @@ async def commit(
     header.statement.truncates = records.truncates
     if read is None:
         records.keys.clear()
-    else:
-        if not collection.settings.converts_records:
-            header.statement.key_path = collection.key_path
-        if not read.statement_number:
-            records.warnings.append("writes can race until the controller is upgraded")
+    elif not collection.settings.converts_records:
+        header.statement.key_path = collection.key_path
     try:
         response = await server.guarded_log.append(
             _messages(header, records), timeout_s=server.queries.left_s(run)

@@ -118,9 +118,10 @@ class CreateCollection:
         filling = replace(run, prepared=None)  # What the query has read is not the new table.
         await records.check(filling, server, planned)
         async with Reservation(run, server, request.name).held() as reservation:
-            if not (request.or_replace and (topic_id := await _stage(run, server, request))):
+            if not request.or_replace:
                 async with new_collection(run, server, request) as collection:
                     return await commit(filling, server, collection, records, reservation.number)
+            topic_id = await _stage(run, server, request)
             staged = replace(planned, sources=(Source(LOG_SOURCE, "", topic_id=topic_id),))
             try:
                 stored = await commit(filling, server, staged, records, reservation.number)
@@ -136,17 +137,11 @@ class CreateCollection:
 
 
 async def _stage(run: Run, server: Server, request: CreateCollectionRequest) -> str:
-    """Creates the topic for a replacement's rows, and returns its id; "" during an upgrade."""
+    """Creates the topic for a replacement's rows, and returns its id."""
     _check_columns(request)
     staging = deepcopy(request)
-    # A controller that does not know `stage` must not drop the table.
-    staging.stage, staging.or_replace = True, False
-    try:
-        response = await server.catalog.create_collection(staging, server.queries.left_s(run))
-    except AlderError as error:
-        if error.reason is not Reason.ALREADY_EXISTS:
-            raise
-        return ""
+    staging.stage = True
+    response = await server.catalog.create_collection(staging, server.queries.left_s(run))
     return response.staged_topic_id
 
 
@@ -154,14 +149,6 @@ async def _replace(run: Run, server: Server, request: CreateCollectionRequest) -
     """Unlike :func:`new_collection`, it never drops the new table, which is complete."""
     _check_columns(request)
     created = await server.catalog.create_collection(request, server.queries.left_s(run))
-    if request.staged_topic_id not in (
-        "",
-        Collection.from_proto(created.collection).source(LOG_SOURCE).topic_id,
-    ):
-        raise unsupported(
-            f"a controller of an earlier release took over, and left {request.name} empty; "
-            "finish the upgrade"
-        )
     await wait_for_revision(server, run, created.revision)
 
 
@@ -203,10 +190,6 @@ async def new_collection(
     _check_columns(request)
     created = await server.catalog.create_collection(request, timeout_s=server.queries.left_s(run))
     try:
-        if created.collection.settings.columns != request.settings.columns:
-            raise unsupported("the controller can't store columns yet; finish the upgrade")
-        if created.collection.settings.time_zone != request.settings.time_zone:
-            raise unsupported("the controller can't store a time zone yet; finish the upgrade")
         await wait_for_revision(server, run, created.revision)
         yield Collection.from_proto(created.collection)
     except (AlderError, asyncio.CancelledError):

@@ -107,14 +107,10 @@ def _ask(address: str) -> Iterator[Finding]:
 
 def _other_releases(state: ClusterStatus) -> Iterator[str]:
     if not state.machines:
-        yield "no machine was checked; the checks need the privilege `operate` and a recent server"
+        yield "no machine was checked; the checks need the privilege `operate`"
         return
     if (version := state.machines[0].version) != __version__:
         yield f"the client has version {__version__}, the server has {version}; upgrade the older"
-    answered = {one.node_id for one in state.leaves} | {one.node_id for one in state.tailers}
-    apart = {name for name, node in state.catalog.nodes.items() if node.address}
-    for name in sorted((answered & apart) - {one.node for one in state.machines}):
-        yield f"{name} runs a release that is too old for the machine checks; upgrade the node"
 
 
 def _print(found: Sequence[Finding]) -> None:

@@ -66,10 +66,7 @@ def add(name: str, urls: tuple[str, ...], server: str | None) -> None:
     """
     with connect(server) as connection:
         collection = connection.change_sources(name, add_urls=list(map(checked_url, urls)))
-        added = [one for one in collection.sources if one.url in urls]
-        if len(added) < len(urls):
-            raise AlderError(Reason.UNSUPPORTED, "this server can't add sources; upgrade it")
-        for one in added:
+        for one in (source for source in collection.sources if source.url in urls):
             click.echo(f"added {one.name} to {name}: {one.shown_url}")
         warn_of_unreadable(connection, collection, urls)
 

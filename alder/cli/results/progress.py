@@ -87,9 +87,8 @@ class Progress:
         query = None
         while not self._ended.wait(INTERVAL_S):
             with suppress(Error):
-                # An older server ignores query_id and lists all queries, so filter here too.
                 listed = self._connection.queries(_TIMEOUT_S, query_id=self._query_id)
-                query = next((one for one in listed if one.query_id == self._query_id), None)
+                query = next(iter(listed), None)
             line = progress_line(time.monotonic() - self._begin_s, query, self._rows_received)
             with self._drawing, suppress(OSError):
                 if not self._ended.is_set():

@@ -70,9 +70,7 @@ class PeerReplica:
         found no damage, and uses the same format versions as this leaf.
         """
         client = self.peers.checkpoints(self.leaf)
-        request = backup_pb2.HoldCheckpointRequest(
-            node_id=self.leaf, with_data=True, scrub=scrub, knows_objects=True
-        )
+        request = backup_pb2.HoldCheckpointRequest(node_id=self.leaf, with_data=True, scrub=scrub)
         request.shards.add(collection_id=self.key[0], shard=self.key[1], complete=True)
         async with aclosing(client.hold(request)) as held:
             await self._in_time(anext(held, None), size_bytes)

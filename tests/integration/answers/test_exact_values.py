@@ -205,17 +205,27 @@ def test_a_clear_name_is_accepted(admin, condition):
 
 
 @pytest.mark.usefixtures("members")
-def test_status_reports_a_stored_view_until_its_names_are_clear(admin):
+def test_a_stored_definition_fails_and_is_reported_until_its_names_are_clear(admin):
     with patch(
         "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
     ):
         admin.execute(f"CREATE VIEW old AS {AMBIGUOUS}")
-    admin.execute("CREATE VIEW over_old AS FROM old WHERE id IN (SELECT id FROM old)")
-    [problem] = admin.status().problems
-    assert (problem.collection, problem.state) == ("old", "ambiguous")
-    assert "write members.n or t.n" in problem.message
-    admin.execute("CREATE OR REPLACE VIEW old AS SELECT id FROM t WHERE EXISTS (FROM members)")
+        admin.execute(f"CREATE QUERY saved AS {AMBIGUOUS} AND current_user IS NULL")
+        admin.execute("CREATE VIEW inner_view AS SELECT id FROM t")
+        admin.execute("CREATE VIEW outer_view AS FROM inner_view")
+        admin.execute(f"CREATE OR REPLACE VIEW inner_view AS {AMBIGUOUS}")
+    for sql in ("FROM old", "SELECT count(*) FROM outer_view", "EXECUTE saved"):
+        with pytest.raises(Error, match=r"write members\.n or t\.n.*CREATE OR REPLACE"):
+            admin.execute(sql)
+    problems = {one.collection: one for one in admin.status().problems}
+    assert problems.keys() == {"old", "inner_view", "saved"}
+    assert problems["old"].state == "ambiguous"
+    assert "write members.n or t.n" in problems["old"].message
+    clear = "SELECT id FROM t WHERE EXISTS (FROM members)"
+    for definition in ("VIEW old", "VIEW inner_view", "QUERY saved"):
+        admin.execute(f"CREATE OR REPLACE {definition} AS {clear}")
     assert not admin.status().problems
+    assert admin.execute("FROM outer_view").fetchall() == admin.execute(clear).fetchall() != []
 
 
 @pytest.mark.parametrize(

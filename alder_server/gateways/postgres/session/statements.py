@@ -37,7 +37,7 @@ class Query:
     def is_write(self, is_postgres: bool) -> bool:
         """True for a change that returns no rows, and after which a ROLLBACK fails.
 
-        In Alder's dialect, changes of views and replicas behave as in earlier releases.
+        In Alder's dialect, changes of views and replicas return their rows.
         CREATE ALERT has to return its secret.
         """
         return self.change not in ("", "CREATE ALERT") and (is_postgres or self.change in _WRITES)
