@@ -22,7 +22,7 @@ from alder.conversion import documents
 from alder.conversion.documents import Batch, Document, Target
 from alder.conversion.log_records import request_bytes
 from alder.conversion.tables import Table
-from alder.dbapi_errors import Error, NotSupportedError, OperationalError
+from alder.dbapi_errors import Error, OperationalError
 from alder.errors import Reason
 from alder.v1 import log_pb2
 
@@ -156,13 +156,10 @@ class Producer:
     def _has_counted(self, endpoint: Endpoint, records: int, limit: Limit) -> bool:
         """True if the log's record count for this producer is at least the given number.
 
-        False means that the log has lost the producer's sequence numbers, or does not support
-        sequence numbers. A retry could then store duplicates.
+        False means that the log has lost the producer's sequence numbers. A retry could then store
+        duplicates.
         """
-        try:
-            return self._fetch_progress(endpoint, limit).documents >= records
-        except NotSupportedError:
-            return False
+        return self._fetch_progress(endpoint, limit).documents >= records
 
     def _fetch_progress(self, endpoint: Endpoint, limit: Limit, forget: bool = False) -> Progress:
         request = log_pb2.ProducerRequest(

@@ -21,7 +21,7 @@ import click
 import xxhash
 
 from alder import __version__
-from alder.client import Connection, Error, NotSupportedError, Token
+from alder.client import Connection, Error, Token
 from alder.client.producers import Producer
 from alder.conversion.documents import Document
 from alder.system.terminal import one_line
@@ -127,10 +127,7 @@ class Uploads:
         self._seen[fingerprint] += 1
         name = f"ingest-{__version__}-{fingerprint}-{self._seen[fingerprint]}"
         producer = self._connection.producer(self._collection, name)
-        try:
-            progress = producer.progress()
-        except NotSupportedError:
-            return unnamed
+        progress = producer.progress()
         if not self._locks.take(f"{progress.topic_id}/{name}"):
             unnamed.notice = "another run is sending this file too; both runs append all of it"
             return unnamed

@@ -263,7 +263,7 @@ def _of_segments(
 
 
 def _note_of(column: str, aspect: str) -> str:
-    return f"\0{column}\0{member}"
+    return f"\0{column}\0{aspect}"
 
 
 def other_values(schema: Schema, path: str) -> members.Structure:

@@ -12,14 +12,14 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 import duckdb
-import grpc
 import orjson
 import pyarrow as pa
 from log_records import Record, records_of
 from waiting import WAIT_S_MAX
 
 from alder.conversion import arrow_ipc
-from alder.errors import AlderError, Reason, from_code
+from alder.conversion.log_records import as_arrow
+from alder.errors import AlderError, Reason
 from alder.v1 import (
     catalog_pb2,
     common_pb2,
@@ -52,7 +52,6 @@ class Model:
     append_goes_on: threading.Event = field(default_factory=threading.Event)
     sequences: dict[tuple[str, str], int] = field(default_factory=dict)
     """The next sequence number of each topic and producer."""
-    counts_producers: bool = True
     """If False, the log ignores producers, like a server of version 0.1.0."""
     producer_calls: int = 0
     after_message: Callable[[], object] = lambda: None
@@ -109,14 +108,14 @@ class FakeLog:
             limit = self.model.append_error_after
             if limit is not None and len(self.model.appends) > limit:
                 raise AlderError(Reason.LIMIT, "the disk is full; make room")
-            found = records_of(request)
+            found = records_of(as_arrow(request))
             self.model.append(topic, self._new(request, found))
             count += len(found)
             self.model.after_message()
         return log_pb2.AppendResponse(token=self._end(topic), records=count)
 
     def _new(self, request: log_pb2.AppendRequest, found: list[Record]) -> list[Record]:
-        if not (self.model.counts_producers and request.producer):
+        if not request.producer:
             return found
         key = request.topic, request.producer
         known = self.model.sequences.get(key, 0)
@@ -135,8 +134,6 @@ class FakeLog:
     ) -> log_pb2.ProducerResponse:
         model = self.model
         model.producer_calls += 1
-        if not model.counts_producers:
-            raise from_code(grpc.StatusCode.UNIMPLEMENTED, "Method not found!")
         take = model.sequences.pop if request.forget else model.sequences.get
         known = take((request.topic, request.producer), 0)
         token = self._end(request.topic) if known else None

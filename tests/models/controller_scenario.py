@@ -6,6 +6,7 @@ from pathlib import Path
 
 from waiting import WAIT_S_MAX
 
+from alder.protocol import PROTOCOL
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog
 from controller.service import Controller
@@ -57,7 +58,7 @@ def use(
 async def beat(
     controller: Controller, node_id: str, address: str = "", leaving: bool = False
 ) -> catalog_pb2.HeartbeatResponse:
-    node = catalog_pb2.Node(node_id=node_id, role=LEAF, address=address)
+    node = catalog_pb2.Node(node_id=node_id, role=LEAF, address=address, protocol=PROTOCOL)
     return await controller.heartbeat(catalog_pb2.HeartbeatRequest(node=node, leaving=leaving))
 
 

@@ -69,7 +69,7 @@ class KeyedQueries:
                 scans = [
                     leaf_pb2.ShardScan(shard=n, positions=positions[n].to_proto()) for n in shards
                 ]
-                trailer = leaf_pb2.FragmentTrailer(shards=scans, knows_assumed=True)
+                trailer = leaf_pb2.FragmentTrailer(shards=scans)
                 answer = SimpleNamespace(rows=rows, trailer=trailer)
                 if rows is not None:
                     self._world.network.send(lambda: arrive(leaf.name, answer))

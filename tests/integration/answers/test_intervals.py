@@ -117,7 +117,7 @@ def test_an_update_keeps_the_intervals_of_other_columns(connection):
     assert connection.execute("SELECT d, l FROM t ORDER BY id").fetchall() == before
 
 
-def test_a_client_appends_intervals_as_strings_which_every_release_accepts(connection):
+def test_a_client_appends_intervals_as_strings(connection):
     table = pa.table({"id": [20], "new": pa.array([(1, 2, 0)], pa.month_day_nano_interval())})
     token = connection.append("t", table)
     found = connection.execute("SELECT new FROM t WHERE id = 20", min_positions=token)

@@ -16,7 +16,6 @@ from alder.catalog.model import CollectionSettings
 from alder.common_errors import over_limit
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.calls import result_cache
-from leaf.calls.fragment import FragmentCalls
 from leaf.node import view_partials
 from leaf.query import executor, rollup_choice
 from leaf.query.rollup_read import RollupRead
@@ -290,19 +289,6 @@ def test_a_repeated_query_with_many_groups_moves_to_the_kernels(unchanged, monke
     sql = "SELECT status + 2, sum(n) FROM {} GROUP BY 1"
     assert unchanged.is_served(sql)
     eventually(lambda: not unchanged.is_served(sql), "cached partials")
-
-
-def test_explain_works_with_a_leaf_of_an_older_release(unchanged, monkeypatch):
-    run = FragmentCalls.run
-
-    def without_new_field(calls, request, *arguments):
-        request.ClearField("explained")
-        return run(calls, request, *arguments)
-
-    monkeypatch.setattr(FragmentCalls, "run", without_new_field)
-    report = unchanged.report("EXPLAIN SELECT avg(n) FROM {}")
-    assert "operator kernels" in report
-    assert "serves" not in report
 
 
 def test_explain_names_the_smallest_view_to_those_who_may_see_it(server, unchanged):

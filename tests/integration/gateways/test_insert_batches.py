@@ -54,7 +54,7 @@ def test_the_python_client_sends_one_batch(connection, appends):
     assert (stored(connection), appends) == (ROWS, [COUNT])
 
 
-def test_the_python_client_works_with_an_earlier_release(connection, appends, monkeypatch):
+def test_the_python_client_resends_unused_sets(connection, appends, monkeypatch):
     def without_more(self, request):
         request.ClearField("more_parameters")
         return query_id(self, request)

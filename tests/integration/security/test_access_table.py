@@ -118,7 +118,7 @@ def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
     login = [("authorization", f"Bearer {caller.token}")] if caller.token else []
     try:
         sent = iter([request]) if method.client_streaming else request
-        answer = method.on(channel)(sent, metadata=login, timeout=WAIT_S_MAX)
+        answer = method.numbered().on(channel)(sent, metadata=login, timeout=WAIT_S_MAX)
         if method.server_streaming:
             first = next(answer, None)
             answer.cancel()
@@ -128,7 +128,9 @@ def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
         if caller.token and caller.token[-40:] in error.details():
             return "the token is repeated"
         if not error.trailing_metadata():  # The error comes from gRPC itself, not from Alder.
-            return ABSENT if error.code() is grpc.StatusCode.UNIMPLEMENTED else error.details()
+            return error.details()
+        if "does not serve" in error.details():
+            return ABSENT
         return OUTCOMES.get(error.code().name, ALLOWED)
     return ALLOWED
 
@@ -141,7 +143,7 @@ def test_rpcs(site: Site, callers: list[Caller]) -> None:
                 ask = partial(by_rpc, site, channel, name)
                 if name.partition("/")[0] in table.SERVICES[kind] and name not in table.NOT_SERVED:
                     wrong += mistakes(f"{name} of the {kind}", table.RPCS[name], callers, ask)
-                elif ask(callers[0]) != ABSENT:
+                elif set(map(ask, callers)) - {STRANGER} != {ABSENT}:
                     wrong.append(f"the {kind} has {name}")
     assert not wrong, "\n".join(wrong)
 

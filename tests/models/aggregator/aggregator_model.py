@@ -60,7 +60,6 @@ from alder_common.sql.inner_strings import (
     columns_of,
     is_inner,
     spellings_inside,
-    split_key,
     structure_path,
 )
 from alder_common.sql.size_bounds import TOO_LARGE
@@ -183,15 +182,10 @@ class LeafModel(Streaming):
         self.silent_shards: frozenset[int] = frozenset()
         self.damaged_shards: frozenset[int] = frozenset()
         self.breaks_off = False
-        self.knows_spellings = self.knows_members = self.checks_assumed = True
         self.positions_asked = 0
         self.spellings_asked: list[list[str]] = []
         self._flattened: dict[int, dict[tuple[str, str], object]] = {}
         self._schemas: dict[object, tuple[Schema, list[tuple[int, Document]]]] = {}
-
-    @property
-    def knows_assumed(self) -> bool:
-        return self.knows_spellings and self.knows_members and self.checks_assumed
 
     def schema(self, numbers: Iterable[int] | None = None) -> Schema:
         """The schema of the rows in these shards, or in all shards of this leaf."""
@@ -240,12 +234,7 @@ class LeafModel(Streaming):
             tag, path = split_column_name(column)
             values = pa.array([row.get((tag, path)) for row in rows], arrow_type(tag))
             if values.null_count < len(values):
-                _, member = split_key(key)
-                own = (
-                    spellings_inside(column, values, member)
-                    if is_inner(key)
-                    else spellings_of(values)
-                )
+                own = spellings_inside(column, values) if is_inner(key) else spellings_of(values)
                 found = merged(found, own)
         return found
 
@@ -263,11 +252,9 @@ class LeafModel(Streaming):
         vectors = {n: self._vector(self.shards[n]) for n in request.shards}
         schema = self.schema(request.shards)
         known = request.known_schema_version == schema.version
-        asked = list(request.spellings_of) if self.knows_spellings else []
+        asked = list(request.spellings_of)
         self.spellings_asked += [sorted(asked)] if asked else []
         return leaf_pb2.PositionsResponse(
-            knows_spellings=self.knows_spellings,
-            knows_members=self.knows_spellings and self.knows_members,
             spellings=[
                 leaf_pb2.Spellings(flags=sorted(self.spellings(request.shards, path)))
                 for path in asked
@@ -277,9 +264,7 @@ class LeafModel(Streaming):
                     shard=n,
                     positions=vector.to_proto(),
                     rows_stored=len(self.shards[n].rows),
-                    schema_fingerprint=fingerprint_of(self.schema([n]))
-                    if self.knows_assumed
-                    else 0,
+                    schema_fingerprint=fingerprint_of(self.schema([n])),
                 )
                 for n, vector in vectors.items()
             ],
@@ -297,10 +282,9 @@ class LeafModel(Streaming):
             raise self.failures.pop(0)
         if self.damaged_shards & set(request.shards):
             raise AlderError(Reason.CORRUPT, "page 3 is damaged")
-        if self.knows_spellings and self.knows_members:
-            check_assumptions(request.fragment.columns, partial(self.spellings, request.shards))
+        check_assumptions(request.fragment.columns, partial(self.spellings, request.shards))
         cut = PositionVector.from_proto(request.at)
-        if request.HasField("assumed") and self.knows_assumed:
+        if request.HasField("assumed"):
             views = [
                 SimpleNamespace(schema=self.schema([n]), positions=self._vector(self.shards[n]))
                 for n in request.shards
@@ -318,11 +302,7 @@ class LeafModel(Streaming):
         left_out = None
         if request.fragment.aggregation.HasField("top") and not request.groups.all:
             table, left_out = first_groups(request, table)
-        trailer = leaf_pb2.FragmentTrailer(
-            knows_assumed=self.knows_assumed,
-            knows_spellings=self.knows_spellings,
-            knows_members=self.knows_spellings and self.knows_members,
-        )
+        trailer = leaf_pb2.FragmentTrailer()
         if request.groups.apart and self.sealed_below:
             table = self._apart(request, rows, trailer)
         self.rows_returned += table.num_rows

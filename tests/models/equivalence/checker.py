@@ -23,8 +23,8 @@ DIFFERENT, REFUSED, UNCOERCED, UNCHECKED = "different", "refused", "uncoerced", 
 CLEAN, STRINGS, ODD = "clean data", "a number as a string", "odd values"
 """The data sets. The last has no typed table, so the collection itself is the reference."""
 _TWO_LEAVES_SHARE = 0.25
-_OLD_LEAVES_SHARE = 0.1
-"""Leaves of an old release don't report the spellings of their strings."""
+_NO_SPELLINGS_SHARE = 0.1
+"""The share of plans that assume nothing about strings, as beyond the limit on fields."""
 _WRAPPED_SHARE = 0.7
 _SHOWN = 30
 
@@ -114,7 +114,7 @@ class Checker:
             return False
         [data_set] = rng.choices((CLEAN, STRINGS, ODD), (20, 73, 7))
         leaves = 2 if rng.random() < _TWO_LEAVES_SHARE else 1
-        knows_spellings = rng.random() >= _OLD_LEAVES_SHARE
+        knows_spellings = rng.random() >= _NO_SPELLINGS_SHARE
         store = self._store(data_set, leaves, knows_spellings)
         is_wrapped = data_set == ODD or rng.random() < _WRAPPED_SHARE
         wrapper = rng.choice(list(WRAPPERS)) if is_wrapped else NO_WRAPPER

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from log_scenario import append, bounds, create, message, refused, stream, use
 from tailer.rows.rules import rules_of
 
+from alder.catalog.baseline import KeyForm
 from alder.conversion import log_records
 from alder.errors import Reason
 from alder.v1 import log_pb2
@@ -123,10 +124,10 @@ VALUES = NUMBERS | st.one_of(
 
 @pytest.mark.slow
 @settings(max_examples=30, deadline=None, derandomize=True)
-@given(st.lists(VALUES, min_size=1, max_size=30), st.sampled_from([0, 6]))
-def test_a_record_has_the_hash_of_the_key_that_a_tailer_gives_it(values, version):
-    texts, rules = pa.array([f'{{"id": {one}}}' for one in values]), rules_of(version)
-    keys = rules.same_keys(rules.text_at(["id"], texts, Engine()))
+@given(st.lists(VALUES, min_size=1, max_size=30), st.sampled_from(KeyForm))
+def test_a_record_has_the_hash_of_the_key_that_a_tailer_gives_it(values, form):
+    texts, reader = pa.array([f'{{"id": {one}}}' for one in values]), key_reader(form)
+    keys = reader.normalize(reader.text_at(["id"], texts, Engine()))
     records = log_records.decode(log_records.encode(texts.cast(pa.binary())))
     assert key_hashes.of_records(records, "id").tolist() == key_hashes.of_keys(keys).tolist()
 

@@ -10,6 +10,7 @@ from waiting import WAIT_S_MAX
 
 from alder.catalog.model import RULES_NEWEST, Collection, Snapshot, next_name
 from alder.errors import AlderError, Reason
+from alder.protocol import PROTOCOL
 from alder.v1 import catalog_pb2, log_pb2
 from alder_log import EmbeddedLog
 from alder_log.history import Bounds
@@ -243,7 +244,7 @@ def test_a_node_lives_as_long_as_its_lease(tmp_path: Path) -> None:
         await beat(controller, "leaf2", leaving=True)
         assert live(controller.snapshot) == {"leaf1"}
         await refused(beat(controller, ""), Reason.INVALID_ARGUMENT)
-        nobody = catalog_pb2.HeartbeatRequest(node=catalog_pb2.Node(node_id="x"))
+        nobody = catalog_pb2.HeartbeatRequest(node=catalog_pb2.Node(node_id="x", protocol=PROTOCOL))
         await refused(controller.heartbeat(nobody), Reason.INVALID_ARGUMENT)
 
     use(tmp_path, scenario, clock, lease_s=100.0)
@@ -252,7 +253,7 @@ def test_a_node_lives_as_long_as_its_lease(tmp_path: Path) -> None:
 def test_the_generation_of_a_leaf_never_decreases(tmp_path: Path) -> None:
     async def scenario(controller: Controller, log: EmbeddedLog) -> None:
         for told, known in ((3, 3), (0, 3), (4, 4)):
-            node = catalog_pb2.Node(node_id="leaf1", role=LEAF, generation=told)
+            node = catalog_pb2.Node(node_id="leaf1", role=LEAF, generation=told, protocol=PROTOCOL)
             await controller.heartbeat(catalog_pb2.HeartbeatRequest(node=node))
             assert controller.snapshot.nodes["leaf1"].generation == known
 

@@ -6,6 +6,7 @@ from controller_scenario import Clock, beat, create, use
 from log_scenario import refused
 
 from alder.errors import Reason
+from alder.protocol import PROTOCOL
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog
 from controller.duplicates import REPORT_S
@@ -65,7 +66,9 @@ def test_a_tailer_does_not_get_the_id_of_a_leaf_with_replicas(tmp_path: Path) ->
         await beat(controller, "leaf", "h:1")
         await create(controller, "t")
         await beat(controller, "leaf", "h:1", leaving=True)
-        tailer = catalog_pb2.Node(node_id="leaf", role="NODE_ROLE_TAILER", address="h:2")
+        tailer = catalog_pb2.Node(
+            node_id="leaf", role="NODE_ROLE_TAILER", address="h:2", protocol=PROTOCOL
+        )
         request = catalog_pb2.HeartbeatRequest(node=tailer)
         await refused(controller.heartbeat(request), Reason.ALREADY_EXISTS)
 

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from controller_scenario import Clock, use
 
+from alder.protocol import PROTOCOL
 from alder.v1 import catalog_pb2
 from alder_log import EmbeddedLog
 from controller.service import Controller
@@ -20,7 +21,9 @@ def test_a_tailer_is_set_aside_only_while_another_reaches_leaves(tmp_path: Path)
                 before = controller.snapshot
                 clock.now_s += 2
                 for name, reaches in reaches_leaves.items():
-                    node = catalog_pb2.Node(node_id=name, role=TAILER, address=f"{name}:1")
+                    node = catalog_pb2.Node(
+                        node_id=name, role=TAILER, address=f"{name}:1", protocol=PROTOCOL
+                    )
                     request = catalog_pb2.HeartbeatRequest(node=node, reaches_no_leaf=not reaches)
                     await controller.heartbeat(request)
                 await controller._liveness.expire(controller._catalog)

@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from alder.catalog.model import PROTOCOL_COPIES, Node, Snapshot
+from alder.catalog.model import Node, Snapshot
 from alder.catalog.sources import SkippedRange
 from alder.catalog.table_copy import TableColumn, TableCopy
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, log_pb2
-from controller import nodes
 from controller.changes import CatalogState
 from controller.collections import connectors, rebuild, sources, table_copies
 from controller.collections.creation import all_created
@@ -70,8 +69,6 @@ def test_a_rebuild_gets_new_columns_but_no_new_copy():
         declared(state, TableCopy(7))
 
 
-def test_a_mirror_has_one_database_and_no_old_nodes():
+def test_a_mirror_has_one_database():
     with pytest.raises(AlderError, match="may differ only"):
         created(URL, URL.replace("shop", "other"))
-    with pytest.raises(AlderError, match="upgrade"):
-        nodes.announced(created(URL).snapshot, replace(LEAF, protocol=PROTOCOL_COPIES - 1), 9)

@@ -116,45 +116,6 @@ def test_escapes_in_json_are_decoded(string):
     texts = pa.array([None, rf'[{{"dir": "c:\\", "at": {string}}}]'])
     wanted = merged(JSON_SCALARS, spellings_of_text(json.loads(string)))
     assert spellings_inside("json:a", texts) == wanted
-    assert spellings_inside("json:a", texts, "at") == spellings_of_text(json.loads(string))
-
-
-@pytest.mark.parametrize(
-    ("text", "wanted"),
-    [
-        ('[{"a.t": null, "a-t": 1, "b": "a.t"}, {"a.t": "a.t"}, {"\\"a.t": 1}]', frozenset()),
-        (f'[{{"b": {{"a.t" : "{UTC}"}}, "c": "{LOCAL}"}}]', ONE_LAYOUT),
-        ('[{"a.t": "x"}, {"a.t": -1}]', JSON_SCALARS),
-        ('[{"a.t": "12"}]', JSON_SCALARS),
-        ('[{"a.t": false}]', JSON_SCALARS),
-        (f'[{{"a.t": ["{UTC}"]}}]', JSON_SCALARS),
-        (f'[{{"a\\u002Et": "{UTC}"}}]', JSON_SCALARS | ONE_LAYOUT),
-    ],
-)
-def test_a_member_has_the_spellings_of_its_own_values(text, wanted):
-    assert spellings_inside("json:a", pa.array([None, "[]", text]), "a.t") == wanted
-
-
-def test_the_spellings_of_a_member_are_checked_and_found_once(tmp_path, monkeypatch):
-    examined, stored = [], StoredSpellings()
-    monkeypatch.setattr(
-        stored_spellings,
-        "spellings_inside",
-        lambda *given: examined.append(given[2]) or spellings_inside(*given),
-    )
-    binding = bound("c0", "b", "JSON", "json")
-    binding.spellings.flags.extend(ANY)
-    binding.spellings.members["at"].flags.extend(ONE_LAYOUT)
-    with opened(tmp_path) as shard:
-        end = add(shard, {n: {"b": [{"at": UTC, "n": n}]} for n in range(40)}, 0)
-        seal_now(shard)
-        assert stored.of([shard.view], inner_key("b", "n")) == JSON_SCALARS
-        for _ in range(2):
-            stored.check([shard.view], [binding])
-        assert examined == ["n", "at"]
-        add(shard, {end: {"b": [{"at": 5}]}}, end)
-        with pytest.raises(AlderError, match="in 'b'"):
-            stored.check([shard.view], [binding])
 
 
 def test_nothing_is_known_beyond_the_field_limit(tmp_path):
@@ -187,7 +148,7 @@ def test_a_leaf_reports_spellings_and_refuses_narrower_ones(tmp_path):
 
     async def body(leaf, catalog):
         await leaf.apply(push({0: rows_bytes(rows(0, 2))}, 0, 2))
-        assert (await run(leaf, ONE_LAYOUT, False)).knows_spellings
+        assert (await run(leaf, ONE_LAYOUT, False)).shards
         await leaf.apply(push({0: rows_bytes(rows(2, 3, "+02:00"))}, 2, 3))
         for joined in (False, True):
             await run(leaf, TWO_LAYOUTS, joined)
@@ -201,7 +162,6 @@ def test_a_leaf_reports_spellings_and_refuses_narrower_ones(tmp_path):
                 collection="c", collection_id=1, spellings_of=["word", "many"]
             )
         )
-        assert response.knows_spellings
         assert [set(one.flags) for one in response.spellings] == [set(), TWO_LAYOUTS]
 
     with_leaf(tmp_path, body)

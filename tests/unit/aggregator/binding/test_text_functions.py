@@ -106,7 +106,7 @@ def test_json_values_and_lists_are_searched_as_decoded_text() -> None:
     cluster.close()
 
 
-def test_indexes_get_folded_words_that_leaves_of_earlier_rules_ignore(cluster: Cluster) -> None:
+def test_indexes_get_folded_words(cluster: Cluster) -> None:
     cluster.rows("SELECT n FROM ev WHERE match(text, 'Straße 東京')")
     terms = next(iter(cluster.leaves.values())).requests[-1].fragment.terms
     assert [(term.operator, *term.values_json) for term in terms] == [

@@ -210,16 +210,6 @@ def test_leaves_that_rarely_agree_are_read_at_their_recent_cut(cluster, monkeypa
     assert calls_of(cluster, count) == ([(220,)], 8, 8)
 
 
-def test_a_leaf_of_an_older_release_is_asked_for_positions(cluster):
-    sql = OF_TENANT.format("t1")
-    cluster.rows(sql)
-    cluster.append("ev", {"tenant": "t1", "kind": "a", "n": 1})
-    for leaf in cluster.leaves.values():
-        leaf.checks_assumed = False
-    assert cluster.rows(sql) == [(7, 607)]
-    assert calls_of(cluster, sql)[::2] == ([(7, 607)], 1)
-
-
 def test_a_split_changes_the_shards_that_a_key_needs(cluster):
     sql, (name, shard) = OF_TENANT.format("t1"), shard_of(cluster, "t1")
     cluster.rows(sql)

@@ -114,32 +114,6 @@ def test_a_member_of_json_is_ordered_as_strings_until_it_has_a_number():
         assert cluster.rows(sql) == [(10,)]
 
 
-def test_nothing_is_assumed_or_remembered_while_a_leaf_is_of_an_older_release(cluster):
-    leaf = cluster.leaves["c-leaf-0"]
-    assert ordered(cluster) == TIMES
-    leaf.knows_spellings = False
-    append(cluster, EARLIEST)
-    assert ordered(cluster) == [EARLIEST, *TIMES]
-    cluster.undo_appends()
-    leaf.knows_spellings = True
-    assert ordered(cluster) == TIMES
-    assert leaf.requests[-1].fragment.selection.orders
-
-
-def test_a_result_that_an_older_leaf_did_not_check_is_not_used(cluster, monkeypatch):
-    leaf = cluster.leaves["c-leaf-0"]
-    assert ordered(cluster) == TIMES
-    append(cluster, EARLIEST)
-    execute = leaf.execute
-
-    def downgraded(request, timeout_s):
-        leaf.knows_spellings = False
-        return execute(request, timeout_s)
-
-    monkeypatch.setattr(leaf, "execute", downgraded)
-    assert ordered(cluster) == [EARLIEST, *TIMES]
-
-
 def test_a_statement_that_is_not_run_gets_the_current_spellings(cluster):
     assert "strftime" not in str(cluster.rows(f"EXPLAIN {ORDERED}"))
     append(cluster, EARLIEST)

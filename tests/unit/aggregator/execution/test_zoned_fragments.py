@@ -8,7 +8,6 @@ from aggregator_model import Cluster
 from aggregator.functions.engine_functions import engine_functions
 from aggregator.reads.fragments import may_depend_on_zone
 from aggregator.statement.security import CLOCK
-from alder.errors import AlderError
 from alder.v1 import leaf_pb2
 
 
@@ -16,13 +15,6 @@ from alder.v1 import leaf_pb2
 def cluster():
     with closing(Cluster({"c": [{"s": 0, "k": "a"}, {"s": 3600, "k": "a"}]})) as made:
         yield made
-
-
-def test_a_leaf_of_an_older_release_does_not_answer_in_utc(cluster):
-    sql = "SELECT max(hour(to_timestamp(s))) FROM c"
-    assert cluster.rows(sql) == [(1,)]
-    with pytest.raises(AlderError, match=r"older release.*Asia/Tokyo; finish the upgrade"):
-        cluster.rows(sql, time_zone="Asia/Tokyo")
 
 
 def test_a_fragment_without_times_is_the_same_in_every_zone(cluster):

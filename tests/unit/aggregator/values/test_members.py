@@ -63,7 +63,6 @@ def shared():
 @pytest.fixture
 def cluster(shared):
     yield shared
-    shared.leaves["c-leaf-0"].knows_members = True
     shared.undo_appends()
 
 
@@ -256,14 +255,6 @@ def test_a_plan_outlasts_new_members_unless_it_expands_them():
         assert cluster.rows(f"SELECT sum(i.qty) {EACH}") == [(33,)]
         assert len(leaf.spellings_asked) == 1
         assert len(cluster.rows(f"SELECT i.* {EACH}")[0]) == 7
-
-
-def test_a_leaf_of_an_older_release_gets_a_plan_over_json(cluster):
-    sql, leaf = f"SELECT sum(i.qty) {EACH}", cluster.leaves["c-leaf-0"]
-    assert cluster.rows(sql) == [(32,)]
-    leaf.knows_members = False
-    assert cluster.rows(sql) == [(32,)]
-    assert [one.sql_type for one in leaf.requests[-1].fragment.columns] == ["JSON"]
 
 
 def test_misspelt_members_and_those_without_a_schema_get_a_warning():

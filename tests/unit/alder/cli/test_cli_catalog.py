@@ -123,11 +123,6 @@ def test_status_begins_with_problems(
     assert [one["collection"] for one in paused] == ["a", "b", "c"]
 
 
-def test_a_server_without_replica_support_is_reported_as_too_old(server: tuple[str, Model]) -> None:
-    assert "too old" in run(server, "shards").stderr
-    assert "too old" in run(server, "collection", "create", "c", "--replicas", "2").stderr
-
-
 def test_seek_is_refused_while_a_replica_is_down(
     server: tuple[str, Model], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,12 +5,10 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import Collection, Shard, Snapshot, next_name
 from alder.catalog.positions import PositionVector
-from alder.catalog.sources import Source
 from alder.cli.commands import rebuild
-from alder.client import ClusterStatus, Connection, NotSupportedError
+from alder.client import ClusterStatus
 from alder.v1 import catalog_pb2, query_pb2
 
 
@@ -66,20 +64,3 @@ def test_all_responding_replicas_must_reach_the_furthest_position(
 @pytest.mark.parametrize("options", [["--retain", "0 days"], ["--abort", "--history", "none"]])
 def test_misleading_options_are_refused(options: list[str]) -> None:
     assert CliRunner().invoke(rebuild.rebuild, ["c", *options]).exit_code == 2
-
-
-@pytest.mark.parametrize(
-    "change",
-    [
-        {"retain_us": 10**9},
-        {"history_us": 10**9},
-        {"indexes": [IndexSetting("a", "none")]},
-        {"remove_sources": ["file1"]},
-    ],
-)
-def test_a_change_that_an_older_server_ignores_is_an_error(change: dict[str, object]) -> None:
-    unchanged = Collection(next_name("c"), 2, sources=(Source("file1", "file:///a"),))
-    connection = Mock()
-    connection._open_channel().unary.return_value.collection = unchanged.to_proto()
-    with pytest.raises(NotSupportedError, match="--abort"):
-        Connection.rebuild(connection, "c", catalog_pb2.REBUILD_STEP_BEGIN, **change)

@@ -44,11 +44,11 @@ class Scene:
         pass
 
     def unary(self, method, request, timeout_s) -> None:
-        raise InternalError(Reason.INTERNAL, "Method not found!")
+        raise InternalError(Reason.INTERNAL, "the progress is unknown")
 
     def upload(self, method, requests, timeout_s) -> log_pb2.AppendResponse:
         [request] = requests
-        table = log_records.decode(request.records)
+        table = log_records.decode(log_records.as_arrow(request).records)
         values = table["value"].to_pylist()
         if b"refused" in values:
             raise OperationalError(Reason.LIMIT, "too long")
@@ -100,10 +100,10 @@ def test_a_document_that_the_log_refuses_fails_its_own_append_only(scene: Scene)
     assert bad.exception().reason is Reason.LIMIT
 
 
-def test_appends_in_doubt_are_not_resent_to_an_older_server(scene: Scene) -> None:
+def test_appends_in_doubt_are_not_resent_if_their_progress_is_unknown(scene: Scene) -> None:
     both = scene.queued([b"a"]), scene.queued([b"lost"])
     assert scene.sent() == [[b"a", b"lost"]]
-    assert [one.exception().reason for one in both] == [Reason.UNAVAILABLE] * 2
+    assert [one.exception().reason for one in both] == [Reason.INTERNAL] * 2
 
 
 def test_each_append_has_its_own_deadline(scene: Scene) -> None:

@@ -134,22 +134,6 @@ def test_an_expired_producer_is_replaced(connection: Connection, model: Model) -
     assert model.documents("gh") == [b"a", b"b"]
 
 
-@pytest.mark.parametrize("upgraded", [False, True])
-def test_an_append_in_doubt_is_not_retried_on_an_older_server(
-    connection: Connection, model: Model, upgraded: bool
-) -> None:
-    def restart() -> None:
-        model.counts_producers, model.after_message = upgraded, lambda: None
-        raise AlderError(Reason.UNAVAILABLE, "the log is away")
-
-    model.counts_producers = False
-    connection.append("gh", [b"a"])
-    model.after_message = restart
-    with pytest.raises(OperationalError, match="away; the last documents may be in the log"):
-        connection.append("gh", [b"b"])
-    assert model.documents("gh") == [b"a", b"b"]
-
-
 def test_an_append_is_not_retried_after_the_log_was_rolled_back(
     connection: Connection, model: Model
 ) -> None:

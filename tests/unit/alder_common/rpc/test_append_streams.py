@@ -121,11 +121,10 @@ async def test_appends_that_wait_share_a_message_and_get_their_own_results():
 
 
 @scenario
-async def test_a_log_of_an_earlier_release_gets_only_calls_with_arrow_records():
+async def test_a_log_without_a_route_gets_only_calls():
     async with serving([LOG], has_route=False) as (log, _, append, _):
         await asyncio.gather(append(b"a"), append(b"b"))
         assert sorted(log.documents) == [b"a", b"b", b"first"]
-        assert not any(one.documents for one in log.requests)
 
 
 @scenario
@@ -193,14 +192,12 @@ async def test_the_python_client_keeps_one_stream_with_several_appends_in_flight
 
 @scenario
 async def test_the_python_client_returns_to_calls_if_the_stream_is_refused():
-    """An aggregator of an earlier release passes on the route of a newer controller."""
     async with serving([LOG]) as (log, _, _, address):
         with alder.connect(address) as connection:
             for document in (b"a", b"b", b"c"):
                 await asyncio.to_thread(connection.producer("t").append, [document], 0)
                 await asyncio.to_thread(connection.append, document.decode(), [document])
         assert log.documents == [b"first", b"a", b"a", b"b", b"b", b"c", b"c"]
-        assert not any(one.documents for one in log.requests)
 
 
 @asynccontextmanager

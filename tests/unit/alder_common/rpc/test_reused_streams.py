@@ -91,16 +91,6 @@ def test_an_error_a_timeout_or_a_cancellation_ends_only_its_call():
     asyncio.run(main())
 
 
-def test_a_leaf_of_an_older_release_gets_ordinary_calls(monkeypatch):
-    async def main():
-        async with connected() as (leaf, call, _):
-            assert [await call(name) for name in "ab"] == [*"ab"]
-            assert len({*leaf.tasks}) == 3
-
-    monkeypatch.setattr(server, "REUSABLE", frozenset())
-    asyncio.run(main())
-
-
 def test_a_stopping_leaf_starts_no_fragment():
     async def main():
         async with connected() as (leaf, call, served):

@@ -118,13 +118,11 @@ def test_a_rerun_after_a_failed_wait_only_waits(run: Run, model: Model) -> None:
     assert model.queries[-1].min_positions[0].positions.positions[0].next_offset == len(A)
 
 
-def test_stdin_and_older_servers_cannot_resume(run: Run, model: Model) -> None:
+def test_stdin_cannot_resume(run: Run, model: Model) -> None:
     lines = Path("a").read_bytes()
     assert "sends all of stdin again" in run("-", "c", messages=1, stdin=lines).stderr
     run("-", stdin=lines)
-    model.counts_producers = False
-    assert "sends all of a and 1 more again" in run("a", "c", messages=1).stderr
-    assert model.documents("gh") == A * 3
+    assert model.documents("gh") == A * 2
 
 
 @pytest.mark.slow

@@ -8,14 +8,13 @@ from itertools import pairwise
 import pytest
 from cluster_model import END, Copy, ModelCluster
 
-from alder.catalog.model import Node, next_name
+from alder.catalog.model import next_name
 from alder.errors import AlderError, Reason
 from alder.states.jobs import Job, JobKind, JobState, Step
-from alder.v1 import catalog_pb2, cluster_pb2
+from alder.v1 import cluster_pb2
 from alder_common.catalog.slots import SLOTS
 from controller import nodes
 from controller.changes import PutCollection, RemoveCollection
-from controller.collections import deletions
 from controller.jobs.scheduling import ENDED_JOBS_MAX, steered
 from controller.jobs.shard_map import without
 
@@ -203,32 +202,6 @@ def test_a_leaf_is_forgotten_only_when_empty_and_stopped(cluster: ModelCluster) 
     cluster.set_live("a0", False)
     cluster.commit(*nodes.changed(cluster.state, remove))
     assert "a0" not in cluster.state.snapshot.nodes
-
-
-def test_replicas_and_nodes_without_replica_support_exclude_each_other(
-    cluster: ModelCluster,
-) -> None:
-    old = Node("tailer", catalog_pb2.NODE_ROLE_TAILER, "here", protocol=0)
-    with pytest.raises(AlderError, match="upgrade it"):
-        nodes.announced(cluster.state.snapshot, old, 10)
-    plain = ModelCluster("a0", "a1")
-    plain.create(1)
-    plain.commit(*nodes.announced(plain.state.snapshot, old, 10))
-    with pytest.raises(AlderError, match="upgrade all nodes first"):
-        begin_move(plain)
-
-
-def test_deletions_and_nodes_without_them_exclude_each_other() -> None:
-    old = Node("tailer", catalog_pb2.NODE_ROLE_TAILER, "here", protocol=1)
-    first, second = ModelCluster("a0"), ModelCluster("a0")
-    for one in (first, second):
-        one.create(1)
-    first.commit(*deletions.allowed(first.state.snapshot, first.t))
-    with pytest.raises(AlderError, match="upgrade it"):
-        nodes.announced(first.state.snapshot, old, 10)
-    second.commit(*nodes.announced(second.state.snapshot, old, 10))
-    with pytest.raises(AlderError, match="upgrade all nodes first"):
-        deletions.allowed(second.state.snapshot, second.t)
 
 
 def random_plan(cluster: ModelCluster, rng: random.Random) -> Job:

@@ -62,7 +62,7 @@ def test_a_kind_moves_to_the_loop_and_back_when_it_has_many_rows(asked):
     ]
 
 
-def test_requests_of_an_older_aggregator_are_of_one_kind_if_their_sql_is_equal(asked):
+def test_requests_without_a_shape_are_of_one_kind_if_their_sql_is_equal(asked):
     statements = [f"select n from c where word = '{one}'" for one in ("w4", "w8", "w4")]
     assert places(asked, statements, shape_id=0) == [(10, "thread"), (10, "thread"), (10, "loop")]
 

@@ -6,9 +6,6 @@ import pytest
 from asked_shard import AskedShard, asked_shard, calls_of, fragment_of
 
 from alder.v1 import leaf_pb2
-from alder_common.fragments.physical_plan import FragmentMode
-from leaf.engine.duckdb_pool import Cancellation
-from leaf.query.executor import run_fragment
 from leaf.segment.reader import Segment
 
 ROWS = [
@@ -60,16 +57,3 @@ def test_distinct_values_are_not_overestimated(shard: AskedShard) -> None:
     assert shard.ask(estimating(sql, "kind", "few", "word", "n")) == [
         (10_000, True, 10, 7, 4500, 4500)
     ]
-
-
-@pytest.mark.parametrize("kernels", [True, False])
-def test_an_estimate_can_be_added_to_the_count_of_an_older_leaf(
-    shard: AskedShard, kernels: bool
-) -> None:
-    sql = "select count(*) from c where kind = 'k1'"
-    views, mode = {0: shard.shard.view}, FragmentMode(kernels=kernels)
-    new, old = (
-        run_fragment(views, one, None, False, shard.tools, Cancellation(), mode).table.field(0)
-        for one in (estimating(sql), fragment_of(sql))
-    )
-    assert new.equals(old.with_name("n"))

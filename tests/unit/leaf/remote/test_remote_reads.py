@@ -358,7 +358,7 @@ def test_planning_reads_no_object(tmp_path):
         | {"items": [{"day": "2024-01-02T03:04:05Z", "n": n}]}
         for n in range(600)
     ]
-    keys = ["at", "rare7", inner_key("tags", ""), structure_key("items"), r"items.\[].day"]
+    keys = ["at", "rare7", inner_key("tags"), structure_key("items"), r"items.\[].day"]
     keys += [
         integer_widths.strings_key("id"),
         *map(integer_widths.numbers_key, ("wide", "few7", "items")),

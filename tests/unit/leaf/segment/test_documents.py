@@ -24,7 +24,6 @@ from alder_common.store.rocksdb import Store
 from bench.generators.jsonbench import chunk
 from leaf.format import dictionary, keyspace
 from leaf.format.document_templates import Slot, Style, Template, template_of
-from leaf.format.frame import TYPED_VERSION
 from leaf.format.segment_meta import TEMPLATES, TERMS, suffix
 from leaf.segment import documents as document_text
 from leaf.segment import template_search
@@ -274,9 +273,6 @@ def test_documents_of_typed_rows_are_rebuilt_from_their_columns(tmp_path: Path, 
         whole = merged(files, store, numbers)
         check_documents(whole, table.column("_doc").to_pylist())
         assert "_doc" not in whole._opened.columns, "no text is kept"
-        versions = [value[0] for _, value in store.scan(keyspace.COLUMNS)]
-        assert versions.count(TYPED_VERSION) == 3
-    assert {block.value[0] for block in seal([table_of(['{"a":"b"}'] * 9)]).blocks[:-1]} == {4}
 
 
 def test_a_template_can_be_made_for_any_json_layout() -> None:
