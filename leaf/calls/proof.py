@@ -91,7 +91,9 @@ class VerifyCalls:
                 visibility_of(view, at)
             ranges = ranges_of(request.ranges)
             if not ranges:
-                return _digests(view, RangeReport([]))
+                response = _digests(view, RangeReport([]))
+                response.baseline.CopyFrom(shard.baseline.positions)
+                return response
             check = Pacer(cancellation.check) if request.background else cancellation.check
             reader = RangeReader(view, at or view.positions, floor, ranges, check, request.rows)
             return _digests(view, reader.read(shard.quarantine.between))

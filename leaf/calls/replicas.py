@@ -88,6 +88,7 @@ class ReplicaCalls:
         if shard := self.shards.get(key):
             report.open, report.incomplete = True, shard.missing
             report.positions.CopyFrom(shard.view.positions.to_proto())
+            report.baseline.CopyFrom(shard.baseline)
             report.rows = shard.view.rows_stored
             report.storage_bytes = shard.view.segments.remote_bytes
             report.erased_until = shard.view.erasures.applied_until

@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from log_scenario import append, bounds, create, message, refused, stream, use
-from tailer.rows.rules import rules_of
 
 from alder.catalog.baseline import KeyForm
 from alder.conversion import log_records
@@ -16,6 +15,7 @@ from alder.errors import Reason
 from alder.v1 import log_pb2
 from alder_log import key_hashes, reservations
 from tailer.decode.engine import Engine
+from tailer.decode.key_forms import key_reader
 
 
 async def statement(log, *keys, key_path="id"):
