@@ -159,4 +159,4 @@ def _decode_sample(documents: Sequence[Document], decoder: JsonDecoder) -> pa.Ta
     )
     texts = [one for one in sample if isinstance(one, bytes | str)]
     count = sum(size_bytes <= _SAMPLE_BYTES for size_bytes in accumulate(map(len, texts)))
-    return decoder.decode(pa.array(texts[: count or 1], pa.binary())).batch
+    return decoder.decode(pa.array(texts[: count or 1], pa.binary()), repairs=True).batch

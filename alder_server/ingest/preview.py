@@ -79,7 +79,7 @@ def show(file: DocumentInput) -> None:
 def _decode(records: pa.Array | pa.Table, refused: list[str], documents_max: int) -> Sample:
     if isinstance(records, pa.Table) and any(map(has_maps, records.schema.types)):
         decoder, (documents, declared) = JsonDecoder(), TableDecoder().typed_documents(records)
-        decoded = decoder.decode(documents)
+        decoded = decoder.decode(documents, repairs=True)
         documents = decoded.texts(documents).take(decoded.kept)
         declarations = pa.repeat(pa.scalar(declared, pa.string()), len(records))
         decoded = with_sent_types(decoded, documents, declarations, decoder.engine)
@@ -90,7 +90,7 @@ def _decode(records: pa.Array | pa.Table, refused: list[str], documents_max: int
         types = _types(decoded, [paths.join([name]) for name in records.column_names])
         texts = TableDecoder().documents(records.slice(0, documents_max)).to_pylist()
     else:
-        decoded = JsonDecoder().decode(records)
+        decoded = JsonDecoder().decode(records, repairs=True)
         types = _types(decoded, [])
         first = records.take(decoded.kept[:documents_max])
         texts = [text.decode(errors="replace") for text in first.to_pylist()]

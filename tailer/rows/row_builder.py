@@ -237,6 +237,7 @@ class RowBuilder:
         is_plain = not spec.key_path and raw.types is None
         decoded = self._decoder.decode(
             raw.records,
+            repairs=True,
             # A leaf reads the columns of a change event, to restore the values that it omits.
             packs=not spec.envelope,
             templates=is_plain and len(raw.records) >= _HASHED_ROWS_MIN,

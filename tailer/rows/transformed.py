@@ -63,7 +63,7 @@ class TransformingBuilder:
             records = self._tables.documents(records).combine_chunks().cast(pa.binary())
         raw, good = replace(raw, records=records), np.arange(len(records))
         if not is_valid:
-            checked = self._checker.decode(records)
+            checked = self._checker.decode(records, repairs=True)
             records, good = checked.texts(records), checked.kept
         if not len(good):
             return [self._finished(rows, raw, good) for rows in self._then.build(raw)]

@@ -64,14 +64,15 @@ class JsonDecoder:
         self,
         values: pa.Array | pa.ChunkedArray,
         *,
+        repairs: bool = False,
         packs: bool = False,
         templates: bool = False,
     ) -> Decoded:
         """Decodes a binary or string column with one JSON document per row.
 
         A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
-        for a column of another type. Documents with NaN or a repeated key are
-        repaired, so the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
+        for a column of another type. With ``repairs``, documents with NaN or a repeated key are
+        accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
         the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
         With ``templates``, it has the hashes of the documents' templates.
         """
@@ -82,7 +83,7 @@ class JsonDecoder:
         repaired: dict[int, str] = {}
         start, hashes = 0, np.zeros(len(values), np.int64) if templates else None
         for piece, is_scanned in self._pieces(values):
-            reference, cells = Reference(self._parser, self._tree, piece, start), None
+            reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
             if is_scanned:
                 own = None if hashes is None else hashes[start:]
                 cells = self._scanner.scan(piece, reference.decode, own)

@@ -36,7 +36,7 @@ class Reference:
     """Decodes rows of one piece of input, in order. ``start`` is the index of its first row."""
 
     def __init__(
-        self, parser: StrictParser, tree: KeyTree, documents: pa.Array, start: int
+        self, parser: StrictParser, tree: KeyTree, documents: pa.Array, start: int, repairs: bool
     ) -> None:
         self.reasons: dict[int, str] = {}
         self.repaired: dict[int, str] = {}
@@ -45,6 +45,7 @@ class Reference:
         self._tree = tree
         self._documents = documents
         self._start = start
+        self._repairs = repairs
         self._values: defaultdict[tuple[str, Node], dict[int, Any]] = defaultdict(dict)
 
     def decode(self, rows: list[int]) -> None:
@@ -95,7 +96,9 @@ class Reference:
         try:
             return self._parser.parse(text)
         except RepairableError:
-            members = self._parser.repair(text)
+            if not self._repairs:
+                raise
+        members = self._parser.repair(text)
         self.repaired[index] = text_of(members)
         return members
 

@@ -16,9 +16,11 @@ from deployment import Deployment, standalone
 from s3_server import SECRET_ACCESS_KEY, S3Server
 from waiting import eventually
 
+from alder.catalog.file_blocks import ListedFile
 from alder.errors import AlderError, Reason
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.storage import stored_file
 from tailer.sources.model import RawBatch, ReadLimits
 
@@ -89,19 +91,22 @@ def test_an_object_that_changes_while_it_is_read_is_refused(
     url = bucket.url("a.parquet")
     bucket.put("a.parquet", parquet(0, 12_000))
     identity = stored_file(url).identity()
-    source = FileSource(url, identity, LIMITS, executor)
+    source = FileSource(ListedFile(url, identity), FileReader(LIMITS), executor)
     batch = read(source, 0)
     assert isinstance(batch.records, pa.Table)
     assert batch.records.column("n").to_pylist() == list(range(batch.end))
     bucket.put("a.parquet", parquet(1, 12_000))
-    for subject, offset in ((source, batch.end), (FileSource(url, identity, LIMITS, executor), 0)):
+    for subject, offset in (
+        (source, batch.end),
+        (FileSource(ListedFile(url, identity), FileReader(LIMITS), executor), 0),
+    ):
         with pytest.raises(AlderError) as changed:
             read_on(subject, offset)
         assert changed.value.reason is Reason.IDENTITY_CHANGED
         assert url in changed.value.message
     bucket.delete("a.parquet")
     with pytest.raises(AlderError) as gone:
-        read(FileSource(url, identity, LIMITS, executor), 0)
+        read(FileSource(ListedFile(url, identity), FileReader(LIMITS), executor), 0)
     assert gone.value.reason is Reason.UNAVAILABLE
     assert f"{url} can't be read (there is no such object)" in gone.value.message
 
@@ -112,7 +117,7 @@ def test_an_unreachable_store_is_not_reported_as_damage(
 ) -> None:
     bucket.put(key, contents(key))
     url = bucket.url(key)
-    source = FileSource(url, stored_file(url).identity(), LIMITS, executor)
+    source = FileSource(ListedFile(url, stored_file(url).identity()), FileReader(LIMITS), executor)
     first = read(source, 0)
     store.kill()
     try:

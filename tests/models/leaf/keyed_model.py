@@ -18,7 +18,6 @@ from shard_model import merge_now, offload_now, seal_in_parallel, seal_now
 
 from alder.catalog.model import (
     DEBEZIUM,
-    RULES_NEWEST,
     Collection,
     CollectionSettings,
     Shard,
@@ -278,7 +277,7 @@ class Fed:
         return RowBuilder(spec, TailerSettings(decode=LIMITS), JsonDecoder(LIMITS))
 
     def _opened(self) -> Replica:
-        collection = Collection("c", 1, "id", settings=self._settings, rules=RULES_NEWEST)
+        collection = Collection("c", 1, "id", settings=self._settings)
         make = partial(merged_documents(LIMITS), collection)
         documents = make if collection.builds_on_earlier else None
         return Replica(

@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pyarrow as pa
 
+from alder.catalog.file_blocks import ListedFile
+from alder.catalog.read_options import ReadOptions
 from alder_common.file_identity import identity_of
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 LIMITS = ReadLimits(
@@ -16,8 +19,11 @@ LIMITS = ReadLimits(
 Row = tuple[int, object]
 
 
-def source(path: Path, pool: ThreadPoolExecutor, limits: ReadLimits = LIMITS) -> FileSource:
-    return FileSource(str(path), identity_of(path.stat()), limits, pool)
+def source(
+    path: Path, pool: ThreadPoolExecutor, limits: ReadLimits = LIMITS, **options: str
+) -> FileSource:
+    reader = FileReader(limits, ReadOptions.parse(options))
+    return FileSource(ListedFile(str(path), identity_of(path.stat())), reader, pool)
 
 
 def rows_of(batch: RawBatch) -> list[Row]:

@@ -109,10 +109,7 @@ def case(seed):
     keys = KEYS + [f"k{number}" for number in range(chance.choice((0, 0, 0, 200)))]
     limits = chance.choice((16 << 20, 300)), *(chance.choice((100, 100, n)) for n in (3, 7))
     limits += (chance.choice((4_000, 4_000, 30)),)
-    made = {
-        "known_paths": chance.choice(((), ("a", "b.c"))),
-        "distinct_paths": chance.random() < 0.7,
-    }
+    made = {"known_paths": chance.choice(((), ("a", "b.c")))}
     called = {"repairs": chance.random() < 0.5, "packs": chance.random() < 0.5}
     batches = [[document(chance, keys) for _ in range(chance.choice((1, 9, 150)))] for _ in "12"]
     return limits, made, called, [*batches, batches[0], *([one] for one in batches[0][:9])]

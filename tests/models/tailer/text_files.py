@@ -7,7 +7,7 @@ from datetime import datetime
 import pyarrow as pa
 
 from alder.catalog.read_options import ReadOptions
-from tailer.sources.files.formats import RULES, choose_format
+from tailer.sources.files.formats import choose_format
 from tailer.sources.model import ReadLimits
 
 LIMITS = ReadLimits(1 << 20, 1_000, 1 << 20, 20)
@@ -22,10 +22,10 @@ class File:
         return pa.BufferReader(self.data)
 
 
-def reader(text, name="a", limits=LIMITS, rules=RULES, written="2026-03-02", **options):
+def reader(text, name="a", limits=LIMITS, written="2026-03-02", **options):
     file = File(name, text if isinstance(text, bytes) else text.encode())
     time_us = int(datetime.fromisoformat(f"{written}T00:00Z").timestamp()) * 10**6
-    return choose_format(file, time_us, limits, ReadOptions.parse(options), rules)
+    return choose_format(file, time_us, limits, ReadOptions.parse(options))
 
 
 def by_offset(opened, offset=0):

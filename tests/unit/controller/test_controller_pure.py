@@ -51,12 +51,11 @@ def test_a_changed_file_is_refused() -> None:
         registered_files(source, [SourcePartition(0, "b", "1"), SourcePartition(0, "b", "2")])
 
 
-def test_a_file_keeps_the_rules_by_which_it_was_first_read() -> None:
-    found = SourcePartition(0, "a", "1")
-    old = Source("file1", "u", partitions=(found,))
-    assert registered_files(old, [replace(found, rules=1)]).partitions == (found,)
-    new = registered_files(Source("file1", "u"), [replace(found, rules=1)])
-    assert Source.from_proto(new.to_proto()).partitions[0].rules == 1
+def test_a_file_keeps_the_format_in_which_it_was_first_read() -> None:
+    found = SourcePartition(0, "a", "1", format="csv")
+    source = registered_files(Source("file1", "u"), [found])
+    assert registered_files(source, [replace(found, format="jsonl")]) == source
+    assert Source.from_proto(source.to_proto()).partitions == (found,)
 
 
 TOPIC = Source("kafka1", "kafka://a:9092/t")

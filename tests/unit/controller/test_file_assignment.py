@@ -21,7 +21,7 @@ SETTINGS = ControllerSettings()
 
 
 def file(number, time_s, size=100, offsets=5):
-    return ListedFile(f"/d/{number:07}", f"{size}:{time_s * 10**9}", 6, 0, offsets)
+    return ListedFile(f"/d/{number:07}", f"{size}:{time_s * 10**9}", "jsonl", 0, offsets)
 
 
 def request(files, known=0, **fields):
@@ -84,7 +84,7 @@ def test_a_request_that_is_repeated_or_outdated_adds_no_file():
     with pytest.raises(AlderError, match="at most 20 files"):
         registered(source, request([file(20, 20)], 20), replace(SETTINGS, files_max=20))
     with pytest.raises(AlderError, match="each new file needs"):
-        registered(source, request([ListedFile("/d/x", "none", 6, 0, 1)], 20), SETTINGS)
+        registered(source, request([ListedFile("/d/x", "none", "jsonl", 0, 1)], 20), SETTINGS)
 
 
 def test_no_file_gets_offsets_that_a_seek_has_skipped():

@@ -55,7 +55,7 @@ def rebase_stripe(
     for place in np.flatnonzero(is_old).tolist():
         column = batch.column(place)
         if zone not in _UTC and any(map(_is_wall_time, leaves(column))):
-            instants = leaves(read_column(file, index, place, column.type, True, zone))
+            instants = leaves(read_column(file, index, place, column.type, zone))
             column = map_leaves(column, partial(_as_written, iter(instants), zone))
         batch = batch.set_column(place, batch.field(place), map_leaves(column, _CALENDAR.rebase))
     return batch

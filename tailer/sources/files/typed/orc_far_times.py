@@ -29,26 +29,26 @@ class _Days(DateConverter):
         return days
 
 
-def read_far_stripe(
-    file: BinaryIO, stripes: orc.ORCFile, index: int, far_dates: bool
-) -> pa.RecordBatch:
+def read_far_stripe(file: BinaryIO, stripes: orc.ORCFile, index: int) -> pa.RecordBatch:
     """Reads one stripe, with pyorc where pyarrow fails. Raises pa.ArrowException and OSError."""
     columns = []
     for place, field in enumerate(stripes.schema):
         try:
             columns.append(stripes.read_stripe(index, [field.name]).column(0))
         except pa.ArrowInvalid:
-            columns.append(read_column(file, index, place, field.type, far_dates))
+            columns.append(read_column(file, index, place, field.type))
     return pa.record_batch(columns, names=stripes.schema.names)
 
 
 def read_column(
-    file: BinaryIO, index: int, place: int, kind: pa.DataType, far_dates: bool, zone: str = "UTC"
+    file: BinaryIO, index: int, place: int, kind: pa.DataType, zone: str = "UTC"
 ) -> pa.Array:
     """Reads a stripe's column in microseconds. Its local times become instants of ``zone``."""
     pieces, kind = [], _in_microseconds(kind)
-    converters: dict[pyorc.TypeKind, Any] = {pyorc.TypeKind.TIMESTAMP: _Microseconds}
-    converters |= {pyorc.TypeKind.DATE: _Days} if far_dates else {}
+    converters: dict[pyorc.TypeKind, Any] = {
+        pyorc.TypeKind.TIMESTAMP: _Microseconds,
+        pyorc.TypeKind.DATE: _Days,
+    }
     try:
         reader = pyorc.Reader(
             file, column_indices=[place], timezone=ZoneInfo(zone), converters=converters

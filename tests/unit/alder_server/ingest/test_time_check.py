@@ -3,14 +3,14 @@
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from alder.conversion.documents import TruncatedDocument, TypedDocument
 from alder_server.ingest.event_times import TimeCheck, choose_time_path, time_paths
 from tailer.decode import JsonDecoder
 
 
 def test_only_a_path_without_any_time_is_reported():
-    warning = TimeCheck(Collection("c", 1, time_path="tmie", rules=RULES_NEWEST)).warning
+    warning = TimeCheck(Collection("c", 1, time_path="tmie")).warning
     assert "'tmie' (their fields include time, a)" in warning([b'{"a": 1, "time": 1}'])
     assert "values like 'soon'" in warning([TypedDocument('{"tmie": "soon"}', "{}")])
     assert not warning([b"{}", '{"tmie": "2026-03-01"}'])
@@ -42,6 +42,6 @@ def test_times_under_several_names_are_suggested_as_auto():
 
 
 def test_auto_is_reported_only_if_another_field_has_the_time():
-    warning = TimeCheck(Collection("c", 1, time_path="auto", rules=RULES_NEWEST)).warning
+    warning = TimeCheck(Collection("c", 1, time_path="auto")).warning
     assert "`alder rebuild c --time seen`" in warning([b'{"seen": "2026-03-01"}'])
     assert not warning([b'{"a": 1}'])

@@ -2,18 +2,17 @@
 
 import datetime as dt
 import json
-from dataclasses import replace
 from decimal import Decimal
 
 import pyarrow as pa
 import pytest
 from reshard_model import ALL, HIGH, LOW, Fed, World
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from alder_common.catalog.slots import slot_of_key
 
 pytestmark = pytest.mark.slow
-COLLECTION = Collection("c", 1, "k", settings=CollectionSettings(merge=True), rules=RULES_NEWEST)
+COLLECTION = Collection("c", 1, "k", settings=CollectionSettings(merge=True))
 KEY = next(key for key in "abcdefgh" if slot_of_key(key.encode()) in HIGH)
 DAY, LONG = dt.date(2024, 2, 29), Decimal("12345678901234567890.125")
 VALUES = {
@@ -63,9 +62,3 @@ def test_types_survive_when_a_shard_merge_rolls_a_key_back(tmp_path):
         world.append(0, [patch(n=1)])
         merged = world.feed(world.child(ALL, low, world.from_start(HIGH)))
         assert last_row(merged) == STORED | {"int:n": 1}
-
-
-def test_released_rules_keep_only_the_types_of_json(tmp_path):
-    with World(tmp_path, replace(COLLECTION, rules=7)) as world:
-        world.append(0, pa.table({"k": [KEY], "day": [DAY], "sum": [Decimal("1.5")]}))
-        assert last_row(world.from_start(ALL)) == {"string:day": "2024-02-29", "float:sum": 1.5}

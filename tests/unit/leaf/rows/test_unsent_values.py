@@ -2,13 +2,12 @@
 
 import json
 from base64 import b64encode
-from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from leaf.rows.merge_patches import Patched
 from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.unsent_values import UnsentValues
@@ -17,16 +16,14 @@ from tailer.rows.patched_documents import merged_documents
 
 TEXT = "__debezium_unavailable_value"
 IN_BASE64 = "X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ=="
-COLLECTION = Collection(
-    "c", 1, "id", "at", settings=CollectionSettings(envelope=DEBEZIUM), rules=RULES_NEWEST
-)
+COLLECTION = Collection("c", 1, "id", "at", settings=CollectionSettings(envelope=DEBEZIUM))
 
 
 class Shard:
     """A fake shard that keeps the stored documents of keys between pushes."""
 
-    def __init__(self, versioned: bool = False, rules: int = RULES_NEWEST) -> None:
-        made = merged_documents(DecodeLimits())(replace(COLLECTION, rules=rules), ())
+    def __init__(self, versioned: bool = False) -> None:
+        made = merged_documents(DecodeLimits())(COLLECTION, ())
         self._stored: dict[bytes, bytes] = {}
         self._values = UnsentValues(
             made, lambda names: [self._stored.get(name) for name in names], versioned
@@ -105,17 +102,6 @@ def test_a_row_with_an_unknown_value_goes_to_quarantine_and_outdates_the_earlier
     )
     assert documents(made) == [{"big": "x"}, {"big": "y", "renamed": "z"}]
     assert made.refused.column("offset").to_pylist() == [0, 2, 3]
-
-
-def test_earlier_rules_omit_the_placeholder_of_an_unknown_or_deleted_key() -> None:
-    shard = Shard(rules=7)
-    made = shard.push(
-        ("new", {"a": 1, "big": TEXT}),
-        ("k", {"big": "x"}),
-        ("k", None),
-        ("k", {"a": 2, "big": TEXT}),
-    )
-    assert documents(made) == [{"a": 1}, {"big": "x"}, None, {"a": 2}]
 
 
 def test_a_lower_version_neither_gives_nor_gets_a_value() -> None:

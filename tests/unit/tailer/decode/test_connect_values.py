@@ -11,7 +11,8 @@ import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.baseline import KeyForm
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from tailer.decode.connect_values import convert
 from tailer.decode.engine import Engine
 from tailer.rows.factory import builder_of
@@ -83,9 +84,9 @@ def test_lists_and_objects_are_converted_within_and_keep_their_order() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rules", range(RULES_NEWEST + 1))
+@pytest.mark.parametrize("form", KeyForm)
 @pytest.mark.parametrize("wrapped", [True, False])
-def test_the_day_of_a_row_is_its_event_time(wrapped: bool, rules: int) -> None:
+def test_the_day_of_a_row_is_its_event_time(wrapped: bool, form: KeyForm) -> None:
     fields = [
         {"field": "id", "type": "bytes", "name": f"{CONNECT}Decimal", "parameters": {"scale": "0"}},
         {"field": "day", "type": "int32", "name": f"{TIME}Date"},
@@ -99,10 +100,10 @@ def test_the_day_of_a_row_is_its_event_time(wrapped: bool, rules: int) -> None:
     offsets = np.arange(2)
     values = pa.array([json.dumps(change).encode() for change in changes])
     kept = CollectionSettings(envelope=DEBEZIUM)
-    collection = Collection("c", 1, "id", "day", settings=kept, rules=rules)
+    collection = Collection("c", 1, "id", "day", settings=kept, key_form=form)
     raw = RawBatch(0, 2, values, offsets, offsets)
     (made,) = builder_of(collection, "log", 0, TailerSettings(), ()).build(raw)
     time_us = made.table.column("_time").cast(pa.int64())[0].as_py()
-    assert time_us == (19_863_000_000, 19_863 * 86_400_000_000)[min(rules, 1)]
-    key = encoded(7) if wrapped and not rules else "7"
+    assert time_us == 19_863 * 86_400_000_000
+    key = encoded(7) if wrapped and form is KeyForm.VERBATIM else "7"
     assert made.table.column("_key").to_pylist() == [key, key]

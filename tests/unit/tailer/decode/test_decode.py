@@ -147,8 +147,7 @@ def test_a_document_with_too_many_fields_is_rejected(inner: str) -> None:
         assert reason(spaced, decoder) == "more than 50 fields in one document"
 
 
-@pytest.mark.parametrize("distinct_paths", [False, True])
-def test_the_limit_on_keys_does_not_depend_on_batches(distinct_paths: bool) -> None:
+def test_the_limit_on_keys_does_not_depend_on_batches() -> None:
     chance = random.Random(1)
 
     def value(depth: int) -> object:
@@ -167,9 +166,9 @@ def test_the_limit_on_keys_does_not_depend_on_batches(distinct_paths: bool) -> N
     paths = [len(key_paths(json.loads(one, object_pairs_hook=Pairs))) for one in documents]
     keys = [one.count(":") for one in documents]
     assert any(few <= 10 < many for few, many in zip(paths, keys, strict=True))
-    expected = [count <= 10 for count in (paths if distinct_paths else keys)]
+    expected = [count <= 10 for count in paths]
     limits = DecodeLimits(document_fields_max=10)
-    decoder = JsonDecoder(limits, fast_rows_min=1, distinct_paths=distinct_paths)
+    decoder = JsonDecoder(limits, fast_rows_min=1)
     for size in (100, 100, 30):
         decoded = decode(*documents[:size], decoder=decoder)
         assert decoded.kept.tolist() == np.flatnonzero(expected[:size]).tolist()

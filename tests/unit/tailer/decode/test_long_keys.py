@@ -6,11 +6,11 @@ import tracemalloc
 import awkward
 import pyarrow as pa
 from allocations import arrow_peak_below
-from tailer.rows.rules import rules_of
 
-from alder.catalog.model import RULES_NEWEST
+from alder.catalog.baseline import KeyForm
 from tailer.decode.json.decoder import JsonDecoder
 from tailer.decode.json.strict_parser import StrictParser, text_of
+from tailer.decode.key_forms import key_reader
 from tailer.decode.model import DecodeLimits
 from tailer.rows.path_values import key_texts
 
@@ -38,7 +38,7 @@ def test_a_key_that_is_read_from_its_document_is_not_copied_for_other_rows():
     decoder = JsonDecoder()
     columns = decoder.decode(texts).batch
     with arrow_peak_below(4 << 20):
-        keys = key_texts("key", columns, texts, rules_of(RULES_NEWEST), decoder.engine)
+        keys = key_texts("key", columns, texts, key_reader(KeyForm.NORMAL), decoder.engine)
     assert keys.to_pylist() == [json.dumps(["x" * 100_000]), *map(str, range(2_000))]
 
 

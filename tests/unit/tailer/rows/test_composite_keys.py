@@ -7,7 +7,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from alder_common.catalog.sharding import Sharding, normal_form, normal_forms
 from tailer.rows.factory import builder_of
 from tailer.settings import TailerSettings
@@ -73,9 +73,7 @@ def built(collection, records, keys=None, is_kafka=False):
 
 
 def collection_of(key, shard_by, **settings):
-    return Collection(
-        "c", 1, key, "", shard_by, settings=CollectionSettings(**settings), rules=RULES_NEWEST
-    )
+    return Collection("c", 1, key, "", shard_by, settings=CollectionSettings(**settings))
 
 
 @pytest.mark.parametrize("tenant", TENANTS, ids=repr)
@@ -106,5 +104,5 @@ def test_change_events_are_routed_by_the_column_in_their_key(key):
     keys = [row, row, {"schema": {}, "payload": row}, {"id": 1}, row][: len(events)]
     rows = built(collection_of(key, "tenant", envelope="debezium"), events, keys, is_kafka=True)
     assert len({*rows.table["_key"].to_pylist()}) == 1
-    assert rows.slots.tolist() == [Sharding("tenant", "", RULES_NEWEST).slot_of_text("a")] * 3
+    assert rows.slots.tolist() == [Sharding("tenant", "").slot_of_text("a")] * 3
     assert rows.quarantine["offset"].to_pylist() == [*range(3, len(events))]

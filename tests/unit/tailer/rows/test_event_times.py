@@ -9,9 +9,9 @@ import pytest
 from log_samples import SAMPLES, line
 from text_files import rows
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from tailer.decode.headers import split_header
-from tailer.decode.time_grammar import TIMES
+from tailer.decode.time_grammar import DATED_TIME
 from tailer.rows.factory import builder_of
 from tailer.rows.patched_documents import merged_documents
 from tailer.settings import TailerSettings
@@ -61,9 +61,9 @@ STRINGS = {
 }
 
 
-def collection(path: str, zone: str = "", rules: int = RULES_NEWEST) -> Collection:
+def collection(path: str, zone: str = "") -> Collection:
     settings = CollectionSettings(time_zone=zone)
-    return Collection("c", 1, time_path=path, settings=settings, rules=rules)
+    return Collection("c", 1, time_path=path, settings=settings)
 
 
 def texts_of(documents: list[dict]) -> pa.Array:
@@ -83,13 +83,6 @@ def test_strings_in_any_order(zone):
     documents, expected = [{"t": one} for one in STRINGS[zone]], list(STRINGS[zone].values())
     assert times(collection("t", zone), documents) == expected
     assert times(collection("t", zone), documents[::-1]) == expected[::-1]
-
-
-def test_earlier_rules_keep_their_results():
-    documents = [{"t": "2026-07-01 08:00:00 CEST"}, {"t": "2026-03-01 08:00:00 PM"}]
-    assert times(collection("t", rules=6), documents) == [ARRIVAL] * 2
-    documents = [{"time": "2026-03-01"}, {"auto": 1}]
-    assert times(collection("auto", rules=6), documents) == [ARRIVAL, "1970-01-01 00:00:01"]
 
 
 def test_the_first_usual_field_with_a_plausible_time_wins():
@@ -137,13 +130,12 @@ def test_the_formats_of_logs_are_event_times_unless_their_date_is_in_doubt():
     }
     documents = [{"t": text} for text in cases]
     assert times(collection("t", BERLIN), documents) == list(cases.values())
-    assert times(collection("t", BERLIN, rules=7), documents) == [ARRIVAL] * len(cases)
 
 
 def test_a_time_means_the_same_in_a_field_as_in_the_line_of_a_log():
     names = [name for name, (text, at, _) in SAMPLES.items() if at and "2026" in text]
     lines = [line(name, "up") for name in names if name != "no zone"]
-    _, parts, _ = split_header(pa.array(lines), rf"^.*?(?P<whole>{TIMES.dated})\W")
+    _, parts, _ = split_header(pa.array(lines), rf"^.*?(?P<whole>{DATED_TIME})\W")
     in_lines = times(collection("timestamp"), rows("\n".join(lines)))
     assert ARRIVAL not in in_lines
     assert times(collection("t"), [{"t": text} for text in parts["whole"].to_pylist()]) == in_lines
@@ -159,7 +151,6 @@ def test_a_date_and_a_time_of_day_in_two_fields(path):
     alone = "2026-02-28 23:00:00" if path == "date" else ARRIVAL
     expected = ["2026-03-01 07:00:01.500000", "2026-03-01 19:00:00", alone]
     assert times(collection(path, BERLIN), documents) == expected
-    assert times(collection(path, BERLIN, rules=7), documents)[0] == alone
     sparse = [{f"f{n}": n} for n in range(400)] + documents
     assert times(collection(path, BERLIN), sparse)[-3:] == expected
     table = pa.table({"date": [date(2026, 3, 1)], "time": [time(8, 0, 1, 500_000)]})
@@ -173,4 +164,4 @@ def test_a_whole_time_is_preferred_to_one_in_two_fields():
 
 def test_the_runtime_gives_the_time_of_a_containers_text():
     text = "2026-03-01T08:00:00.5Z stdout F 2026-03-01 09:00:00 INFO in another zone\n"
-    assert times(collection("auto", rules=7), rows(text)) == ["2026-03-01 08:00:00.500000"]
+    assert times(collection("auto"), rows(text)) == ["2026-03-01 08:00:00.500000"]

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from alder.common_errors import unavailable
 from tailer.decode import DecodeLimits, JsonDecoder, TableDecoder
 from tailer.decode.failures import UNDECODABLE
@@ -20,10 +20,10 @@ from tailer.settings import TailerSettings
 from tailer.sources.kafka.values import Texts, decode_values
 from tailer.sources.model import RawBatch
 
-PLAIN = Collection("t", 1, rules=RULES_NEWEST)
+PLAIN = Collection("t", 1)
 COLLECTIONS = {
     "plain": PLAIN,
-    "keyed": Collection("t", 1, key_path="n", rules=RULES_NEWEST),
+    "keyed": Collection("t", 1, key_path="n"),
     "transformed": Collection(
         "t", 1, settings=CollectionSettings(transform_sql="SELECT _doc FROM _input")
     ),

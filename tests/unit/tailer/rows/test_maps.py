@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection
+from alder.catalog.model import Collection
 from alder.conversion.tables import documents_of
 from alder_common.records.sparse_columns import packed_names, unpack
 from tailer.rows.factory import builder_of
@@ -21,22 +21,22 @@ LONG = Decimal("12345678901234567890.125")
 TEXT_TO_INT = pa.map_(pa.string(), pa.int64())
 
 
-def build(records: pa.Table | pa.Array, types: str | None = None, rules=RULES_NEWEST) -> Rows:
+def build(records: pa.Table | pa.Array, types: str | None = None) -> Rows:
     offsets = np.arange(len(records))
     declared = None if types is None else pa.repeat(types, len(records))
     raw = RawBatch(0, len(records), records, offsets, offsets, types=declared)
-    builder = builder_of(Collection("c", 1, rules=rules), "log", 0, TailerSettings(), ())
+    builder = builder_of(Collection("c", 1), "log", 0, TailerSettings(), ())
     (rows,) = builder.build(raw)
     return rows
 
 
-def from_file(column: pa.Array, rules=RULES_NEWEST) -> Rows:
-    return build(pa.table({"m": column}), rules=rules)
+def from_file(column: pa.Array) -> Rows:
+    return build(pa.table({"m": column}))
 
 
-def from_client(column: pa.Array, rules=RULES_NEWEST) -> Rows:
+def from_client(column: pa.Array) -> Rows:
     ((texts, types),) = documents_of(pa.table({"m": column}).to_batches())
-    return build(texts, types, rules)
+    return build(texts, types)
 
 
 def from_json(values: list) -> Rows:
@@ -106,9 +106,3 @@ def test_the_limits_on_keys_are_those_of_json():
     assert (rows.overflow, rows.quarantine["offset"].to_pylist()) == (True, [4_100])
     assert rows.quarantine["reason"] == expected.quarantine["reason"]
     assert rows.table.drop_columns("_doc") == expected.table.drop_columns(["_doc", "_template"])
-
-
-@pytest.mark.parametrize("route", [from_file, from_client])
-def test_released_rules_store_a_map_as_one_value(route):
-    rows = route(pa.array([{"a": DAY}], pa.map_(pa.string(), pa.date32())), rules=7)
-    assert (fields(rows), list(rows.first_seen)) == ([{"json:m": '{"a":"2024-02-29"}'}], ["m"])

@@ -4,7 +4,7 @@ import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Rows
 from tailer.settings import TailerSettings
@@ -23,7 +23,7 @@ def built(collection: Collection, value: bytes, keys: list[str]) -> Rows:
 def test_a_tombstone_names_a_key_or_goes_to_quarantine() -> None:
     wrapped = [f'{{"schema":{{}},"payload":{one}}}' for one in ("1", '"é"', '{"id":3}')]
     keys = [*wrapped, "a\1b", "\0\0\0\1", '{"other":1}']
-    rows = built(Collection("c", 1, "id", rules=RULES_NEWEST), b"", keys)
+    rows = built(Collection("c", 1, "id"), b"", keys)
     assert rows.table["_key"].to_pylist() == ["1", "é", "3", "a\1b"]
     assert rows.quarantine["offset"].to_pylist() == [4, 5]
     assert "the tombstone deletes nothing" in rows.quarantine["reason"][0].as_py()

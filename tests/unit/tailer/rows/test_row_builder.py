@@ -10,13 +10,14 @@ import pytest
 import volume
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from tailer.rows.rules import rules_of
 
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Shard
 from alder.conversion.arrow_ipc import from_bytes
 from alder_common.catalog.slots import shard_indexes, slot_of_key, slots_of_offsets, split_evenly
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
+from tailer.decode.key_forms import key_reader
 from tailer.partition.encoded_range import prepare
 from tailer.rows.event_time import event_times
 from tailer.rows.path_values import json_texts, key_texts
@@ -139,7 +140,7 @@ def test_event_times_of_typed_columns() -> None:
             "decimal(10,2):t": pa.array([None, None, None, 5], pa.decimal128(10, 2)),
         }
     )
-    times = event_times(columns, "t", np.full(4, 9), rules_of(0), ENGINE)
+    times = event_times(columns, "t", np.full(4, 9), ENGINE)
     midnight = EXPECTED_US - 5 * 3_600_000_000
     assert times.tolist() == [EXPECTED_US + 7, -1, midnight, 5_000_000]
 
@@ -167,8 +168,12 @@ def test_values_as_text_depend_on_the_document_alone(fields_max: int) -> None:
     first = ['{"other":1}'] if fields_max == 1 else []
     docs = pa.array(first + texts)
     columns = JsonDecoder(DecodeLimits(collection_fields_max=fields_max)).decode(docs).batch
-    keys = key_texts("k", columns, docs, rules_of(0), ENGINE).to_pylist()[len(first) :]
-    values = json_texts("k", columns, docs, rules_of(0), ENGINE).to_pylist()[len(first) :]
+    keys = key_texts("k", columns, docs, key_reader(KeyForm.NORMAL), ENGINE).to_pylist()[
+        len(first) :
+    ]
+    values = json_texts("k", columns, docs, key_reader(KeyForm.NORMAL), ENGINE).to_pylist()[
+        len(first) :
+    ]
     assert keys == [key for _, key, _ in DOCUMENTS]
     assert values == [text for _, _, text in DOCUMENTS]
 

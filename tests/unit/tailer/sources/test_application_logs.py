@@ -12,7 +12,6 @@ import volume
 from log_samples import AT, DAY, SAMPLES, TRACES, line
 from text_files import LIMITS, by_offset, reader, rows
 
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.logs import application, containers, records
 
 
@@ -76,8 +75,7 @@ def test_no_word_of_a_damaged_header_is_lost(seed):
         assert stored.count(word) == text.count(word)
 
 
-@pytest.mark.parametrize("rules", [5, RULES])
-def test_the_usual_times_give_the_documents_of_the_general_pattern(rules, monkeypatch):
+def test_the_usual_times_give_the_documents_of_the_general_pattern(monkeypatch):
     parts = [
         ["", "["], [AT, f"{DAY} 08:00:00,5", "9999-99-99 99:99:99"], ["", "Z", "-10:00", "+0100"],
         [" ", "\t", "] ", "]", "  ", " | "], ["INFO", "[Asia/Tokyo]", "- a - WARN", "[7]", "FINE"],
@@ -85,9 +83,9 @@ def test_the_usual_times_give_the_documents_of_the_general_pattern(rules, monkey
     ]  # fmt: skip
     text = "\n".join(map("".join, itertools.product(*parts)))
     assert application.matches(pa.array(text.split("\n")), application._USUAL_LINE).all()
-    usual = rows(text, format="application", rules=rules)
+    usual = rows(text, format="application")
     monkeypatch.setattr(application, "_USUAL_LINE", "^$")
-    assert rows(text, format="application", rules=rules) == usual
+    assert rows(text, format="application") == usual
 
 
 def test_only_stack_traces_continue_a_rare_message():
@@ -139,8 +137,7 @@ def docker(stream, text, is_last):
 
 @pytest.mark.parametrize(("write", "field"), [(cri, "message"), (docker, "log")])
 @pytest.mark.parametrize("seed", range(volume.cases(4)))
-@pytest.mark.parametrize("rules", [5, RULES])
-def test_split_lines_are_joined_within_their_stream(write, field, seed, rules, monkeypatch):
+def test_split_lines_are_joined_within_their_stream(write, field, seed, monkeypatch):
     monkeypatch.setattr(containers, "DOCKER_PART_BYTES", 1)
     rng = random.Random(seed)
     parts = [(rng.choice(["stdout", "stderr"]), f'"{n}\\ ', rng.random() < 0.5) for n in range(60)]
@@ -150,14 +147,14 @@ def test_split_lines_are_joined_within_their_stream(write, field, seed, rules, m
         expected[first] = expected.get(first, "") + part
         unfinished |= {} if is_last else {stream: first}
     small = replace(LIMITS, size_bytes_max=rng.randrange(100, 400))
-    found = by_offset(reader(text, limits=small, rules=rules))
-    if rules > 5 and field == "message":  # As in a plain file, the last space is left out.
+    found = by_offset(reader(text, limits=small))
+    if field == "message":  # As in a plain file, the last space is left out.
         expected = {number: whole.rstrip() for number, whole in expected.items()}
     assert {number: row[field].rstrip("\n") for number, row in found.items()} == expected
     monkeypatch.setattr(records, "RECORD_BYTES_MAX", 200)
-    cut = by_offset(reader(text, rules=rules))
+    cut = by_offset(reader(text))
     assert len(cut) > len(found)
-    assert by_offset(reader(text, limits=small, rules=rules)) == cut
+    assert by_offset(reader(text, limits=small)) == cut
 
 
 def test_a_split_may_fall_inside_a_character_and_a_missing_end_is_marked():
@@ -280,7 +277,6 @@ def test_logfmt_keeps_the_values_of_repeated_keys():
         {"level": "info", "user": "di"},
         {"msg": "a", "msg_2": "c", "_repeated": "msg=b"},
     ]
-    assert rows(text, rules=5)[0] == {"level": "info", "user": "cy"}
 
 
 @pytest.mark.parametrize("end", ['msg="x', 'msg="a"b', 'msg="'])

@@ -124,8 +124,3 @@ def test_other_files_are_not_taken_for_compressed_ones():
     pq.write_table(pa.table({"a": [1]}), sink)
     (batch,) = reader(sink.getvalue().to_pybytes(), name="a.snappy").batches(0)
     assert batch.records.to_pylist() == [{"a": 1}]
-
-
-def test_earlier_rules_do_not_decompress():
-    (batch, *_) = reader(bz2.compress(TEXT), name="a.json.bz2", rules=5).batches(0)
-    assert batch.records[0].as_py().startswith(b"BZh9")

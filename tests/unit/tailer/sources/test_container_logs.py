@@ -246,16 +246,6 @@ def test_json_after_a_time_is_parsed_in_any_log():
     assert rows("\n".join(lines))[-1] == {"timestamp": STAMP, "level": "error"}
 
 
-def test_files_of_the_earlier_rules_keep_a_row_for_each_line():
-    texts = [f"{AT} ERROR no", "\tat a.B"]
-    assert rows("\n".join(cri(0, text, None)[0] for text in texts), rules=5) == [
-        {"timestamp": STAMP, "stream": "stdout", "message": text} for text in texts
-    ]
-    assert rows(f"web-1  | {AT} INFO up\n", rules=5)[0]["context"] == "web-1  |"
-    assert len(rows("Error: x\n at f\n", rules=5)) == 2
-    assert len(rows(f"{AT} up\n2026-03-01 8:0:0 later\n", rules=5)) == 1
-
-
 @pytest.mark.parametrize(
     ("text", "name"),
     [

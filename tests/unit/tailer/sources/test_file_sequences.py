@@ -22,7 +22,6 @@ from alder_common.file_identity import identity_of
 from controller.collections.file_assignment import with_files
 from tailer.sources.files import sequence
 from tailer.sources.files.driver import Driver
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.reader import FileReader
 from tailer.sources.files.sequence import FileSequence, counted
@@ -35,7 +34,7 @@ def pool():
 
 
 def source_of(paths):
-    files = (ListedFile(str(path), identity_of(path.stat()), RULES) for path in paths)
+    files = (ListedFile(str(path), identity_of(path.stat())) for path in paths)
     source = Source("file1", f"file://{paths[0].parent}")
     return with_files(source, [counted(FileReader(LIMITS), file) for file in files])
 
@@ -79,7 +78,7 @@ def test_a_sequence_has_the_records_of_its_files_from_any_offset(seed, tmp_path,
     source = source_of([write_any(rng, tmp_path / str(n)) for n in range(30)])
     rows, refused = [], []
     for file in source.partitions[0].files():
-        own, bad, _ = read_all(FileSource(file.name, file.identity, LIMITS, pool))
+        own, bad, _ = read_all(FileSource(file, FileReader(LIMITS), pool))
         rows += [(file.begin + offset, row) for offset, row in own]
         refused += [replace(one, offset=file.begin + one.offset) for one in bad]
     limits = replace(LIMITS, size_bytes_max=rng.choice([1_000, 10**6]), rows_max=1_000)

@@ -18,11 +18,13 @@ import pytest
 from leaf_model import text_digest
 from pyarrow import orc
 
+from alder.catalog.file_blocks import ListedFile
 from leaf.rows.digests import combined
 from tailer.decode import DecodeLimits, JsonDecoder, TableDecoder
 from tailer.rows.row_builder import RowBuilder, RowSpec
 from tailer.settings import TailerSettings
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.model import ReadLimits
 
@@ -93,7 +95,9 @@ def load(path: Path, limits: ReadLimits, settings: TailerSettings) -> tuple[int,
     async def read() -> None:
         nonlocal digest
         with ThreadPoolExecutor(1) as pool:
-            source = FileSource(str(path), LocalFile(str(path)).identity(), limits, pool)
+            source = FileSource(
+                ListedFile(str(path), LocalFile(str(path)).identity()), FileReader(limits), pool
+            )
             offset = 0
             while (raw := await source.read(offset, 0)).end > offset:
                 assert not raw.quarantined

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 from file_reading import LIMITS, read_all
 
+from alder.catalog.file_blocks import ListedFile
 from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
@@ -19,6 +20,7 @@ from tailer.sources.driver import Drivers, Opening
 from tailer.sources.files.formats import choose_format, holds_table
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text_encoding import WINDOWS_NOTE, begins_as_windows
 
@@ -31,9 +33,11 @@ def executor() -> Iterator[ThreadPoolExecutor]:
         yield pool
 
 
-def rows_of(path: Path, pool: ThreadPoolExecutor, rules: int = 1, **options: str) -> list[object]:
+def rows_of(path: Path, pool: ThreadPoolExecutor, **options: str) -> list[object]:
     source = FileSource(
-        str(path), identity_of(path.stat()), LIMITS, pool, ReadOptions.parse(options), rules
+        ListedFile(str(path), identity_of(path.stat())),
+        FileReader(LIMITS, ReadOptions.parse(options)),
+        pool,
     )
     rows, refused, _ = read_all(source)
     assert refused == []
@@ -110,22 +114,12 @@ def test_options_come_from_the_url_of_the_source(
     path.write_text("a,b;c\n1,5;007\n")
     url = f"file://{tmp_path}/a?.csv?delimiter=;&types=c:text&decimal=comma"
     [(name, identity)] = list_files(url, 10).files.items()
-    partition = SourcePartition(0, name, identity, rules=1)
+    partition = SourcePartition(0, name, identity)
     source = Source("file1", url, partitions=(partition,))
     what = Opening(Collection("c", 1), source, partition, executor, lambda: 1)
     reads = Drivers(TailerSettings(), None).open(what)
     batch = asyncio.run(reads.read(0, 0))
     assert batch.records.to_pylist() == [{"a,b": 1.5, "c": "007"}]
-
-
-def test_a_file_keeps_the_rules_it_was_registered_with(
-    tmp_path: Path, executor: ThreadPoolExecutor
-) -> None:
-    for name in ("a.json", "a.xlsx", "a.txt"):
-        path = tmp_path / name
-        path.write_text("[\n[],\n{}\n]")
-        source = FileSource(str(path), identity_of(path.stat()), LIMITS, executor, rules=0)
-        assert read_all(source) == ([(0, "["), (1, "[],"), (2, "{}"), (3, "]")], [], 4)
 
 
 def test_the_next_batch_is_read_ahead_and_dropped_for_another_offset(tmp_path) -> None:
@@ -140,7 +134,9 @@ def test_the_next_batch_is_read_ahead_and_dropped_for_another_offset(tmp_path) -
         return [0, first.end, second.end, 5, again.end]
 
     with ThreadPoolExecutor(1) as pool:
-        subject = FileSource(str(path), identity_of(path.stat()), LIMITS, pool)
+        subject = FileSource(
+            ListedFile(str(path), identity_of(path.stat())), FileReader(LIMITS), pool
+        )
         subject._read = mock.Mock(wraps=subject._read)
         expected = asyncio.run(read(subject))
     assert [call.args[0] for call in subject._read.call_args_list] == expected

@@ -19,7 +19,6 @@ from alder_common.file_identity import identity_of
 from tailer.settings import TailerSettings
 from tailer.sources.files import listing
 from tailer.sources.files.discovery import Discovery
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.hive import partition_values
 from tailer.sources.files.listing import Lister, list_files
 from tailer.sources.files.reader import FileReader
@@ -133,9 +132,9 @@ def test_partitions_begin_at_the_root_of_the_table():
 
 
 def test_rows_get_partition_values_and_spellings_but_keep_their_own_fields(tmp_path):
-    def rows(name, rules=RULES):
+    def rows(name):
         path, source = tmp_path / name, Source("file1", f"file://{tmp_path}?spelling=userId")
-        file = ListedFile(str(path), identity_of(path.stat()), rules)
+        file = ListedFile(str(path), identity_of(path.stat()))
         found = FileReader.of(source, LIMITS).batches(file, 0)
         return [row for batch in found for _, row in rows_of(batch)]
 
@@ -150,7 +149,6 @@ def test_rows_get_partition_values_and_spellings_but_keep_their_own_fields(tmp_p
     (tmp_path / "é=7/Day=1").mkdir()
     pq.write_table(pa.table({"userid": [1], "day": [2]}), tmp_path / "é=7/Day=1/b")
     assert rows("é=7/Day=1/b") == [{"userId": 1, "day": 2, "é": 7}]
-    assert "é" not in rows("é=7/Day=1/b", rules=5)[0]
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ def write(path, table):
 
 
 def texts(path):
-    batches = list(choose_format(LocalFile(str(path)), 0, LIMITS, rules=3).batches(0))
+    batches = list(choose_format(LocalFile(str(path)), 0, LIMITS).batches(0))
     assert not any(batch.quarantined for batch in batches)
     decoder = TableDecoder()
     return [text for batch in batches for text in decoder.documents(batch.records).to_pylist()]
@@ -112,13 +112,6 @@ def test_other_columns_keep_their_types(dated, capsys):
     shown = capsys.readouterr().out
     assert "DATE" in shown
     assert "j.a.b" in shown
-
-
-def test_json_is_a_string_under_earlier_reading_rules(dated):
-    [batch] = choose_format(LocalFile(str(dated)), 0, LIMITS, rules=2).batches(0)
-    assert batch.records == pq.read_table(dated)
-    decoded = TableDecoder().decode(batch.records.select(["j"]))
-    assert decoded.batch["string:j"].to_pylist() == VALUES[:2]
 
 
 def decode(columns, decoder=None):

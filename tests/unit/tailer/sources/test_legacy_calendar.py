@@ -67,19 +67,18 @@ def test_times_keep_their_local_time(zone, standard_s, mean_time_s):
 
 
 @pytest.mark.parametrize(
-    ("metadata", "rules", "dates", "int96"),
+    ("metadata", "dates", "int96"),
     [
-        (LEGACY, 6, True, False),
-        (LEGACY, 5, False, False),
-        ({f"{SPARK}version": "2.4.8"}, 6, True, True),
-        ({f"{SPARK}version": "3.0.3"}, 6, False, True),
-        ({f"{SPARK}version": "10.0.0"}, 6, False, False),
-        ({f"{SPARK}version": "4.0.0", f"{SPARK}legacyINT96": ""}, 6, False, True),
-        ({"writer.date.proleptic": "false"}, 6, True, True),
-        ({}, 6, False, False),
+        (LEGACY, True, False),
+        ({f"{SPARK}version": "2.4.8"}, True, True),
+        ({f"{SPARK}version": "3.0.3"}, False, True),
+        ({f"{SPARK}version": "10.0.0"}, False, False),
+        ({f"{SPARK}version": "4.0.0", f"{SPARK}legacyINT96": ""}, False, True),
+        ({"writer.date.proleptic": "false"}, True, True),
+        ({}, False, False),
     ],
 )
-def test_the_metadata_of_parquet_decides(metadata, rules, dates, int96):
+def test_the_metadata_of_parquet_decides(metadata, dates, int96):
     kind = pa.list_(pa.struct({"day": pa.date32(), "at": pa.map_(pa.string(), pa.timestamp("us"))}))
 
     def column(day, time_day):
@@ -87,7 +86,7 @@ def test_the_metadata_of_parquet_decides(metadata, rules, dates, int96):
 
     options = {"use_deprecated_int96_timestamps": True}
     data = parquet({"n": [1, 2], "nested": column(STORED, STORED)}, metadata, **options)
-    nested = records(data, "a.parquet", rules=rules)["nested"].combine_chunks()
+    nested = records(data, "a.parquet")["nested"].combine_chunks()
     assert nested.cast(kind).equals(column(STORED + 2 * dates, STORED + 2 * int96))
 
 

@@ -7,13 +7,16 @@ from pathlib import Path
 
 import pytest
 
+from alder.catalog.file_blocks import ListedFile
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.source_kinds import kind_of
+from alder.catalog.sources import Source
 from alder.errors import AlderError
 from alder_common.file_identity import identity_of
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.followed.batches import Batches
 from tailer.sources.followed.follower import Follower
 from tailer.sources.model import ReadLimits
@@ -62,16 +65,18 @@ def test_files_outside_of_the_allowed_folders_are_skipped(root, pattern, names, 
         os.close(Links(url, True).open(name, os.O_RDONLY))
 
 
-def test_a_source_of_an_earlier_release_follows_links_with_a_warning(root):
-    listing = list_files(f"file://{root}/logs/*.log", 100)
-    assert f"{root}/logs/outer.log" in listing.files
-    assert "outer.log' lead out of the source's folder; it is read" in listing.warning
+def test_every_local_source_is_confined(root):
+    url = f"file://{root}/logs/*.log"
+    listing = list_files(url, 100, Links.of(Source("file1", url)))
+    assert [Path(name).stem for name in listing.files] == ["inner", "own"]
 
 
 def test_a_file_that_becomes_a_link_after_its_registration_is_not_read(root):
     path, links = root / "logs/outer.log", Links(f"file://{root}/logs/*.log", True)
     with ThreadPoolExecutor(1) as pool:
-        source = FileSource(str(path), identity_of(path.stat()), LIMITS, pool, links=links)
+        source = FileSource(
+            ListedFile(str(path), identity_of(path.stat())), FileReader(LIMITS, links=links), pool
+        )
         with pytest.raises(AlderError, match="a link leads out"):
             asyncio.run(source.read(0, 0))
 

@@ -13,7 +13,6 @@ from text_files import LIMITS, by_offset, reader, rows
 from alder.catalog.file_url import FileUrl, check_options
 from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError
-from tailer.sources.files.formats import RULES
 from tailer.sources.files.logs import kinds, records
 
 AT, ISO = "2026-03-01 08:00:00,100", "2026-03-01T08:00:00.100"
@@ -60,11 +59,10 @@ LINES = [
 ]  # fmt: skip
 
 
-@pytest.mark.parametrize("rules", [4, RULES])
 @pytest.mark.parametrize(("name", "line", "expected"), LINES)
-def test_formats_are_detected_and_parsed(name, line, expected, rules):
-    opened = reader(f"{line}\n{line}", rules=rules)
-    if name == "logfmt" and rules == RULES:
+def test_formats_are_detected_and_parsed(name, line, expected):
+    opened = reader(f"{line}\n{line}")
+    if name == "logfmt":
         expected = expected | {"_repeated": "a=1"}
     assert list(by_offset(opened).values()) == [expected] * 2
     [note] = opened.notes
@@ -101,20 +99,6 @@ def test_formats_are_detected_and_parsed(name, line, expected, rules):
 )
 def test_tables_and_json_are_not_taken_for_logs(name, text, kind):
     assert type(reader(text, name)).__name__ == kind
-
-
-def test_files_of_earlier_rules_are_read_as_before():
-    assert type(reader(f"{AT} INFO a\n{AT} INFO b\n", rules=3)).__name__ == "CsvRows"
-    assert type(reader("text\n", rules=3)).__name__ == "JsonLines"
-    ruby = f"I, [{ISO} #7]  INFO -- : saved\n"
-    assert type(reader(ruby * 2, rules=4)).__name__ == "CsvRows"
-    visit = f'{VISIT} "GET / HTTP/1.1" 200 5'
-    assert rows(f"{AT} INFO saved\n{AT} CET up\n{visit}\n", rules=4) == [
-        SAVED,
-        {"timestamp": ISO, "message": f"CET up\n{visit}"},
-    ]
-    parts = f'{ISO}Z stdout P a\n{ISO}Z stderr F b\n{ISO}Z stdout F {{"c": 1}}\n'
-    assert [row["message"] for row in rows(parts, rules=4)] == ["a", "b", '{"c": 1}']
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])

@@ -7,8 +7,9 @@ from random import Random
 import pytest
 from text_files import LIMITS, reader
 
+from alder.catalog.baseline import KeyForm
 from alder.catalog.file_blocks import ListedFile
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import Collection, CollectionSettings
 from alder_server.ingest.document_input import DocumentInput
 from alder_server.ingest.local_file import MemoryFile
 from tailer.decode.engine import Engine
@@ -72,21 +73,21 @@ def test_ingest_declares_decimals_and_dates():
     assert documents == [('{"a":1.50}', '{"a":"decimal(38,9)"}'), b'{"a":1}', dates]
 
 
-@pytest.mark.parametrize(("rules", "value"), [(5, {"$numberDecimal": "1.5"}), (6, 1.5)])
-def test_sources_convert_the_files_of_newer_rules(tmp_path, rules, value):
+def test_sources_convert_their_files(tmp_path):
     (path := tmp_path / "a.json").write_text('{"a":{"$numberDecimal":"1.5"}}\n' * 2)
-    file = ListedFile(str(path), LocalFile(str(path)).identity(), rules)
+    file = ListedFile(str(path), LocalFile(str(path)).identity())
     (batch,) = FileReader(LIMITS).batches(file, 1)
-    assert [json.loads(one) for one in batch.records.to_pylist()] == [{"a": value}]
-    assert (batch.types is None) == (rules == 5)
+    assert [json.loads(one) for one in batch.records.to_pylist()] == [{"a": 1.5}]
+    assert batch.types is not None
 
 
 def test_collections_that_depend_on_wrappers_keep_them():
-    def keeps(rules=RULES_NEWEST, **fields):
-        return keeps_wrappers(Collection("c", 1, rules=rules, **fields))
+    def keeps(**fields):
+        return keeps_wrappers(Collection("c", 1, **fields))
 
     assert not keeps(key_path="\\_id")
-    assert keeps(rules=7)
+    assert keeps(key_path="\\_id", key_form=KeyForm.TEXT)
+    assert not keeps(key_form=KeyForm.TEXT)
     assert keeps(key_path="\\_id.$oid")
     assert keeps(time_path="at.$date")
     assert keeps(settings=CollectionSettings(transform_sql="SELECT _doc->'$.a.$date' FROM _input"))

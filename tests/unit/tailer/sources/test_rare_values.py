@@ -1,4 +1,4 @@
-"""Extreme values lose no rows, except in files registered under earlier reading rules."""
+"""Extreme values lose no rows."""
 
 import datetime as dt
 import math
@@ -12,19 +12,19 @@ from file_reading import LIMITS
 from pyarrow import orc
 
 from tailer.decode import TableDecoder
-from tailer.sources.files.formats import RULES, choose_format
+from tailer.sources.files.formats import choose_format
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.model import RawBatch
 
 MILLIS = {"type": "long", "logicalType": "timestamp-millis"}
 
 
-def batches(path: Path, rules: int = RULES) -> list[RawBatch]:
-    return list(choose_format(LocalFile(str(path)), 0, LIMITS, rules=rules).batches(0))
+def batches(path: Path) -> list[RawBatch]:
+    return list(choose_format(LocalFile(str(path)), 0, LIMITS).batches(0))
 
 
-def rows(path: Path, rules: int = RULES) -> list[object]:
-    found = batches(path, rules)
+def rows(path: Path) -> list[object]:
+    found = batches(path)
     assert not any(batch.quarantined for batch in found)
     return [row for batch in found for row in batch.records.to_pylist()]
 
@@ -53,7 +53,6 @@ def test_orc_times_outside_the_nanosecond_range(tmp_path: Path) -> None:
     orc.write_table(table, path, batch_size=4, stripe_size=1)
     assert orc.ORCFile(path).nstripes == 3
     assert rows(path) == table.to_pylist()
-    assert [one.offset for one in batches(path, 1)[-1].quarantined] == [4]
 
 
 def test_avro_times_outside_the_python_range(tmp_path: Path) -> None:
@@ -62,7 +61,6 @@ def test_avro_times_outside_the_python_range(tmp_path: Path) -> None:
     [batch] = batches(path)
     assert batch.records["v"].combine_chunks() == pa.array(values, pa.timestamp("ms", "UTC"))
     assert TableDecoder().decode(batch.records).kept.tolist() == [0, 1, 3]
-    assert batches(path, 1)[0].quarantined
     assert rows(avro(tmp_path, [MILLIS, "string"], values[:2])) == [
         b'{"v":"1970-01-01T00:00:00+00:00"}',
         b'{"v":253402300800000}',
@@ -82,7 +80,6 @@ def test_nan_in_a_union_of_avro(tmp_path: Path) -> None:
         archive.write(path, path.name)
     for file in (path, tmp_path / "a.zip"):
         assert rows(file) == [b'{"v":["NaN","-Infinity",null,1.5]}']
-        assert rows(file, 1) == [b'{"v":[null,null,null,1.5]}']
 
 
 @pytest.mark.parametrize("text", ["größe,b\n1,2\n".encode("cp1252"), "größe,b\r1,2\r".encode()])

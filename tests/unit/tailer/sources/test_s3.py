@@ -16,6 +16,7 @@ from s3_model import LISTED_NS, S3Model, tag_of
 from tailer_world import World
 from waiting import until
 
+from alder.catalog.file_blocks import ListedFile
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError
 from tailer.settings import TailerSettings
@@ -23,6 +24,7 @@ from tailer.sources.files.discovery import Discovery
 from tailer.sources.files.driver import _file_problem
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.s3.identity import same_version
 from tailer.sources.files.s3.objects import StoredObject, list_objects
 
@@ -48,7 +50,9 @@ def documents(files: dict[str, str]) -> list[object]:
     found = []
     with ThreadPoolExecutor(1) as pool:
         for name, identity in files.items():
-            rows, refused, _ = read_all(FileSource(name, identity, LIMITS, pool))
+            rows, refused, _ = read_all(
+                FileSource(ListedFile(name, identity), FileReader(LIMITS), pool)
+            )
             assert refused == []
             found += [json.loads(text) for _, text in rows]
     return found

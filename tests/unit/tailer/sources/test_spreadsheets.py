@@ -11,10 +11,12 @@ import pytest
 import xlsxwriter
 from file_reading import LIMITS, read_all
 
+from alder.catalog.file_blocks import ListedFile
 from alder.catalog.read_options import ReadOptions
 from alder_common.file_identity import identity_of
 from tailer.sources.files.formats import choose_format
 from tailer.sources.files.partition import FileSource
+from tailer.sources.files.reader import FileReader
 from tailer.sources.files.storage import LocalFile
 from tailer.sources.files.text import spreadsheets
 
@@ -65,7 +67,9 @@ def saved(path: Path, **sheets: Sequence[Sequence[object]]) -> Path:
 
 def read(path: Path, pool: ThreadPoolExecutor, **options: str) -> list[object]:
     source = FileSource(
-        str(path), identity_of(path.stat()), LIMITS, pool, ReadOptions.parse(options)
+        ListedFile(str(path), identity_of(path.stat())),
+        FileReader(LIMITS, ReadOptions.parse(options)),
+        pool,
     )
     rows, refused, _ = read_all(source)
     assert refused == []
@@ -74,7 +78,9 @@ def read(path: Path, pool: ThreadPoolExecutor, **options: str) -> list[object]:
 
 def refused(path: Path, pool: ThreadPoolExecutor, **options: str) -> str:
     source = FileSource(
-        str(path), identity_of(path.stat()), LIMITS, pool, ReadOptions.parse(options)
+        ListedFile(str(path), identity_of(path.stat())),
+        FileReader(LIMITS, ReadOptions.parse(options)),
+        pool,
     )
     rows, [entry], end = read_all(source)
     assert (rows, end) == ([], 1)

@@ -269,23 +269,6 @@ def test_rows_that_are_damaged_are_refused_with_their_bytes(tmp_path: Path) -> N
     assert refused == [(2, b"3,\xe9"), (3, b"4,\xe9,")]
 
 
-@pytest.mark.parametrize(
-    ("text", "rows"),
-    [
-        ("n;d\n1.234,5;31.12.2026\n", [{"n": "1.234,5", "d": "31.12.2026"}]),
-        ("n, m\n1.234, 5\n", [{"n": 1.234, " m": " 5"}]),
-        ("n,m\n1,null\nNA,\n,\n", [{"n": 1, "m": "null"}, *[{"n": None, "m": None}] * 2]),
-        ("Title,\nn,m\n1,2\n", [{"Title": "n", "column1": "m"}, {"Title": "1", "column1": "2"}]),
-    ],
-)
-def test_files_that_were_registered_by_the_first_rules_keep_their_rows(
-    tmp_path: Path, text: str, rows: list[object]
-) -> None:
-    (tmp_path / "a.csv").write_text(text)
-    (batch,) = CsvRows(LocalFile(str(tmp_path / "a.csv")), 0, LIMITS, rules=0).batches(0)
-    assert batch.records.to_pylist() == rows
-
-
 def test_batches_respect_the_size_limits(tmp_path: Path) -> None:
     """The limits matter because a consumer may create an object for each row."""
     (tmp_path / "a.csv").write_text("n,t\n" + "".join(f"{n},x\n" for n in range(250)) + "1,2,3\n")

@@ -368,10 +368,6 @@ def test_old_times_of_parquet_reach_beyond_nanoseconds(
     assert [row["s"] for _, row in found] == [{"t": value} for value in values]
     runs = [next(run.read()) for run in parquet_runs(LocalFile(str(path)), LIMITS)]
     assert [run.column("t").type for run in runs] == [pa.timestamp("ns"), kind]
-    first = choose_format(LocalFile(str(path)), 0, LIMITS, rules=0)
-    assert {batch.records.schema.field("t").type for batch in first.batches(0)} == {
-        pa.timestamp("ns")
-    }
 
 
 def test_avro_durations_lose_no_row(tmp_path: Path, executor: ThreadPoolExecutor) -> None:

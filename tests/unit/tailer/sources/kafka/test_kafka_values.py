@@ -164,20 +164,14 @@ def test_avro_schemas_carry_the_logical_types_of_database_columns(
         schemas=found.schemas[:1],
     )  # fmt: skip
     kept = CollectionSettings(envelope=DEBEZIUM)
-    for rules, expected in enumerate(["19863", '"2024-05-20"']):
-        collection = Collection("c", 1, "m", settings=kept, rules=rules)
-        (rows,) = builder_of(collection, "kafka1", 0, TailerSettings(), ()).build(raw)
-        assert rows.table.column("_doc").to_pylist() == [f'{{"d":{expected},"m":"1250"}}']
-    collection = Collection("c", 1, "m", settings=kept, rules=8)
-    (rows,) = builder_of(collection, "kafka1", 0, TailerSettings(), ()).build(raw)
+    (rows,) = builder_of(
+        Collection("c", 1, "m", settings=kept), "kafka1", 0, TailerSettings(), ()
+    ).build(raw)
+    assert rows.table.column("_doc").to_pylist() == ['{"d":"2024-05-20","m":"1250"}']
     assert {"date:d", "decimal(38,0):m"} <= set(rows.table.column_names)
 
 
-@pytest.mark.parametrize(
-    ("rules", "expected"),
-    [(7, ["string:day", "string:fees.tax"]), (8, ["date:day", "decimal(38,2):fees.tax"])],
-)
-def test_avro_values_get_their_logical_types(registry, rules, expected) -> None:
+def test_avro_values_get_their_logical_types(registry) -> None:
     money = {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}
     fields = [
         {"name": "day", "type": ["null", {"type": "int", "logicalType": "date"}]},
@@ -190,8 +184,8 @@ def test_avro_values_get_their_logical_types(registry, rules, expected) -> None:
     )
     zero = np.zeros(1, np.int64)
     raw = RawBatch(0, 1, pa.array(found.texts, pa.binary()), zero, zero, schemas=found.schemas)
-    builder = builder_of(Collection("c", 1, rules=rules), "kafka1", 0, TailerSettings(), ())
-    assert builder.build(raw)[0].table.column_names[-2:] == expected
+    builder = builder_of(Collection("c", 1), "kafka1", 0, TailerSettings(), ())
+    assert builder.build(raw)[0].table.column_names[-2:] == ["date:day", "decimal(38,2):fees.tax"]
 
 
 def test_avro_schemas_refer_to_others_and_change(registry: RegisteredSchemas) -> None:

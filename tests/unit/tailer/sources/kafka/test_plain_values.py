@@ -71,22 +71,19 @@ def test_values_become_documents_or_are_refused_alone(form: str) -> None:
         assert read(form, value) == [found]
 
 
-@pytest.mark.parametrize("rules", [2, 3])
-def test_connect_values_follow_the_rules_of_the_collection(rules: int) -> None:
+def test_connect_values_are_converted_unless_they_are_envelopes() -> None:
     decimal = {"name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}
     fields = [{"field": "d", **decimal}, {"field": "t", "name": "io.debezium.time.Date"}]
     payload = {"d": "BOI=", "t": -2_147_472_692}
     value = json.dumps({"schema": {"type": "struct", "fields": fields}, "payload": payload})
-    url, collection = (
-        TopicUrl.parse("kafka://a:1/t?format=connect"),
-        Collection("c", 1, rules=rules),
-    )
+    url, collection = TopicUrl.parse("kafka://a:1/t?format=connect"), Collection("c", 1)
     found = plain_values(url, collection).texts([value.encode()])
-    assert (b'"9999-12-31"' in found.texts[0]) == (rules == 3)
-    assert found.types == (pa.array(['{"d":"decimal(38,2)"}']) if rules == 3 else None)
+    assert b'"9999-12-31"' in found.texts[0]
+    assert found.types == pa.array(['{"d":"decimal(38,2)"}'])
     unwrapping = replace(collection, settings=CollectionSettings(envelope=DEBEZIUM))
     found = plain_values(url, unwrapping).texts([value.encode()])
-    assert (b"BOI=" in found.texts[0] and found.schemas is not None) == (rules == 3)
+    assert b"BOI=" in found.texts[0]
+    assert found.schemas is not None
 
 
 @seed(1)

@@ -1,14 +1,13 @@
-"""The key, slot, event time and deletion that each rules version derives from a record."""
+"""The key, slot, event time and deletion that the tailer derives from a record."""
 
 import json
-from dataclasses import replace
 
 import numpy as np
 import pyarrow as pa
 import pytest
 
-from alder.catalog.model import RULES_NEWEST, Collection, CollectionSettings
-from alder.errors import AlderError, Reason
+from alder.catalog.baseline import KeyForm
+from alder.catalog.model import Collection, CollectionSettings
 from alder_common.catalog.slots import slot_of_key
 from leaf.rows.merge_patches import document_text
 from tailer.rows.factory import builder_of
@@ -16,8 +15,6 @@ from tailer.rows.patched_documents import merged_documents
 from tailer.rows.row_builder import Rows
 from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
-
-RULES = range(RULES_NEWEST + 1)
 
 
 def built(collection: Collection, *records: object, keys: list[bytes | None] | None = None) -> Rows:
@@ -40,64 +37,61 @@ def column(rows: Rows, name: str) -> list[object]:
     return rows.table.column(name).to_pylist()
 
 
-@pytest.mark.parametrize("rules", RULES)
-def test_keys_by_rules_version(rules: int) -> None:
+@pytest.mark.parametrize("form", KeyForm)
+def test_keys_in_each_form(form: KeyForm) -> None:
     records = [
         b'{"k":{"b":2,"a":1}}', b'{"k":{"a":1.0,"b":2}}', b'{"k":1}', b'{"k":1.0}', b'{"k":"1.0"}',
     ]  # fmt: skip
     keys = [None] * len(records) + [b'{"b":2,"a":1}']
-    rows = built(Collection("c", 1, "k", rules=rules), *records, b"", keys=keys)
-    expected = {
-        0: ['{"b":2,"a":1}', '{"a":1.0,"b":2}', "1", "1.0", "1.0", '{"b":2,"a":1}'],
-        1: ['{"a":1,"b":2}', '{"a":1,"b":2}', "1", "1", "1.0", '{"a":1,"b":2}'],
-    }[min(rules, 1)]
+    rows = built(Collection("c", 1, "k", key_form=form), *records, b"", keys=keys)
+    expected = ['{"a":1,"b":2}', '{"a":1,"b":2}', "1", "1", "1.0", '{"a":1,"b":2}']
+    if form is KeyForm.VERBATIM:
+        expected = ['{"b":2,"a":1}', '{"a":1.0,"b":2}', "1", "1.0", "1.0", '{"b":2,"a":1}']
     assert column(rows, "_key") == expected
-    hashed = [key.removesuffix(".0") for key in expected] if rules >= 8 else expected
+    hashed = [key.removesuffix(".0") for key in expected] if form is KeyForm.NORMAL else expected
     assert rows.slots.tolist() == [slot_of_key(key.encode()) for key in hashed]
 
 
-@pytest.mark.parametrize("rules", RULES)
-def test_values_that_decide_the_shard(rules: int) -> None:
-    collection = Collection("c", 1, shard_by_path="k", rules=rules)
+@pytest.mark.parametrize("form", KeyForm)
+def test_values_that_decide_the_shard(form: KeyForm) -> None:
+    collection = Collection("c", 1, shard_by_path="k", key_form=form)
     slots = built(collection, b'{"k":1}', b'{"k":1.0}', b'{"k":"1"}').slots.tolist()
-    texts = {0: ["1", "1.0", '"1"'], 1: ["1", "1", '"1"']}[min(rules, 1)]
-    texts = ["1"] * 3 if rules >= 8 else texts
+    texts = {
+        KeyForm.NORMAL: ["1", "1", "1"],
+        KeyForm.TEXT: ["1", "1", '"1"'],
+        KeyForm.VERBATIM: ["1", "1.0", '"1"'],
+    }[form]
     assert slots == [slot_of_key(text.encode()) for text in texts]
 
 
-@pytest.mark.parametrize("rules", RULES)
-def test_event_times_also_of_merged_documents(rules: int) -> None:
-    collection = Collection("c", 1, time_path="t", rules=rules)
+def test_event_times_also_of_merged_documents() -> None:
+    collection = Collection("c", 1, time_path="t")
     rows = built(collection, {"t": "1970-01-01T00:00:09Z"}, {"t": "9"})
-    expected = [9_000_000, {0: 6, 1: 9_000_000}[min(rules, 1)]]
+    expected = [9_000_000, 9_000_000]
     assert rows.table.column("_time").cast(pa.int64()).to_pylist() == expected
     leaf = merged_documents(TailerSettings().decode)(collection, ())
     merged, _ = leaf.columns(rows.table.column("_doc").combine_chunks(), np.array([5, 6]))
     assert merged.column("_time").cast(pa.int64()).to_pylist() == expected
 
 
-@pytest.mark.parametrize("rules", RULES)
-def test_deletions_by_rules_version(rules: int) -> None:
+def test_deletions() -> None:
     flags = [True, "true", "True", 1, 1.0, "1", False, "false", 0, "0", 2, "yes", None, [True]]
-    collection = Collection(
-        "c", 1, "k", settings=CollectionSettings(deleted_path="gone"), rules=rules
-    )
+    collection = Collection("c", 1, "k", settings=CollectionSettings(deleted_path="gone"))
     rows = built(collection, *({"k": 1, "gone": flag} for flag in flags), {"k": 1})
     deleted = sum(document is None for document in column(rows, "_doc"))
-    assert deleted == {0: 1, 1: 6}[min(rules, 1)]
+    assert deleted == 6
     assert column(rows, "_doc")[:deleted] == [None] * deleted
 
 
-@pytest.mark.parametrize("rules", RULES)
-def test_document_versions_by_rules_version(rules: int) -> None:
-    collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"), rules=rules)
+def test_document_versions() -> None:
+    collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"))
     versions = [7, "12345678", "1970-01-01", "1.5"]
     rows = built(collection, *({"k": 1, "v": version} for version in versions))
-    assert column(rows, "_version") == {0: [7, 0], 1: [7, 12_345_678, 0]}[min(rules, 1)]
+    assert column(rows, "_version") == [7, 12_345_678, 0]
 
 
-def versions_of(*values: object, rules: int = RULES_NEWEST) -> list[object]:
-    collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"), rules=rules)
+def versions_of(*values: object) -> list[object]:
+    collection = Collection("c", 1, "k", settings=CollectionSettings(version_path="v"))
     return column(built(collection, *({"k": 1, "v": value} for value in values)), "_version")
 
 
@@ -131,14 +125,9 @@ def test_versions_that_64_bits_cannot_order_are_quarantined() -> None:
     assert versions_of(*too_large, "200000-01-01", "infinity", "9" * 19, 1) == [1]
 
 
-def test_earlier_rules_keep_their_versions() -> None:
-    values = ["1970-01-01T00:00:00.000001900Z", "00000027:00000758:0005"]
-    assert versions_of(*values, rules=2) == [1]
-
-
 def test_typed_timestamps_are_versions_with_nanoseconds() -> None:
     kept = CollectionSettings(version_path="v")
-    collection = Collection("c", 1, "k", settings=kept, rules=RULES_NEWEST)
+    collection = Collection("c", 1, "k", settings=kept)
     times = [1_772_352_000_000_000_900, 1_772_352_000_000_000_001]
     table = pa.table({"k": [1, 1], "v": pa.array(times, pa.timestamp("ns", "UTC"))})
     raw = RawBatch(0, 2, table, np.arange(2), np.arange(2))
@@ -146,36 +135,24 @@ def test_typed_timestamps_are_versions_with_nanoseconds() -> None:
     assert column(rows, "_version") == times
 
 
-def test_rules_of_a_newer_program_are_refused() -> None:
-    with pytest.raises(AlderError, match="newer version of Alder") as caught:
-        built(replace(Collection("c", 1), rules=RULES_NEWEST + 1), {})
-    assert caught.value.reason is Reason.UNSUPPORTED
-
-
 POINTS = {"points": [{"x": n, "y": n} for n in range(2_001)]}
 DISTINCT_KEYS = {"points": [{f"x{n}": n} for n in range(4_000)]}
 
 
 @pytest.mark.parametrize("transform_sql", ["", "SELECT _doc -> 'points' AS points FROM _input"])
-@pytest.mark.parametrize(("rules", "kept"), [(3, 1), (4, 2)])
-def test_repeated_keys_count_once_since_rules_4(rules: int, kept: int, transform_sql: str) -> None:
+def test_repeated_keys_count_once(transform_sql: str) -> None:
     settings = CollectionSettings(transform_sql=transform_sql)
-    collection = Collection("c", 1, settings=settings, rules=rules)
+    collection = Collection("c", 1, settings=settings)
     rows = built(collection, {"points": [{"x": 0}]}, POINTS, DISTINCT_KEYS)
-    assert [len(json.loads(one)) for one in column(rows, "json:points")] == [1, 2_001][:kept]
+    assert [len(json.loads(one)) for one in column(rows, "json:points")] == [1, 2_001]
 
 
 def test_patched_documents_have_the_same_limit_on_keys() -> None:
-    old, new = (
-        merged_documents(TailerSettings().decode)(Collection("c", 1, rules=rules), ())
-        for rules in (3, 4)
-    )
-    texts = pa.array([document_text(POINTS, new)], pa.string())
-    assert "json:points" in new.columns(texts, np.zeros(1, np.int64))[0].column_names
-    with pytest.raises(ValueError, match="4003 fields"):
-        document_text(POINTS, old)
+    leaf = merged_documents(TailerSettings().decode)(Collection("c", 1), ())
+    texts = pa.array([document_text(POINTS, leaf)], pa.string())
+    assert "json:points" in leaf.columns(texts, np.zeros(1, np.int64))[0].column_names
     with pytest.raises(ValueError, match="4001 fields"):
-        document_text(DISTINCT_KEYS, new)
+        document_text(DISTINCT_KEYS, leaf)
 
 
 ALMOST_JSON = {
@@ -186,16 +163,9 @@ ALMOST_JSON = {
 }
 
 
-def test_nan_and_repeated_keys_are_quarantined_before_rules_6() -> None:
-    rows = built(Collection("c", 1, "k", rules=5), *ALMOST_JSON)
-    assert rows.quarantine.column("reason").to_pylist() == [
-        "duplicate key 'k'", "NaN is not JSON", "Infinity is not JSON", "duplicate key 'o'",
-    ]  # fmt: skip
-
-
 @pytest.mark.parametrize("copies", [1, 250])
 def test_a_repaired_document_gives_the_row_of_its_valid_form(copies: int) -> None:
-    collection = Collection("c", 1, "k", rules=6)
+    collection = Collection("c", 1, "k")
     others = [b'{"k": 5, "x": 2, "s": "a"}', b'{"k": NaN,}', b'{"k": NaN}']
     rows = built(collection, *[*others, *ALMOST_JSON] * copies)
     expected = built(collection, *[*others, *map(str.encode, ALMOST_JSON.values())] * copies)
@@ -208,7 +178,7 @@ def test_a_repaired_document_gives_the_row_of_its_valid_form(copies: int) -> Non
 @pytest.mark.slow
 def test_a_transformation_sees_the_repaired_document() -> None:
     settings = CollectionSettings(transform_sql="SELECT (_doc ->> 'k')::INT AS k FROM _input")
-    rows = built(Collection("c", 1, settings=settings, rules=6), *ALMOST_JSON)
+    rows = built(Collection("c", 1, settings=settings), *ALMOST_JSON)
     assert column(rows, "int:k") == [1, 2, 3, 4]
 
 
