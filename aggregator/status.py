@@ -4,7 +4,7 @@ import asyncio
 import re
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from aggregator.execution.model import lost_rows_warning
@@ -16,6 +16,7 @@ from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
+from alder.protocol import MISMATCH_KEY
 from alder.states.baseline_warning import baseline_warning
 from alder.states.health import State
 from alder.system.machine import clock_ahead_us
@@ -73,11 +74,13 @@ class _StatusRequests:
     directory: NodeDirectory
     timeout_s: float
     with_machines: bool
+    mismatches: list[common_pb2.Problem] = field(default_factory=list)
+    """The nodes that did not report because they use another protocol."""
 
     async def leaf(self, node_id: str) -> leaf_pb2.DescribeLeafResponse | None:
         request = leaf_pb2.DescribeLeafRequest(with_machine=self._has_machine(node_id))
         return await self._ask(
-            lambda: self.directory.leaf(node_id).describe(request, self.timeout_s)
+            node_id, lambda: self.directory.leaf(node_id).describe(request, self.timeout_s)
         )
 
     async def tailer(self, node_id: str) -> tailer_pb2.DescribeTailerResponse | None:
@@ -85,7 +88,7 @@ class _StatusRequests:
             look=True, with_machine=self._has_machine(node_id)
         )
         return await self._ask(
-            lambda: self.directory.tailer(node_id).describe(request, self.timeout_s)
+            node_id, lambda: self.directory.tailer(node_id).describe(request, self.timeout_s)
         )
 
     async def controller(
@@ -101,7 +104,9 @@ class _StatusRequests:
         )
         answer = None
         if cluster is not None:
-            answer = await self._ask(lambda: cluster.describe_cluster(request, self.timeout_s))
+            answer = await self._ask(
+                "controller", lambda: cluster.describe_cluster(request, self.timeout_s)
+            )
         return answer or cluster_pb2.DescribeClusterResponse()
 
     def _has_machine(self, node_id: str) -> bool:
@@ -113,12 +118,16 @@ class _StatusRequests:
         node = self.snapshot.nodes.get(node_id)
         return self.with_machines and bool(node and node.address)
 
-    async def _ask(self, call: Callable[[], Awaitable[T]]) -> T | None:
+    async def _ask(self, node_id: str, call: Callable[[], Awaitable[T]]) -> T | None:
         asked_us = time.time_ns() // 1_000
         try:
             async with asyncio.timeout(self.timeout_s):
                 answer = await call()
-        except (AlderError, TimeoutError):
+        except TimeoutError:
+            return None
+        except AlderError as error:
+            if MISMATCH_KEY in error.metadata:
+                self.mismatches.append(problem_of("", node_id, error))
             return None
         if read_us := answer.machine.time_us:
             answer.machine.clock_ahead_us = clock_ahead_us(
@@ -182,6 +191,7 @@ async def status(
         }
         tailer.ClearField("warnings")  # They name files, which only operators may see.
     _advise_copies(snapshot, by_leaf, working)
+    listed = {one.part for one in controller.problems}
     return query_pb2.StatusResponse(
         catalog=snapshot.to_proto(),
         leaves=described,
@@ -193,6 +203,7 @@ async def status(
             *(one for leaf in described for one in leaf.problems),
             *_replica_problems(working),
             *controller.problems,
+            *(one for one in ask.mismatches if one.part not in listed),
         ],
         warnings=sorted(
             {text for name, text in warnings if text and IDENTITY.get().may(Right.OPERATE, name)}

@@ -10,13 +10,14 @@ lower. :mod:`alder_common.rpc.older_callers` says which methods they may call.
 
 from typing import Final
 
-from alder.common_errors import unavailable
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 
 PROTOCOL: Final = 6
 """Raise it if a node of the last release would misread a message, or must not ignore a field."""
 UNNUMBERED_MAX: Final = 5
 """The last protocol whose paths have no number."""
+MISMATCH_KEY: Final = "protocol"
+"""The metadata key that marks the error of :func:`protocol_mismatch`."""
 
 
 def numbered_path(path: str) -> str:
@@ -38,7 +39,9 @@ def protocol_mismatch(peer: str, number: int | None, own: str) -> AlderError:
     The reason is UNAVAILABLE, so that nodes keep retrying, and recover once all are upgraded.
     """
     theirs = f"{UNNUMBERED_MAX} or lower" if number is None else number
-    return unavailable(
+    return AlderError(
+        Reason.UNAVAILABLE,
         f"{peer} uses protocol {theirs}, but {own} uses protocol {PROTOCOL}; stop all nodes, "
-        "upgrade them all to the same release, and start them (see docs/operate/upgrade.md)"
+        "upgrade them all to the same release, and start them (see docs/operate/upgrade.md)",
+        **{MISMATCH_KEY: str(PROTOCOL)},
     )
