@@ -15,8 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from alder.common_errors import invalid
-from alder.defaults import DEFAULT_ADDRESS as DEFAULT_ADDRESS
-from alder.defaults import SERVER_VARIABLE as SERVER_VARIABLE
+from alder.defaults import DEFAULT_ADDRESS
 
 SYSTEM_CA: Final = "system"
 """The value that selects the system's public CAs instead of a CA file."""

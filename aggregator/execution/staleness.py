@@ -102,22 +102,6 @@ async def cut_lag(
     return (await _lags(lag_sources, collection, {0: cut}, now_us, timeout_s))[0]
 
 
-async def log_lags_us(
-    log: LogClient,
-    collection: Collection,
-    positions: Mapping[int, PositionVector],
-    now_us: int,
-    timeout_s: float,
-) -> dict[int, float]:
-    """The lag of each shard behind the log, in microseconds.
-
-    The lag is infinite if the log no longer has the record at the shard's position. Raises
-    AlderError if the log does not respond.
-    """
-    lags = await _log_lags(log, collection, positions, now_us, timeout_s)
-    return {shard: lag.us for shard, lag in lags.items()}
-
-
 async def _log_lags(
     log: LogClient,
     collection: Collection,
@@ -125,6 +109,7 @@ async def _log_lags(
     now_us: int,
     timeout_s: float,
 ) -> dict[int, Lag]:
+    """The lag of each shard behind the log; infinite if the log has lost the shard's position."""
     if all(source.name != LOG_SOURCE for source in collection.sources):
         return dict.fromkeys(positions, Lag())
     request = log_pb2.OffsetsRequest(topic=collection.log_topic)

@@ -11,12 +11,11 @@ from typing import Final
 from alder.client.async_connection import AsyncConnection, connect_async
 from alder.client.async_cursor import AsyncCursor
 from alder.client.cluster.calls import Cluster
+from alder.client.cluster.status import ClusterStatus, PartitionLag
 from alder.client.connection import Connection, connect
 from alder.client.cursor import Cursor
 from alder.client.model import (
-    ClusterStatus,
     CollectionDescription,
-    PartitionLag,
     QuarantinedRecord,
     RecordPosition,
     Redriven,

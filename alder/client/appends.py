@@ -22,12 +22,11 @@ from alder.client.channel import Channel, deadline_of, left_s
 from alder.client.producers import InDoubt, Limit, Producer
 from alder.client.token import Token
 from alder.conversion import documents
-from alder.conversion.documents import Batch, Document, Target
+from alder.conversion.documents import SMALL_BYTES_MAX, Batch, Document, Target
 from alder.conversion.tables import Table
 from alder.dbapi_errors import Error
 from alder.errors import Reason
 
-SMALL_BYTES_MAX: Final = documents.SMALL_BYTES_MAX
 """An append that is larger than this is never combined with others."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
 """The error reasons with which the log rejects a whole message because of one bad record.

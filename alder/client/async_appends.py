@@ -6,13 +6,12 @@ from collections.abc import Iterable
 from concurrent.futures import Executor
 from typing import Final, NamedTuple
 
-from alder.client.appends import SMALL_BYTES_MAX
 from alder.client.channel import deadline_of, left_s
 from alder.client.connection import Connection
 from alder.client.producers import InDoubt
 from alder.client.token import Token
 from alder.client.write_buffer import Serialized, serialize, size_of
-from alder.conversion.documents import MESSAGE_BYTES_MAX, Document, Target
+from alder.conversion.documents import MESSAGE_BYTES_MAX, SMALL_BYTES_MAX, Document, Target
 from alder.conversion.tables import Table
 from alder.dbapi_errors import Error, OperationalError
 from alder.errors import Reason

@@ -18,14 +18,11 @@ from alder.client.append_route import AppendRoute
 from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
 from alder.client.new_sources import proving_sources
-from alder.config import DEFAULT_ADDRESS, SERVER_VARIABLE, is_address
-from alder.dbapi_errors import Error, OperationalError, invalid_argument
-from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
-from alder.errors import Reason as Reason  # Exported by 0.1.
+from alder.config import is_address
+from alder.dbapi_errors import OperationalError, invalid_argument
+from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
 from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
-
-__all__ = ["Channel", "Error", "ResponseStream", "deadline_of", "left_s", "resolve_target"]
 
 _Result = TypeVar("_Result")
 _SCHEME: Final = "alder://"

@@ -12,22 +12,17 @@ from typing import Final
 
 from alder import dbapi_errors as errors
 from alder.catalog.field_types import quote
-from alder.catalog.index_settings import IndexSetting
-from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings, Snapshot
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
 from alder.client.access import Access
 from alder.client.appends import Appends
 from alder.client.channel import Channel, resolve_target
 from alder.client.cluster.calls import Cluster
+from alder.client.cluster.status import ClusterStatus
 from alder.client.collection_calls import CATALOG_TIMEOUT_S, CollectionCalls
 from alder.client.credentials import Given
 from alder.client.cursor import Cursor, request_of
 from alder.client.model import (
-    ClusterStatus,
-    CollectionDescription,
-    QuarantinedRecord,
-    RecordPosition,
-    Redriven,
     RunningQuery,
 )
 from alder.client.parts import Part, plan_parts
@@ -46,21 +41,6 @@ from alder.errors import AlderError, Reason
 from alder.rpc.subscriptions import subscription_of
 from alder.rpc.traces import client_span
 from alder.v1 import log_pb2, query_pb2
-
-# Programs may also import the types of the inherited methods from this module.
-__all__ = [
-    "CATALOG_TIMEOUT_S",
-    "Collection",
-    "CollectionDescription",
-    "CollectionSettings",
-    "Connection",
-    "IndexSetting",
-    "QuarantinedRecord",
-    "RecordPosition",
-    "Redriven",
-    "Snapshot",
-    "connect",
-]
 
 QUERY_TIMEOUT_S: Final = 300.0
 

@@ -20,9 +20,8 @@ from alder.rpc.tls import TlsFiles
 Given = str | os.PathLike[str] | None
 FILE_VARIABLE: Final = "ALDER_CREDENTIALS"
 TOKEN_FILE_VARIABLE: Final = "ALDER_TOKEN_FILE"
-TOKEN_LENGTH_MAX: Final = TOKEN_CHARACTERS_MAX
 _NAMES: Final = ("token", "tls_cert", "tls_key", "tls_ca")
-_TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_LENGTH_MAX}}}")
+_TOKEN: Final = re.compile(rf"[!-~]{{0,{TOKEN_CHARACTERS_MAX}}}")
 
 
 def credentials_for(address: str, **given: Given) -> ChannelSecurity:
@@ -38,7 +37,7 @@ def credentials_for(address: str, **given: Given) -> ChannelSecurity:
         token, *files = (found.get(name, "").strip() for name in _NAMES)
         if not _TOKEN.fullmatch(token):
             raise invalid_argument(
-                f"an access token must be one word of at most {TOKEN_LENGTH_MAX:,} ASCII "
+                f"an access token must be one word of at most {TOKEN_CHARACTERS_MAX:,} ASCII "
                 "characters; check that only the token was copied"
             )
         cert, key, ca = map(os.path.expanduser, files)
@@ -52,7 +51,7 @@ def _from_environment() -> Mapping[str, str]:
     if "token" not in found and (path := os.environ.get(TOKEN_FILE_VARIABLE)):
         try:
             with Path(path).open(errors="replace") as file:
-                found["token"] = file.readline(TOKEN_LENGTH_MAX + 1)
+                found["token"] = file.readline(TOKEN_CHARACTERS_MAX + 1)
         except OSError as error:
             message = f"can't read the file named in {TOKEN_FILE_VARIABLE}: {error.strerror}"
             raise invalid_argument(message) from None

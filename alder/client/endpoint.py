@@ -18,8 +18,8 @@ from google.protobuf.message import Message
 from grpc.experimental import ChannelOptions
 
 from alder.client.forks import InsideGrpc, Interrupt, note_channel
-from alder.config import SERVER_VARIABLE
 from alder.dbapi_errors import Error, NotSupportedError, OperationalError, as_client_error
+from alder.defaults import SERVER_VARIABLE
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
 from alder.protocol import PROTOCOL, UNNUMBERED_MAX
 from alder.rpc.methods import CHANNEL_OPTIONS, methods

@@ -2,45 +2,11 @@
 
 from dataclasses import dataclass
 
-from alder.catalog.model import Collection, Snapshot
-from alder.catalog.positions import PositionVector
-from alder.client.cluster.status import (
-    CacheState,
-    ClusterStatus,
-    LeafState,
-    PartitionLag,
-    PartitionProgress,
-    Problem,
-    ShardState,
-    TailerState,
-)
+from alder.catalog.model import Collection
 from alder.conversion.messages import from_message
-from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
 from alder.dbapi_errors import invalid_argument
-from alder.errors import Reason as Reason  # Exported by 0.1.
 from alder.states.lag import US_PER_S
 from alder.v1 import common_pb2, quarantine_pb2, query_pb2
-
-# Programs also import the status classes from this module.
-__all__ = [
-    "CacheState",
-    "ClusterStatus",
-    "Collection",
-    "CollectionDescription",
-    "Column",
-    "LeafState",
-    "PartitionLag",
-    "PartitionProgress",
-    "PositionVector",
-    "Problem",
-    "QuarantinedRecord",
-    "RecordPosition",
-    "Redriven",
-    "RunningQuery",
-    "ShardState",
-    "Snapshot",
-    "TailerState",
-]
 
 
 @dataclass(frozen=True, slots=True)

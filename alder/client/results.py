@@ -106,7 +106,7 @@ class ReferenceInfo:
 
     A statement may refer to the same collection several times; each reference has its own report.
 
-    ``read_class`` is a one-letter code for the execution strategy (see :attr:`read_class_name`).
+    ``read_class`` is a one-letter code for the plan class (:mod:`alder.rpc.plan_classes`).
     ``rows`` and ``size_bytes`` measure the data that the leaves sent. ``input_bytes`` is the size
     of the tables and keys that were sent to the leaves. ``slowest_leaf_s`` is the time that the
     slowest leaf needed.
@@ -118,15 +118,6 @@ class ReferenceInfo:
     size_bytes: int
     input_bytes: int = 0
     slowest_leaf_s: float = 0.0
-
-    @property
-    def read_class_name(self) -> str:
-        """The name of the execution strategy, which says what the leaves sent.
-
-        ``partials`` means partial aggregates, ``rows`` means candidate result rows, and ``gather``
-        means filtered rows over which the aggregator ran the statement.
-        """
-        return label_of(self.read_class)
 
     @classmethod
     def from_proto(cls, read: query_pb2.ReferenceRead) -> "ReferenceInfo":

@@ -11,8 +11,8 @@ from typing import Final
 
 import pyarrow as pa
 
-from alder.client.channel import Channel, ResponseStream
-from alder.client.endpoint import NoAnswer
+from alder.client.channel import Channel
+from alder.client.endpoint import NoAnswer, ResponseStream
 from alder.conversion.json_type import marked, with_schema
 from alder.conversion.values import Row, rows
 from alder.dbapi_errors import Error

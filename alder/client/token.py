@@ -14,7 +14,6 @@ import orjson
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
 from alder.dbapi_errors import ProgrammingError, invalid_argument
 from alder.errors import AlderError
-from alder.errors import Reason as Reason  # Exported by 0.1.
 from alder.v1 import query_pb2
 
 _OPAQUE: Final = "opaque:"

@@ -17,8 +17,6 @@ from alder.conversion import log_records, tables
 from alder.conversion.json_values import Record, encode, is_record
 from alder.conversion.tables import Table
 from alder.dbapi_errors import DataError, invalid_argument
-from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
-from alder.errors import Reason as Reason  # Exported by 0.1.
 from alder.v1 import log_pb2
 
 DOCUMENT_BYTES_MAX: Final = 16 << 20

@@ -14,7 +14,6 @@ import numpy as np
 from alder.conversion import json_values
 from alder.conversion.missing import is_missing
 from alder.dbapi_errors import DataError, invalid_argument
-from alder.dbapi_errors import ProgrammingError as ProgrammingError  # Exported by 0.1.
 from alder.errors import Reason
 from alder.v1 import query_pb2
 

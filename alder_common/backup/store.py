@@ -24,7 +24,6 @@ from alder_common.backup.objects import objects_at
 CHUNKS: Final = "chunks"
 MANIFESTS: Final = "manifests"
 SEGMENTS: Final = "segments"
-"""A folder of its own, because releases up to 0.2 would prune whatever only a pin protects."""
 MARKER: Final = "STORAGE"
 """An object that every leaf writes, to notice a store that is no longer mounted."""
 LOG_OBJECTS: Final = "log"

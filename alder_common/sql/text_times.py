@@ -52,7 +52,6 @@ __all__ = [
     "key_of",
     "key_sql",
     "merged",
-    "nanoseconds_sql",
     "sorts_as_bytes",
     "spellings_of",
     "spellings_of_text",
@@ -108,15 +107,6 @@ def key_sql(text: str, spellings: Spellings, local: str = "") -> str:
     if local or _may_have_offset(spellings):
         key = f"replace({key}, '{LAST_DAY[0]}', '{LAST_DAY[1]}')"
     return f"({key} || {digits} || 'Z')" if digits else key
-
-
-def nanoseconds_sql(text: str, spellings: Spellings) -> str:
-    """SQL for the nanoseconds that :func:`timestamp_sql` drops, an INTEGER from 0 to 999.
-
-    The value has no meaning for a string that is not a time.
-    """
-    digits = _nanosecond_digits(text, spellings)
-    return f"CAST({digits} AS INTEGER)" if digits else "0"
 
 
 def _nanosecond_digits(text: str, spellings: Spellings) -> str:

@@ -13,7 +13,8 @@ from alder.cli.options import (
     metrics_port_option,
     security_options,
 )
-from alder.config import DEFAULT_ADDRESS, check_listen, load_with_options, settings_from
+from alder.config import check_listen, load_with_options, settings_from
+from alder.defaults import DEFAULT_ADDRESS
 from alder.rpc.ports import check_ports
 from alder_common.host.machine import THIS_HOST
 from alder_server.nodes.gateways import listening

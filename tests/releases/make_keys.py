@@ -25,7 +25,7 @@ SETTLE_S = 5
 def append_round(root, round_number, has_storage):
     """Runs in the source folder of an earlier release."""
     from alder import connect
-    from alder.client.connection import CollectionSettings
+    from alder.catalog.model import CollectionSettings
 
     (root / "config.toml").write_text(SETTINGS + WITH_STORAGE * has_storage)
     command = [sys.executable, "-c", "from alder.cli.main import main; main()", "serve"]

@@ -21,7 +21,7 @@ from jvm import free_port
 from aggregator.service import AggregatorSettings
 from alder.cli.main import COMMANDS, cli
 from alder.client import Connection, connect
-from alder.config import SERVER_VARIABLE
+from alder.defaults import SERVER_VARIABLE
 from alder.sql.tokens import statements
 from alder_common.sql.transformation import Transformation
 from alder_common.sql.transformation_engine import COLUMNS

@@ -12,8 +12,9 @@ from alder.cli.health.checks import Finding, Level, clock, of_machines
 from alder.cli.health.problems import of_data, of_nodes
 from alder.cli.options import format_option, plain, print_json, server_option
 from alder.client.channel import resolve_target
-from alder.client.model import ClusterStatus
-from alder.config import DEFAULT_ADDRESS, TlsSettings, check_listen
+from alder.client.cluster.status import ClusterStatus
+from alder.config import TlsSettings, check_listen
+from alder.defaults import DEFAULT_ADDRESS
 from alder.errors import AlderError, Reason
 from alder.rpc.ports import check_ports
 from alder.rpc.tls import TlsFiles

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from alder.cli.health.checks import Finding, Level, of_machines
-from alder.client.model import ClusterStatus, Problem
+from alder.client.cluster.status import ClusterStatus, Problem
 from alder.states.source_state import problems
 from alder.system.terminal import printable
 from alder.v1 import catalog_pb2

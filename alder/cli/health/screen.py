@@ -8,7 +8,7 @@ from typing import Final
 from alder.cli.health.problems import NO_PROBLEMS, problem_lines
 from alder.cli.source_table import Row, behind, source_rows
 from alder.client.cluster.model import role_name
-from alder.client.model import ClusterStatus
+from alder.client.cluster.status import ClusterStatus
 from alder.states.source_state import State
 
 _HEADS: Final = ("collection", "rows", "behind", "lag", "disk MB", "state")

@@ -10,7 +10,8 @@ from alder import __version__
 from alder.catalog.model import Snapshot
 from alder.client.calls import checked_count
 from alder.client.cluster.model import ClusterDescription
-from alder.client.model import ClusterStatus, QuarantinedRecord, RecordPosition
+from alder.client.cluster.status import ClusterStatus
+from alder.client.model import QuarantinedRecord, RecordPosition
 from alder.common_errors import invalid, unavailable
 from alder.sql import vocabulary
 from alder.states.jobs import Job

@@ -12,7 +12,7 @@ from waiting import eventually
 import alder
 from alder.cli.main import cli
 from alder.client import Connection
-from alder.config import SERVER_VARIABLE
+from alder.defaults import SERVER_VARIABLE
 
 LEAVES = {"leaf-0", "leaf-1", "leaf-2"}
 

@@ -29,7 +29,7 @@ from jvm import free_port
 from waiting import eventually
 
 from alder.client import Connection, connect
-from alder.config import SERVER_VARIABLE
+from alder.defaults import SERVER_VARIABLE
 
 ROOT: Final = Path(__file__).resolve().parents[3]
 _HEADING_OR_BLOCK: Final = re.compile(

@@ -11,9 +11,9 @@ from waiting import WAIT_S_MAX, eventually
 from alder.catalog.positions import PositionVector
 from alder.client import InternalError, OperationalError, Token, TruncatedDocument
 from alder.client.append_route import AppendRoute
-from alder.client.appends import SMALL_BYTES_MAX, Appends
+from alder.client.appends import Appends
 from alder.conversion import log_records
-from alder.conversion.documents import MESSAGE_BYTES_MAX, Target, TypedDocument
+from alder.conversion.documents import MESSAGE_BYTES_MAX, SMALL_BYTES_MAX, Target, TypedDocument
 from alder.errors import Reason
 from alder.v1 import log_pb2
 

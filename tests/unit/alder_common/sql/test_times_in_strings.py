@@ -22,7 +22,6 @@ from alder_common.sql.text_times import (
     key_of,
     key_sql,
     merged,
-    nanoseconds_sql,
     sorts_as_bytes,
     spellings_of,
     spellings_of_text,
@@ -148,12 +147,11 @@ def of_all(texts):
 
 def check_sql(connection, texts, spellings):
     connection.register("texts", pa.table({"a0": pa.array([*texts, None], pa.string())}))
-    time, key, rest = (sql("a0", spellings) for sql in (timestamp_sql, key_sql, nanoseconds_sql))
-    rows = connection.execute(f"SELECT a0, epoch_us({time}), {key}, {rest} FROM texts").fetchall()
-    for text, found_us, found_key, nanoseconds in rows:
+    time, key = timestamp_sql("a0", spellings), key_sql("a0", spellings)
+    rows = connection.execute(f"SELECT a0, epoch_us({time}), {key} FROM texts").fetchall()
+    for text, found_us, found_key in rows:
         wanted = None if text is None else key_of(text)
         assert (found_key, found_us) == (wanted, microseconds(wanted)), (text, spellings)
-        assert wanted is None or nanoseconds == int(wanted[-4:-1]), (text, spellings)
 
 
 @pytest.mark.slow

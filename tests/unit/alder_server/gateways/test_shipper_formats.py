@@ -10,8 +10,7 @@ import volume
 from google.protobuf.json_format import MessageToDict, Parse
 
 from alder.auth.tokens import in_header
-from alder.catalog import CollectionSettings
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, CollectionSettings
 from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import Records
