@@ -27,7 +27,6 @@ from alder.conversion.tables import Table
 from alder.dbapi_errors import Error
 from alder.errors import Reason
 
-"""An append that is larger than this is never combined with others."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
 """The error reasons with which the log rejects a whole message because of one bad record.
 

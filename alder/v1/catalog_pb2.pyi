@@ -614,12 +614,10 @@ class AddColumnsRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ..., altered: _Optional[_Iterable[_Union[DeclaredColumn, _Mapping]]] = ...) -> None: ...
 
 class AddColumnsResponse(_message.Message):
-    __slots__ = ("revision", "has_altered")
+    __slots__ = ("revision",)
     REVISION_FIELD_NUMBER: _ClassVar[int]
-    HAS_ALTERED_FIELD_NUMBER: _ClassVar[int]
     revision: int
-    has_altered: bool
-    def __init__(self, revision: _Optional[int] = ..., has_altered: _Optional[bool] = ...) -> None: ...
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class DropCollectionRequest(_message.Message):
     __slots__ = ("name", "keep_readers", "cascade")

@@ -85,7 +85,7 @@ class ShardRows(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., from_offset: _Optional[int] = ..., to_offset: _Optional[int] = ..., rows: _Optional[bytes] = ..., quarantine: _Optional[bytes] = ..., empty_offsets: _Optional[int] = ...) -> None: ...
 
 class ApplyRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "source", "partition", "source_identity", "shards", "overflow", "leader_epoch", "assignment", "fields", "offers_advances")
+    __slots__ = ("collection", "collection_id", "epoch", "source", "partition", "source_identity", "shards", "overflow", "leader_epoch", "assignment", "fields")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -97,7 +97,6 @@ class ApplyRequest(_message.Message):
     LEADER_EPOCH_FIELD_NUMBER: _ClassVar[int]
     ASSIGNMENT_FIELD_NUMBER: _ClassVar[int]
     FIELDS_FIELD_NUMBER: _ClassVar[int]
-    OFFERS_ADVANCES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -109,8 +108,7 @@ class ApplyRequest(_message.Message):
     leader_epoch: int
     assignment: int
     fields: _containers.RepeatedCompositeFieldContainer[_common_pb2.SchemaField]
-    offers_advances: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., source_identity: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardRows, _Mapping]]] = ..., overflow: _Optional[bool] = ..., leader_epoch: _Optional[int] = ..., assignment: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[_common_pb2.SchemaField, _Mapping]]] = ..., offers_advances: _Optional[bool] = ...) -> None: ...
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., source: _Optional[str] = ..., partition: _Optional[int] = ..., source_identity: _Optional[str] = ..., shards: _Optional[_Iterable[_Union[ShardRows, _Mapping]]] = ..., overflow: _Optional[bool] = ..., leader_epoch: _Optional[int] = ..., assignment: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[_common_pb2.SchemaField, _Mapping]]] = ...) -> None: ...
 
 class ShardApplied(_message.Message):
     __slots__ = ("shard", "status", "next_offset")
@@ -123,12 +121,10 @@ class ShardApplied(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., status: _Optional[_Union[ApplyStatus, str]] = ..., next_offset: _Optional[int] = ...) -> None: ...
 
 class ApplyResponse(_message.Message):
-    __slots__ = ("shards", "takes_advances")
+    __slots__ = ("shards",)
     SHARDS_FIELD_NUMBER: _ClassVar[int]
-    TAKES_ADVANCES_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardApplied]
-    takes_advances: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ..., takes_advances: _Optional[bool] = ...) -> None: ...
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardApplied, _Mapping]]] = ...) -> None: ...
 
 class AdvanceRequest(_message.Message):
     __slots__ = ("pushes",)

@@ -56,7 +56,6 @@ class Push:
     leader_epoch: int = -1
     assignment: int = 0
     fields: tuple[common_pb2.SchemaField, ...] = ()
-    offers_advances: bool = False
 
 
 PushFields = Push | leaf_pb2.ApplyRequest
@@ -81,7 +80,6 @@ def serialized(push: PushFields) -> bytes:
         leader_epoch=push.leader_epoch,
         assignment=push.assignment,
         fields=push.fields,
-        offers_advances=push.offers_advances,
     )
     pieces: list[bytes | memoryview] = [head.SerializeToString()]
     for part in push.shards:

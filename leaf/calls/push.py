@@ -124,7 +124,7 @@ def apply_all(
     Raises the errors of :meth:`Shard.apply`. Shards that have applied the push before the error are
     not rolled back.
     """
-    response = leaf_pb2.ApplyResponse(takes_advances=request.offers_advances)
+    response = leaf_pb2.ApplyResponse()
     first_seen = first_seen_of(request.fields)
     for part in request.shards:
         shard = shards.get((request.collection_id, part.shard))

@@ -7,8 +7,7 @@ For each field of each sealed segment:
   as a scan in DuckDB.
 
 All rows of the segment are compared, including deleted ones, because indexes ignore deletions.
-Everything is read from disk, never from the caches of queries. Then some predicates run over the
-whole shard by each execution path of queries (`leaf/verify/execution_paths.py`).
+Everything is read from disk, never from the caches of queries.
 
 An index that misses a matching row violates invariant I3. A false positive is allowed, unless the
 index reports its result as exact.
@@ -38,15 +37,12 @@ from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows, selected_table
 from leaf.snapshot.view import ShardView
-from leaf.verify.execution_paths import count_by_every_path
 from leaf.verify.predicates import PREDICATE_COLUMN, Predicate, sample_predicates
 
 PAGES: Final = "pages"
 LIVE_TAIL: Final = "live tail"
 CACHE_BYTES: Final = 64 << 20
 PREDICATES_PER_SCAN: Final = 32
-PREDICATES_PER_SHARD: Final = 2
-"""How many predicates per field run over the whole shard on each execution path."""
 _DAMAGE: Final = frozenset({Reason.CORRUPT, Reason.UNSUPPORTED})
 _RANK: Final = (
     leaf_pb2.INDEX_VERDICT_EQUAL,
@@ -170,10 +166,7 @@ def check_shard(
             if opened is None:
                 fresh = {id(segment): segment.reopened(PageCache(CACHE_BYTES))}
                 opened = fresh[id(segment)]
-            comparison = _Comparison(opened, target, view, keyed, context, report)
-            found = comparison.run()
-            if segment is view.segments[0]:
-                comparison.check_execution_paths(found)
+            _Comparison(opened, target, view, keyed, context, report).run()
         except AlderError as error:
             if error.reason not in _DAMAGE:
                 raise
@@ -223,11 +216,8 @@ class _Comparison:
     context: CheckContext
     report: _Report
 
-    def run(self) -> Sequence[Predicate]:
-        """Checks the field's indexes in the segment, and adds the findings to the report.
-
-        Returns the predicates that were tested. Raises AlderError.
-        """
+    def run(self) -> None:
+        """Checks the field's indexes in the segment, and reports them. Raises AlderError."""
         stored = [name for name in self.target.columns if self.segment.has(name)]
         columns = {name: self.segment.column(name, None) for name in stored}
         usable = [self._check_entries(name, values) for name, values in columns.items()]
@@ -236,7 +226,7 @@ class _Comparison:
             self.context.cancellation.check()
             self._check_entries(name, pa.chunked_array([members.column(name, range(meta.rows))]))
         if not all(usable):
-            return []
+            return
         limit, seed = self.context.values_max, self.context.seed
         has = self.segment.has_index
         indexes = {kind for kind in Index for name in stored if has(name, kind)}
@@ -244,28 +234,6 @@ class _Comparison:
             self.target.binding, columns, self.view.streams, limit, seed, indexes
         )
         self._check_predicates(found, columns)
-        return found
-
-    def check_execution_paths(self, found: Sequence[Predicate]) -> None:
-        """Checks that all execution paths of a query return the same row count for the whole shard.
-
-        Only a sample of the given predicates is tested. Raises AlderError.
-        """
-        if self.view.schema.overflow:
-            return
-        step = max(1, len(found) // PREDICATES_PER_SHARD)
-        for predicate in found[::step][:PREDICATES_PER_SHARD]:
-            for path, count, expected in count_by_every_path(
-                self.view, self.keyed, self.target.binding, predicate, self.context.tools,
-                self.context.cancellation,
-            ):  # fmt: skip
-                tally = self.report.of(path)
-                tally.predicates += 1
-                tally.rows_compared += expected
-                if count != expected:
-                    text = f"{self.target.binding.path}: {predicate.description} finds "
-                    text += f"{count} rows, a scan {expected}"
-                    tally.note(leaf_pb2.INDEX_VERDICT_DIFFERENT, text)
 
     def _check_entries(self, name: str, values: pa.ChunkedArray) -> bool:
         """Verifies each index of a column entry by entry. False if any index is unusable."""

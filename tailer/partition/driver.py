@@ -360,7 +360,6 @@ class Lane:
                 leader_epoch=prepared.leader_epoch,
                 assignment=self._feed.fence.assignment,
                 fields=prepared.fields,
-                offers_advances=True,
             )
 
         return make

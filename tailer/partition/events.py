@@ -60,7 +60,7 @@ class MapChanged:
 
     ``positions`` has the positions of the added replicas. ``keeps_ranges`` is false if the buffered
     records must be read again. That is necessary if they were encoded without the shard of an added
-    replica. ``acknowledged`` has the acknowledged positions of added replicas that take advances.
+    replica. ``acknowledged`` has the acknowledged positions of added replicas.
     """
 
     shard_map: ShardMap
@@ -103,7 +103,6 @@ class ShardResult:
 
     status: leaf_pb2.ApplyStatus
     next_offset: int
-    takes_advances: bool = False
 
 
 @dataclass(frozen=True, slots=True)

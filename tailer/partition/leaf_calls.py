@@ -152,7 +152,4 @@ async def push(
 ) -> dict[int, ShardResult]:
     """Sends a push and returns the result per shard. Raises AlderError if the call fails."""
     response = await directory.leaf(leaf).apply(request, timeout_s)
-    return {
-        entry.shard: ShardResult(entry.status, entry.next_offset, response.takes_advances)
-        for entry in response.shards
-    }
+    return {entry.shard: ShardResult(entry.status, entry.next_offset) for entry in response.shards}

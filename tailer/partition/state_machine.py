@@ -80,9 +80,9 @@ class PartitionState:
     ``went_back`` have the replicas that failed or lost rows in the current round of pushes. If
     ``trouble`` is set, the whole lane backs off after that round.
 
-    ``acknowledged`` has an entry for each replica that takes advances: the position that its leaf
-    has reported. From there to the replica's entry in ``positions``, the partition has nothing for
-    the replica. ``empty_shards`` has the shards for which each of the ``ranges`` has nothing.
+    ``acknowledged`` has an entry for each replica that has applied a push: the position that its
+    leaf has reported. From there to the replica's entry in ``positions``, the partition has nothing
+    for the replica. ``empty_shards`` has the shards for which each of the ``ranges`` has nothing.
     """
 
     shard_map: ShardMap
@@ -282,8 +282,7 @@ def _with_results(
         elif result.status == leaf_pb2.APPLY_STATUS_APPLIED:
             told[replica] = result.next_offset
             failures = 0
-            if result.takes_advances:
-                acknowledged[replica] = result.next_offset
+            acknowledged[replica] = result.next_offset
         elif (
             result.status == leaf_pb2.APPLY_STATUS_POSITION_MISMATCH
             and result.next_offset != piece.begin

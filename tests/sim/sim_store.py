@@ -119,8 +119,6 @@ class Leaf:
     ) -> None:
         self.name = name
         self.up = True
-        self.takes_advances = schedule.random.random() < 0.85
-        """False for a leaf of an earlier release."""
         self.advances = 0
         self.map = Map(0, 0)
         self.assignment = 0

@@ -73,7 +73,6 @@ class Tailer:
 
     def advance(self, effect: Advance, message: PushMessage) -> None:
         """Queues an advance, which replaces a waiting one of the same shards."""
-        assert self.leaves[effect.leaf].takes_advances
         if not self._advances:
             self.schedule.after(self.schedule.random.randint(0, ADVANCE_EVERY), self._send_advances)
         self._advances[effect.replicas] = effect, message
@@ -262,7 +261,7 @@ class Lane:
         statuses = {decision.status for decision in decisions.values()}
         if leaf_pb2.APPLY_STATUS_STALE_ASSIGNMENT in statuses:
             self._refused_assignment = max(self._refused_assignment, message.assignment)
-        self.handle(_pushed(push.number, decisions, self._leaves[push.leaf]))
+        self.handle(_pushed(push.number, decisions))
 
     def _audit(self) -> None:
         if not self._alive:
@@ -277,11 +276,8 @@ class Lane:
         self._schedule.after(AUDIT_EVERY, self._audit)
 
 
-def _pushed(number: int, decisions: dict[int, Decision], leaf: Leaf) -> state_machine.Pushed:
+def _pushed(number: int, decisions: dict[int, Decision]) -> state_machine.Pushed:
     return state_machine.Pushed(
         number,
-        {
-            s: state_machine.ShardResult(d.status, d.next_offset, leaf.takes_advances)
-            for s, d in decisions.items()
-        },
+        {s: state_machine.ShardResult(d.status, d.next_offset) for s, d in decisions.items()},
     )

@@ -67,7 +67,6 @@ def check(connection: Connection, sql: str) -> list[tuple]:
 
 
 def test_the_aggregator_takes_over_the_steps_that_leaves_decline(connection, steps, monkeypatch):
-    """A leaf of an older release responds in the same way as one without enough memory."""
     run, calls = local_step._run, count()
 
     def run_some(*arguments):

@@ -10,7 +10,7 @@ from tailer_world import FAST, FakeDirectory, World
 from waiting import until
 
 from alder.catalog.model import Collection, Node, Snapshot
-from alder.common_errors import unsupported
+from alder.common_errors import unavailable
 from alder.states.lag import lag_us
 from alder.v1 import catalog_pb2, leaf_pb2, tailer_pb2
 from alder_common.catalog.snapshot_messages import SnapshotDecoder, SnapshotEncoder
@@ -36,8 +36,8 @@ class Idle:
         self.compared += 1
 
 
-async def unsupported_call(request: object, timeout_s: float) -> None:
-    raise unsupported("a leaf of an earlier release")
+async def failing_call(request: object, timeout_s: float) -> None:
+    raise unavailable("the leaf does not respond")
 
 
 def test_only_collections_with_newly_opened_replicas_are_audited_out_of_turn() -> None:
@@ -65,7 +65,7 @@ def test_only_collections_with_newly_opened_replicas_are_audited_out_of_turn() -
 def test_collections_are_audited_in_turns_and_all_after_a_leaf_restart() -> None:
     async def main() -> None:
         world = World(leaves=1)
-        world.leaves["leaf0"].openings = unsupported_call
+        world.leaves["leaf0"].openings = failing_call
         audit = Audit(FakeDirectory(world.leaves), 1.0)
         idle = [
             Idle(replace(world.collection, collection_id=n)) for n in range(3 * TURNS_PER_ROUND)

@@ -1,7 +1,6 @@
 """CHECK INDEX on a leaf passes on intact shards and finds every injected fault."""
 
 import random
-import re
 import shutil
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -10,6 +9,7 @@ from typing import Any
 
 import numpy as np
 import pytest
+from execution_paths import DIRECT, KERNELS, NARROWED, PARTIALS, count_by_every_path
 from leaf_model import QUICK, Document, ask, bound, push, rows_bytes, with_leaf
 from shard_model import opened, put, seal_now
 from waiting import WAIT_S_MAX, until
@@ -44,11 +44,12 @@ from leaf.indexes.sorted_values import decode_pairs, encode_pairs
 from leaf.indexes.text import _TextIndex
 from leaf.indexes.zones import ZoneMap
 from leaf.kernels.runner import Kernels
-from leaf.query.model import FragmentResult, FragmentTools
+from leaf.query.model import FragmentTools
 from leaf.service import Leaf
 from leaf.shard.shard import Shard
 from leaf.snapshot.partial_cache import PartialCache
-from leaf.verify.index_check import CheckContext, check_shard
+from leaf.verify.index_check import CheckContext, _fields, check_shard
+from leaf.verify.predicates import sample_predicates
 
 ROWS = 6_000
 EQUAL = leaf_pb2.INDEX_VERDICT_EQUAL
@@ -107,6 +108,22 @@ def checked(
     return {entry.path: entry for entry in check_shard(3, shard.view, False, means)}
 
 
+def compare_paths(shard: Shard, tools: FragmentTools, seed: int = 0) -> set[str]:
+    """Counts the rows of some predicates on each field. Returns the execution paths that ran."""
+    view, paths = shard.view, set()
+    (segment,) = view.segments
+    for field in _fields(view, keyed=False):
+        columns = {name: segment.column(name, None) for name in field.columns if segment.has(name)}
+        predicates = sample_predicates(field.binding, columns, view.streams, 8, seed)
+        for predicate in predicates[:: max(1, len(predicates) // 2)]:
+            for path, count, expected in count_by_every_path(
+                view, False, field.binding, predicate, tools, Cancellation()
+            ):
+                assert count == expected, (path, field.binding.path, predicate.description)
+                paths.add(path)
+    return paths
+
+
 def meta_of(shard: Shard) -> SegmentMeta:
     data = shard._replica.store.get(keyspace.COLUMNS, keyspace.number_key(0) + META_SUFFIX)
     assert data is not None
@@ -148,8 +165,7 @@ def test_an_intact_shard_passes_on_every_path(
     found = checked(shard, tools, seed)
     assert {entry.verdict for entry in found.values()} == {EQUAL}, found
     assert {entry.shard for entry in found.values()} == {3}
-    on_disk = {"births", "postings", "hash pages", "zone map", "pages"}
-    assert set(found) == on_disk | {"narrowed scan", "partials", "kernels", "direct lookup"}
+    assert set(found) == {"births", "postings", "hash pages", "zone map", "pages"}
     assert found["postings"].predicates > 300
     assert found["hash pages"].predicates > 4_500
     assert found["zone map"].rows_compared > ROWS
@@ -416,31 +432,11 @@ def test_every_kind_of_condition_gets_a_predicate(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("way", ["narrowed scan", "partials", "kernels", "direct lookup"])
-def test_an_execution_path_with_a_wrong_count_is_found(
-    shard: Shard, tools: FragmentTools, way: str, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("seed", [0, 1, 12345])
+def test_all_execution_paths_count_the_same_rows(
+    shard: Shard, tools: FragmentTools, seed: int
 ) -> None:
-    from leaf.verify import execution_paths
-
-    right = execution_paths.run_fragment
-
-    def wrong(*arguments: object) -> FragmentResult:
-        fragment, mode = arguments[1], arguments[-1]
-        result = right(*arguments)
-        here = {
-            "narrowed scan": bool(fragment.terms)
-            and not (mode.memoise or mode.kernels or mode.point_lookup),
-            "direct lookup": mode.point_lookup,
-            "partials": mode.memoise,
-            "kernels": mode.kernels,
-        }
-        return replace(result, table=result.table.slice(1)) if here[way] else result
-
-    monkeypatch.setattr(execution_paths, "run_fragment", wrong)
-    found = checked(shard, tools)
-    assert found[way].verdict == DIFFERENT
-    assert re.match(r"_?\w+: .* finds \d+ rows, a scan \d+, and \d+ more", found[way].detail)
-    assert {entry.verdict for path, entry in found.items() if path != way} == {EQUAL}
+    assert compare_paths(shard, tools, seed) == {NARROWED, PARTIALS, KERNELS, DIRECT}
 
 
 @pytest.mark.slow
@@ -500,6 +496,7 @@ def test_values_of_every_type_can_be_checked(tmp_path: Path, tools: FragmentTool
         assert seal_now(made)
         found = checked(made, tools)
         assert {entry.verdict for entry in found.values()} == {EQUAL}, found
+        assert compare_paths(made, tools)
 
 
 async def sealed(leaf: Leaf) -> None:
@@ -553,8 +550,7 @@ def test_the_service_checks_its_shards(tmp_path: Path) -> None:
         request = leaf_pb2.CheckIndexRequest(collection="c", collection_id=1, shards=[0, 1])
         response = await leaf.check_index(request, timeout_s=WAIT_S_MAX)
         assert [(c.shard, c.path) for c in response.checks] == [
-            (0, "births"), (0, "direct lookup"), (0, "hash pages"), (0, "kernels"),
-            (0, "narrowed scan"), (0, "pages"), (0, "partials"),
+            (0, "births"), (0, "hash pages"), (0, "pages"),
             (0, "postings"), (0, "zone map"), (1, "live tail"),
         ]  # fmt: skip
         assert {check.verdict for check in response.checks} == {EQUAL}

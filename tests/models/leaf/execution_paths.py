@@ -1,4 +1,4 @@
-"""Compares the ways in which a leaf may run the same fragment; part of CHECK INDEX.
+"""Compares the ways in which a leaf may run the same fragment.
 
 The rows that meet a predicate are counted by a DuckDB scan, and then by every other execution path:
 a scan narrowed by indexes, cached partials, kernels on dictionary codes, and point lookup. All of
