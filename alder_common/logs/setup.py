@@ -24,6 +24,7 @@ _OWN_LOGGERS: Final = (
     "controller",
     "leaf",
     "tailer",
+    "upgrade",
 )
 _INHERITED: Final = "ALDER_LOGS_OF_PARENT"
 _REPEATS: Final = Repeats()

@@ -23,6 +23,7 @@ PACKAGES = [
     "leaf",
     "pygwire",
     "tailer",
+    "upgrade",
 ]
 
 

@@ -31,7 +31,8 @@ import alder, controller, leaf.own
 with alder.connect(sys.argv[1]) as connection:
     token = connection.append("events", [{{"kind": "click"}}])
     rows = connection.execute("SELECT count(*) FROM events", min_positions=token).fetchall()
-others = "alder_server", "alder_common", "alder_log", "aggregator", "tailer", *{SERVER_ONLY}
+others = "alder_server", "alder_common", "alder_log", "aggregator", "tailer", "upgrade"
+others += (*{SERVER_ONLY},)
 print(rows, controller.OWNER, leaf.own.OWNER, [*filter(importlib.util.find_spec, others)])
 """
 

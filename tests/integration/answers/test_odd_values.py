@@ -4,7 +4,6 @@ import json
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from itertools import count
-from unittest.mock import patch
 
 import pyarrow as pa
 import pytest
@@ -166,9 +165,8 @@ def test_decimals_that_no_common_type_holds_stay_mixed_values(db):
     assert found.fetchall() == [("0.125",), (f"{10**36}.0",)]
 
 
-def test_a_map_that_earlier_rules_stored_whole_has_its_members(db):
-    with patch("controller.collections.creation.RULES_NEWEST", 7):
-        db.create_collection("archive")
+def test_maps_and_objects_have_the_same_members(db):
+    db.create_collection("archive")
     maps = pa.array([[("variant", "a")]], pa.map_(pa.string(), pa.string()))
     db.append("archive", [{"props": {"variant": "a"}}, {"props": {}}])
     token = db.append("archive", pa.table({"props": maps}))

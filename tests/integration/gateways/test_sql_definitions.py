@@ -174,16 +174,6 @@ def test_statements_on_the_postgres_port(server, ask, database):
         assert accelerated() == {}
 
 
-def test_the_status_warns_of_rules_that_lose_changes(client, ask, monkeypatch):
-    options = "WITH (key = 'id', envelope = 'debezium', version = 'source.lsn')"
-    ask(f"CREATE TABLE newer {options}")
-    monkeypatch.setattr("controller.collections.creation.RULES_NEWEST", 7)
-    ask(f"CREATE TABLE older {options}")
-    ask("CREATE TABLE plain")
-    [warning] = (one for one in client.status().warnings if "Debezium" in one)
-    assert warning.endswith("`alder rebuild older`")
-
-
 def test_an_erasure_without_time_to_search_the_log_says_so(ask, monkeypatch):
     monkeypatch.setattr("aggregator.commands.erasure.repeated_members.TIME_SHARE", 0)
     ask("CREATE OR REPLACE TABLE t AS SELECT 1 AS n")

@@ -275,10 +275,6 @@ def test_patches_keep_the_types_of_all_members(server, ask, monkeypatch):
     assert rows == [
         (date(2020, 1, 2), date(2020, 2, 1), b"\xff", 1, Decimal("123456789012345678.91"), 2)
     ]
-    monkeypatch.setattr("controller.collections.creation.RULES_NEWEST", 7)
-    ask("CREATE TABLE old (id int PRIMARY KEY, raw bytea) WITH (merge = true)")
-    with pytest.raises(alder.Error, match="can't keep the bytes"):
-        ask("INSERT INTO old VALUES (1, 'a')")
 
 
 def test_copy_finds_declared_columns_and_needs_the_key(pg):

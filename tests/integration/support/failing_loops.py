@@ -29,6 +29,7 @@ PACKAGES = (
     "controller",
     "leaf",
     "tailer",
+    "upgrade",
 )
 STARTERS = "supervise", "keep_running", "keep_running_on_thread"
 NEED_KAFKA = {"leader election", "catalog cleanup", "Kafka log cursors"}

@@ -8,7 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from alder.catalog.model import RULES_NEWEST, Collection, Node, Shard, Snapshot
+from alder.catalog.baseline import Baseline, KeyForm
+from alder.catalog.model import Collection, Node, Shard, Snapshot
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
@@ -272,16 +273,13 @@ def test_a_rebuild_keeps_the_boundaries_of_split_shards() -> None:
     assert rebuilt.unused_shard == 4
 
 
-def test_a_collection_keeps_its_rules_until_it_is_rebuilt() -> None:
-    stored = Collection("x", 1, shards=(Shard(0, 0, SLOTS, "a"),))
-    message = stored.to_proto()
-    message.ClearField("rules")
-    serving = Collection.from_proto(message)
-    assert serving.rules == 0
+def test_a_collection_keeps_its_hash_and_baseline_until_it_is_rebuilt() -> None:
+    shards = (Shard(0, 0, SLOTS, "a"),)
+    serving = Collection("x", 1, shards=shards, key_form=KeyForm.TEXT, baseline=Baseline(7))
     state = CatalogState(Snapshot(collections={"x": serving}), 2)
     state = state.applied([PutNode(Node("a", catalog_pb2.NODE_ROLE_LEAF, ""))])
     state = state.applied(begun(state, serving))
-    assert state.snapshot.collections["x"].rules == 0
+    assert state.snapshot.collections["x"] == serving
     state = state.applied(finished(state, serving, 2))
     rebuilt = state.snapshot.collections["x"]
-    assert Collection.from_proto(rebuilt.to_proto()).rules == RULES_NEWEST
+    assert (rebuilt.key_form, rebuilt.baseline) == (KeyForm.NORMAL, None)

@@ -8,7 +8,7 @@ import pytest
 
 from alder.catalog import file_blocks
 from alder.catalog.file_blocks import ListedFile, end_at, list_of
-from alder.catalog.model import PROTOCOL_ARCHIVES, Collection, Node, Snapshot, next_name
+from alder.catalog.model import Collection, Snapshot, next_name
 from alder.catalog.sources import SkippedRange, Source
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
@@ -94,15 +94,11 @@ def test_no_file_gets_offsets_that_a_seek_has_skipped():
 
 
 @pytest.mark.parametrize("asker", ["c", next_name("c")])
-@pytest.mark.parametrize(
-    ("protocol", "count"), [(PROTOCOL_ARCHIVES, 1), (PROTOCOL_ARCHIVES - 1, 3)]
-)
-def test_both_copies_of_a_rebuild_get_the_files_as_every_node_can_read_them(asker, protocol, count):
+def test_both_copies_of_a_rebuild_get_the_same_files(asker):
     serving = Collection("c", 1, sources=(SOURCE,))
     built = replace(serving, name=next_name("c"), collection_id=2, topic="c")
-    nodes = {"t": Node("t", catalog_pb2.NODE_ROLE_TAILER, "", protocol=protocol)}
-    snapshot = Snapshot(1, {one.name: one for one in (serving, built)}, nodes)
+    snapshot = Snapshot(1, {one.name: one for one in (serving, built)})
     sent = request([file(n, n) for n in range(3)])
     first, second = registration(snapshot, snapshot.collections[asker], sent, SETTINGS)
     assert first.collection.sources == second.collection.sources
-    assert len(first.collection.sources[0].partitions) == count
+    assert len(first.collection.sources[0].partitions) == 1

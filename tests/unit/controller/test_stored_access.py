@@ -17,6 +17,7 @@ from controller.access import edits
 from controller.changes import CatalogState, PutAccess, PutCollection
 from controller.election.encoding import decode_state, encode_state
 from controller.store import CatalogStore
+from upgrade.catalog import open_catalog
 
 TOKEN = tokens.new_token()
 
@@ -34,7 +35,7 @@ def test_a_format_3_file_gains_an_access_table_that_the_checksum_covers(tmp_path
         before = store.commit(store.load(), [PutCollection(Collection("x", 1))])
     with closing(sqlite3.connect(path)) as raw:
         raw.executescript("DROP TABLE access; PRAGMA user_version = 3")
-    with closing(CatalogStore(path)) as store:
+    with closing(open_catalog(path)) as store:
         assert store.load() == before
         store.commit(store.commit(before, [PutAccess(access)]), [PutCollection(Collection("y", 2))])
         assert store.load().snapshot.access == access
@@ -45,11 +46,10 @@ def test_a_format_3_file_gains_an_access_table_that_the_checksum_covers(tmp_path
         store.load()
 
 
-def test_a_shared_catalog_uses_format_2_only_with_users_or_roles(tmp_path, access):
+def test_a_shared_catalog_and_a_backup_keep_users_and_roles(tmp_path, access):
     without = CatalogState(Snapshot(1))
-    for state, version in (without, 1), (without.applied([PutAccess(access)]), 2):
-        data = encode_state(state, SnapshotEncoder())
-        assert (data[8], decode_state(data, "here")) == (version, state)
+    for state in without, without.applied([PutAccess(access)]):
+        assert decode_state(encode_state(state, SnapshotEncoder()), "here") == state
     with closing(CatalogStore(tmp_path / "backup")) as store:
         store.fill(state)
         assert store.load().snapshot.access == access

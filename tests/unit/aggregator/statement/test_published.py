@@ -49,11 +49,7 @@ CAPTURES: list[tuple[str, dict[str, Document]]] = [
     ("SELECT *, _offset FROM pe", {"pe": {"_offset": 5}}),
     ("SELECT n FROM ev WHERE current_date IS NOT NULL", {"ev": {"current_date": "x"}}),
     ("SELECT n FROM ev e WHERE e::VARCHAR NOT LIKE '%mon%'", {"ev": {"e": "x"}}),
-    (NOT_BLOCKED.format("bl", "n"), {"bl": {"n": 9}}),
-    (NOT_BLOCKED.format("bl", "who.id"), {"bl": {"who": {"id": 9}}}),
     (NOT_BLOCKED.format("bl", "e.n"), {"bl": {"e": {"n": 9}}}),
-    (NOT_BLOCKED.format("(FROM bl)", "n"), {"bl": {"n": 9}}),
-    (NOT_BLOCKED.format("blocks", "n"), {"bl": {"n": 9}}),
     ("SELECT n FROM ev who WHERE who.id < 3", {"ev": {"id": 5}}),
     ("SELECT name FROM ev JOIN pe USING (N)", {"pe": {"N": 5}}),
     ("SELECT name FROM ev JOIN pe USING (n)", {"ev": {"name": "x"}}),
@@ -99,7 +95,7 @@ def result(cluster: Cluster, sql: str, plan_class: str = "") -> list[object]:
 
 
 def earlier_release():
-    """Accepts views with ambiguous names, which must keep their meaning once they are stored."""
+    """Accepts views with ambiguous names, as earlier releases did."""
     return patch(
         "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
     )
@@ -131,6 +127,24 @@ def test_a_new_field_captures_no_name(
     assert result(cluster, "EXECUTE q") == expected
     with suppress(AlderError):
         assert result(cluster, sql) != expected, "outside of a definition, the name is captured"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("table", "name"), [("bl", "n"), ("bl", "who.id"), ("(FROM bl)", "n"), ("blocks", "n")]
+)
+def test_an_outer_name_in_a_subquery_fails_a_stored_view_and_stays_in_a_saved_query(
+    cluster: Cluster, table: str, name: str
+) -> None:
+    sql = NOT_BLOCKED.format(table, name)
+    expected = result(cluster, sql)
+    with earlier_release():
+        cluster.rows(f"CREATE VIEW v AS {sql}")
+    cluster.rows(f"CREATE QUERY q AS {sql}")
+    cluster.append("bl", {"n": 9, "who": {"id": 9}}, only_schema=True)
+    with pytest.raises(AlderError, match=r"is ambiguous .* CREATE OR REPLACE"):
+        cluster.rows("FROM v")
+    assert result(cluster, "EXECUTE q") == expected != result(cluster, sql)
 
 
 @pytest.mark.slow
@@ -208,8 +222,7 @@ def test_a_view_waits_for_fields_that_the_first_documents_lack(cluster: Cluster)
 
 
 def test_an_empty_collection_does_not_delay_the_binding_of_others(cluster: Cluster) -> None:
-    with earlier_release():
-        cluster.rows(f"CREATE VIEW v AS {NOT_BLOCKED.format('later', 'n')} AND deletedat IS NULL")
+    cluster.rows(f"CREATE VIEW v AS {NOT_BLOCKED.format('later', 'e.n')} AND deletedat IS NULL")
     cluster.append("ev", {"deletedat": "x"}, only_schema=True)
     assert cluster.rows("FROM v ORDER BY n") == [(1,), (3,)]
     cluster.append("later", {"uid": 3})

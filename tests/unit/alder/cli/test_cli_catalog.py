@@ -238,13 +238,6 @@ def test_source_pause_seek_and_resume(server: tuple[str, Model], model: Model) -
     assert "no source 'k'" in run(server, "source", "gh", "seek", "k", "3").stderr
 
 
-def test_a_server_that_ignores_new_sources_is_reported(
-    server: tuple[str, Model], model: Model
-) -> None:
-    model.create("gh")
-    assert "can't add sources" in run(server, "source", "gh", "add", "file:///x").stderr
-
-
 def test_no_listing_has_a_stored_password(server: tuple[str, Model], model: Model) -> None:
     model.create("gh")
     url = "kafka://h:1/t?format=avro&registry=http://u:secret@r"

@@ -20,6 +20,7 @@ import alder.client as dbapi
 from alder.catalog.positions import PositionVector
 from alder.client import Connection, Token, TruncatedDocument, connect
 from alder.conversion import documents as wire
+from alder.conversion.log_records import as_arrow
 from alder.errors import Reason
 from alder.v1 import catalog_pb2, common_pb2, quarantine_pb2
 
@@ -49,7 +50,7 @@ def test_documents_arrive_in_order_and_the_token_names_the_end(
 def test_messages_are_bounded(connection: Connection, model: Model) -> None:
     large, small = b"x" * 400_000, b"{}"
     connection.append("gh", [large] * 5 + [small] * 20_500)
-    counts = [len(records_of(request)) for request in model.appends]
+    counts = [len(records_of(as_arrow(request))) for request in model.appends]
     assert counts == [2, 2, 10_000, 10_000, 501]
     assert all(request.ByteSize() < 1_100_000 for request in model.appends)
     assert model.documents("gh") == [large] * 5 + [small] * 20_500

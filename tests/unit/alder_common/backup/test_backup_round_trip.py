@@ -130,7 +130,7 @@ def test_a_backup_succeeds_after_a_seek_beyond_the_end_of_the_log(server, store,
     assert files_in(data) == files_in(server.root)
 
 
-def test_a_server_without_checkpoints_is_reported_as_outdated(server, store) -> None:
+def test_a_server_without_checkpoints_is_reported(server, store) -> None:
     async def run() -> None:
         old = Server()
         try:
@@ -139,7 +139,7 @@ def test_a_server_without_checkpoints_is_reported_as_outdated(server, store) -> 
         finally:
             await old.stop(0)
 
-    with pytest.raises(AlderError, match="upgrade all nodes"):
+    with pytest.raises(AlderError, match=r"leaf-0 can't be backed up: .* check the address"):
         asyncio.run(run())
 
 

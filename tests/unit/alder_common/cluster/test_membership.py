@@ -50,7 +50,7 @@ class FlakyCatalog:
             await asyncio.sleep(0.01)
             yield catalog_pb2.CatalogSnapshot(
                 revision=revision,
-                collections=[catalog_pb2.Collection(name=f"r{revision}", collection_id=revision)],
+                collections=[Collection(f"r{revision}", revision, epoch=0).to_proto()],
             )
 
     async def heartbeat(

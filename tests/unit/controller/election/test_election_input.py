@@ -30,8 +30,10 @@ def test_every_changed_or_missing_byte_is_found():
                 encoding.decode(LeaderRecord, damaged, "url")
 
 
-def test_a_later_format_is_refused():
-    data = encoding.encode(RECORD, 99)
+def test_a_later_format_is_refused(monkeypatch):
+    with monkeypatch.context() as later:
+        later.setattr(encoding, "SHARED_FORMAT", 99)
+        data = encoding.encode(RECORD)
     with pytest.raises(AlderError, match="stored in format 99"):
         encoding.decode(LeaderRecord, data, "url")
 

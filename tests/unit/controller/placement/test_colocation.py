@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 from cluster_model import Copy, ModelCluster
 
+from alder.catalog.baseline import KeyForm
 from alder.catalog.model import next_name
 from alder.errors import AlderError
 from alder.states.jobs import JobKind, JobState, Step
@@ -152,7 +153,8 @@ def test_what_can_not_be_colocated_is_refused(fields, message):
     cluster = ModelCluster("a0", "a1")
     create(cluster, "t", shard_by_path="user")
     create(cluster, "plain")
-    cluster.commit(PutCollection(replace(create(cluster, "old", shard_by_path="user"), rules=7)))
+    old = replace(create(cluster, "old", shard_by_path="user"), key_form=KeyForm.TEXT)
+    cluster.commit(PutCollection(old))
     with pytest.raises(AlderError, match=message):
         create(cluster, "new", **fields)
 

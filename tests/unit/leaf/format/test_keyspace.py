@@ -100,10 +100,13 @@ def test_stored_field_names_do_not_change() -> None:
         b'{"rows":4,"first_births":[1,8],"last_births":[3,9],"cluster_by":["a"],"lists":{},'
         b'"sparse":{},"kinds":[]}\n"int:a"\t[2,16,8192,false,[],4,1,5,6,"0",[5,6],null]\n'
     )
-    assert keyspace.encode_manifest(Manifest(1, 2, (SegmentEntry(1, 5, 6),), 3)) == (
+    manifest = Manifest(1, 2, (SegmentEntry(1, 5, 6),), 3)
+    first_fields = (
         b'{"sealed_to_block":1,"segment_next":2,'
-        b'"segments":[{"segment":1,"rows":5,"size_bytes":6}],"tombstone_from":3}'
+        b'"segments":[{"segment":1,"rows":5,"size_bytes":6}],"tombstone_from":3'
     )
+    assert keyspace.encode_manifest(manifest) == first_fields + b',"runs":[],"dead_rows":0}'
+    assert keyspace.decode_manifest(first_fields + b"}") == manifest
 
 
 DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {

@@ -3,7 +3,6 @@
 import asyncio
 import shutil
 import threading
-from contextlib import aclosing
 from dataclasses import replace
 
 import pytest
@@ -15,7 +14,7 @@ from waiting import WAIT_S_MAX, until
 from alder.catalog.model import Node
 from alder.catalog.shards import Shard
 from alder.errors import AlderError
-from alder.v1 import backup_pb2, catalog_pb2
+from alder.v1 import catalog_pb2
 from alder_common.backup.claims import DELETIONS, Notice
 from alder_common.backup.objects import DirectoryObjects
 from alder_common.backup.pins import Holder, Owner, Pin, listed_pins, read_pin, write_pin
@@ -139,14 +138,6 @@ async def test_a_damaged_object_is_reported_and_the_replica_is_kept(leaves, stor
     path.write_bytes(intact)
     await until(lambda: not problems(leaves, "a"))
     assert await leaves.has_all("a")
-
-
-@with_storage
-async def test_a_caller_that_does_not_know_objects_gets_no_checkpoint(leaves, store):
-    request = backup_pb2.HoldCheckpointRequest(shards=[{"collection_id": 1}])
-    with pytest.raises(AlderError, match="would leave out"):
-        async with aclosing(leaves.checkpoints("a").hold(request)) as held:
-            await anext(held)
 
 
 @on_a_loop

@@ -15,7 +15,8 @@ from leaf_model import content, rows_bytes
 from reshard_model import ALL, HIGH, LOW, STRIDE, Fed, Record, World
 from shard_model import put
 
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.baseline import KeyForm
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
 from alder_common.catalog.slots import slot_of_key
@@ -38,15 +39,13 @@ TWICE = "SELECT (_doc->>'k') || i AS k, _doc->'n' AS n FROM _input, unnest([1, 2
 
 
 def collection_of(key: str = "", shard_by: str = "", **kept: Any) -> Collection:
-    return Collection(
-        "c", 1, key, "t", shard_by, settings=CollectionSettings(**kept), rules=RULES_NEWEST
-    )
+    return Collection("c", 1, key, "t", shard_by, settings=CollectionSettings(**kept))
 
 
 KINDS = {
     "events": collection_of(),
     "shard by": collection_of(shard_by="by", cluster_by_paths=("k",)),
-    "first rules": replace(collection_of(shard_by="by"), rules=0),
+    "verbatim keys": replace(collection_of(shard_by="by"), key_form=KeyForm.VERBATIM),
     "keys": collection_of("k", deleted_path="gone", cluster_by_paths=("n",)),
     "versions": collection_of("k", version_path="n"),
     "patches": collection_of("k", merge=True),

@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 import volume
 
-from alder.catalog.model import RULES_NEWEST, Collection
+from alder.catalog.model import Collection
 from alder_common.records.template_hashes import TEMPLATE_HASHES
 from alder_common.store.rocksdb import Store
 from bench.generators import json_kinds
@@ -34,7 +34,7 @@ def _with_loops():
 def table_of(documents, types=None, **collection):
     offsets = np.arange(len(documents))
     raw = RawBatch(0, len(offsets), pa.array(documents, pa.binary()), offsets, offsets, types=types)
-    made = Collection("c", 1, **{"rules": RULES_NEWEST} | collection)
+    made = Collection("c", 1, **collection)
     (rows,) = builder_of(made, "log", 0, TailerSettings(), ()).build(raw)
     return rows.table.rename_columns({"_offset": "_birth"})
 
@@ -107,7 +107,7 @@ def test_only_rows_that_reach_a_seal_unchanged_have_hashes():
     documents = [b'{"id":1,"day":"2024-02-29"}'] * 300
     assert TEMPLATE_HASHES in table_of(documents).column_names
     types = pa.repeat('{"day":"date"}', 300)
-    for changes in {"rules": 7}, {"key_path": "id"}, {"types": types}:
+    for changes in {"key_path": "id"}, {"types": types}:
         assert TEMPLATE_HASHES not in table_of(documents, **changes).column_names
 
 

@@ -5,6 +5,7 @@ import struct
 from datetime import date
 from decimal import Decimal
 from random import Random
+from unittest.mock import patch
 
 import numpy as np
 import pyarrow as pa
@@ -18,12 +19,10 @@ from alder.catalog.model import Collection, CollectionSettings
 from alder.conversion.arrow_ipc import to_bytes
 from alder.errors import AlderError
 from alder_common.records.row_layout import LAYOUTS, decode_layout
-from leaf.format.document_templates import frame_version
 from leaf.rows.digests import to_hex
 from leaf.rows.push_acceptance import PushHeader
 from leaf.rows.pushed_rows import parse_rows
 from leaf.rows.value_hashes import value_hashes
-from leaf.snapshot.memtable import TailBlock
 from tailer.decode import TableDecoder
 
 SCALARS = [
@@ -89,11 +88,16 @@ def some_table(chance, rows=40):
     return pa.table({"id": chance.choices([None, *range(99)], k=rows), **columns})
 
 
-def world_of(directory, rules, tables, **kind):
-    world = World(directory, Collection("c", 1, rules=rules, **kind))
+def world_of(directory, tables, **kind):
+    world = World(directory, Collection("c", 1, **kind))
     for table in tables:
         world.append(0, table)
     return world
+
+
+def world_with_texts(directory, tables, **kind):
+    with patch("tailer.rows.row_builder.row_layouts", return_value=None):
+        return world_of(directory, tables, **kind)
 
 
 @pytest.mark.slow
@@ -106,13 +110,13 @@ def test_documents_and_digests_survive_batching_seals_merges_and_splits(tmp_path
         tables = [some_table(chance) for _ in range(4)]
         pieces = [one for table in tables for one in (table[:1], table[1:23], table[23:])]
         with (
-            world_of(tmp_path / f"old{seed}", 4, tables, **kind) as old,
-            world_of(tmp_path / f"new{seed}", 5, tables, **kind) as new,
-            world_of(tmp_path / f"pieces{seed}", 5, pieces[:5], **kind) as batched,
+            world_with_texts(tmp_path / f"as_text{seed}", tables, **kind) as as_text,
+            world_of(tmp_path / f"typed{seed}", tables, **kind) as typed,
+            world_of(tmp_path / f"pieces{seed}", pieces[:5], **kind) as batched,
         ):
-            expected, live = content(old.from_start(ALL).shard.view), new.from_start(ALL)
+            expected, live = content(as_text.from_start(ALL).shard.view), typed.from_start(ALL)
             assert content(live.shard.view) == expected, seed
-            with_layout += sum(one.table["_doc"].to_pylist().count("") for one in new.log[0])
+            with_layout += sum(one.table["_doc"].to_pylist().count("") for one in typed.log[0])
             merged = batched.from_start(ALL)
             seal_now(merged.shard)
             for piece in pieces[5:]:
@@ -123,9 +127,9 @@ def test_documents_and_digests_survive_batching_seals_merges_and_splits(tmp_path
             for segment in merged.shard.view.segments:
                 some = np.arange(0, segment.rows, 3)
                 assert segment.column("_doc", some) == segment.column("_doc", None).take(some), seed
-            low = new.child(LOW, merged)
-            assert content(low.shard.view) == content(old.from_start(LOW).shard.view), seed
-            joined = new.child(ALL, low, new.child(HIGH, live))
+            low = typed.child(LOW, merged)
+            assert content(low.shard.view) == content(as_text.from_start(LOW).shard.view), seed
+            joined = typed.child(ALL, low, typed.child(HIGH, live))
             assert content(joined.shard.view) == expected, seed
             assert len({one.shard.view.counters.digest for one in (live, merged, joined)}) == 1
     assert with_layout > 200
@@ -147,7 +151,7 @@ SAMPLE = pa.table(
 
 def test_text_and_digest_are_stored_formats_and_the_tailer_writes_no_text(tmp_path, monkeypatch):
     monkeypatch.delattr(TableDecoder, "documents")
-    with world_of(tmp_path, 5, [SAMPLE]) as world:
+    with world_of(tmp_path, [SAMPLE]) as world:
         view = world.from_start(ALL).shard.view
         assert [text for _, _, text in content(view)] == [
             r'{"n":-7,"ok":true,"text":"é\"\n\u001F",'
@@ -160,15 +164,9 @@ def test_text_and_digest_are_stored_formats_and_the_tailer_writes_no_text(tmp_pa
         assert to_hex(view.counters.digest) == "c7c4bc31e00c5812f231bbd78472cbf0"
 
 
-def test_only_blocks_with_layouts_get_the_new_format_versions(tmp_path):
-    old, new = (world_of(tmp_path, rules, [SAMPLE]).log[0][0].table for rules in (4, 5))
-    assert [TailBlock(0, 0, 9, one).encode()[0] for one in (old, new)] == [1, 2]
-    assert frame_version(new[LAYOUTS].chunk(0).dictionary) == 7
-
-
 def test_a_long_row_keeps_its_text(tmp_path):
     table = pa.table({"a": ["x", "x" * 50_000, "x"], "b": [[1], [1], [1] * 9_000]})
-    (rows,) = world_of(tmp_path, 5, [table]).log[0]
+    (rows,) = world_of(tmp_path, [table]).log[0]
     assert rows.table[LAYOUTS].is_valid().to_pylist() == [True, False, False]
 
 
@@ -188,7 +186,7 @@ def test_the_hash_of_a_row_depends_on_each_value_and_its_column(values):
 
 
 def test_a_malformed_or_newer_layout_is_refused(tmp_path):
-    table = world_of(tmp_path, 5, [SAMPLE]).log[0][0].table
+    table = world_of(tmp_path, [SAMPLE]).log[0][0].table
     layout, chance, refused = table[LAYOUTS][0].as_py(), Random(1), 0
     newer = pa.array([layout.replace(":1", ":2", 1)] * 2).dictionary_encode()
     data = to_bytes(table.drop_columns(LAYOUTS).append_column(LAYOUTS, newer))

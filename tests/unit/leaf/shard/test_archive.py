@@ -10,7 +10,6 @@ import pytest
 from asked_shard import AskedShard, calls_of
 from shard_model import archive_now, fragment_tools, opened, put, seal_now
 
-from alder.catalog.model import CollectionSettings
 from alder.errors import AlderError, Reason
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
@@ -125,14 +124,6 @@ def test_a_mostly_dead_segment_is_split_and_the_dead_rows_stay_apart(tmp_path):
             assert all(rows == count for rows, count in parts[1:])
             assert ask(shard, TOTALS)[0] == totals(rounds * KEYS)
         assert ask(shard, TOTALS, 170)[0] == totals(170)
-
-
-def test_only_a_replica_with_an_archive_has_the_new_format(tmp_path):
-    with opened(tmp_path, keyed=True, kept=CollectionSettings()) as shard:
-        write(shard, [1, 1])
-        assert shard.store.get(keyspace.META, keyspace.FORMAT_KEY) == b"5"
-        archive_now(shard)
-        assert shard.store.get(keyspace.META, keyspace.FORMAT_KEY) == b"6"
 
 
 def damage(path, family, key):

@@ -18,7 +18,7 @@ from keyed_model import push_all
 from leaf_model import content
 from shard_model import seal_now, shard_at
 
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings, Shard
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings, Shard
 from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source
 from leaf.rows.push_acceptance import PushHeader
@@ -39,12 +39,10 @@ OID = "596e275826f08b2730779e1f"
 class Feed:
     """A collection whose shards get records through the tailer's code."""
 
-    def __init__(
-        self, stack, paths, key="id", version="", partitions=1, shards=1, rules=RULES_NEWEST
-    ):
+    def __init__(self, stack, paths, key="id", version="", partitions=1, shards=1):
         kept = CollectionSettings(envelope=DEBEZIUM, version_path=version)
         log = Source("log", "log", first_partitions=partitions)
-        collection = Collection("c", 1, key, sources=(log,), settings=kept, rules=rules)
+        collection = Collection("c", 1, key, sources=(log,), settings=kept)
         documents = partial(merged_documents(DecodeLimits()), collection)
         self._open = lambda path: stack.enter_context(
             closing(shard_at(path, True, kept, documents))
@@ -136,8 +134,6 @@ def test_infinite_times_become_the_last_and_the_first_time(feed):
         "9999-12-31T23:59:59.999999Z",
     ]
     assert first == ["0001-01-01", *["0001-01-01 00:00:00"] * 3, "0001-01-01T00:00:00Z"]
-    earlier, _ = feed(rules=2).push(*events).documents()
-    assert (earlier["Timestamp"], earlier["ZonedTimestamp"]) == (big, "infinity")
 
 
 def test_decimals_are_exact_also_in_completed_documents(feed):
@@ -156,8 +152,6 @@ def test_decimals_are_exact_also_in_completed_documents(feed):
     assert fed.column("decimal(38,9):any") == [expected / 10] * 2
     assert fed.column("list<decimal(38,2)>:l") == [[expected]] * 2
     assert fed.column("list<date>:days") == [[dt.date(1970, 1, 2)]] * 2
-    assert feed(rules=7).push(*events).column("list<string>:days") == [["1970-01-02"]] * 2
-    assert feed(rules=2).push(*events).column("float:d") == [float(expected)] * 2
 
 
 def test_values_get_the_types_that_their_schema_names(feed):
@@ -173,10 +167,9 @@ def test_values_get_the_types_that_their_schema_names(feed):
     fields = {name[5:]: {"name": f"io.debezium.{name}"} for name in cases}
     row = {"id": 1} | {name[5:]: sent for name, (sent, _, _) in cases.items()}
     events = [typed(event("u", one), **fields) for one in (row, row | {"Json": UNSENT})]
-    fed, earlier = feed().push(*events), feed(rules=7).push(*events)
+    fed = feed().push(*events)
     for name, (_, tag, value) in cases.items():
         assert fed.column(f"{tag}:{name[5:]}") == [value] * 2
-        assert None not in earlier.column(f"string:{name[5:]}")
     fed = feed().push(typed(event("c", {"id": 1, "Json": "{broken"}), **fields))
     assert fed.column("string:Json") == ["{broken"]
 
@@ -185,11 +178,9 @@ def test_the_row_before_gives_the_unsent_values_that_are_unknown(feed):
     before = {"id": 1, "a": "default", "b": ["x"], "c": None, "d": "", "e": UNSENT}
     after = {"id": 1, "a": UNSENT, "b": [UNSENT], "c": UNSENT, "d": UNSENT, "e": UNSENT}
     events = event("c", {"id": 1, "a": "long"}), event("u", after, before=before)
-    assert feed(rules=7).push(*events).documents() == [{"id": 1, "a": "long", "b": ["x"]}]
     known = event("u", {name: after[name] for name in ("id", "a", "b")}, before=before)
     assert feed().push(events[0], known).documents() == [{"id": 1, "a": "long", "b": ["x"]}]
     assert ["of 'c'" in reason for reason in feed().push(*events).reasons()] == [True]
-    assert feed(rules=2).push(*events).documents() == [{"id": 1, "a": "long"}]
 
 
 def test_a_snapshot_row_without_a_position_takes_the_version_of_its_key(feed):
@@ -235,16 +226,15 @@ def test_streamed_changes_win_over_an_earlier_snapshot(feed, is_one_push):
 
 
 @pytest.mark.parametrize(
-    ("version", "rules", "winner"),
+    ("version", "winner"),
     [
-        ("source.lsn", 8, 42),
-        ("source.lsn", 7, 50),
-        ("after.n", 8, 50),
-        ("source.commit_lsn", 8, 50),
+        ("source.lsn", 42),
+        ("after.n", 50),
+        ("source.commit_lsn", 50),
     ],
 )
-def test_only_positions_before_a_commit_override_a_snapshot(feed, version, rules, winner):
-    fed = feed(version=version, rules=rules)
+def test_only_positions_before_a_commit_override_a_snapshot(feed, version, winner):
+    fed = feed(version=version)
     for op, n, text in ("r", 50, "long"), ("u", 42, UNSENT):
         fed.push(event(op, {"id": 1, "n": n, "text": text}, source={"lsn": n, "commit_lsn": n}))
         fed.reopen()
@@ -281,7 +271,6 @@ def test_a_truncation_deletes_the_earlier_rows_of_every_shard(feed):
     [
         ({"partitions": 2}, "create the collection again with --version"),
         ({"version": "source.lsn"}, "no version at path"),
-        ({"rules": 2}, "the table was truncated, which names no key"),
     ],
 )
 def test_a_truncation_without_an_exact_meaning_is_quarantined(feed, options, reason):
@@ -366,12 +355,10 @@ def test_mongodb_documents_become_plain_json(feed):
     ]
     sent, expected = map(list, zip(*values, strict=True))
     after = json.dumps({"_id": {"$oid": OID}, "v": sent})
-    assert feed(key="_id", rules=7).push(event("c", after)).documents()[0]["v"] == expected
     expected[4] = float(expected[4])
     fed = feed(key="_id").push(event("c", "{broken"), event("c", after), event("c", "[]"))
     assert fed.documents() == [{"_id": OID, "v": expected}]
     assert len(fed.reasons()) == 2
-    assert not feed(key="_id", rules=2).push(event("c", after)).documents()
 
 
 def test_mongodb_deletions_find_their_documents_by_the_record_key(feed):

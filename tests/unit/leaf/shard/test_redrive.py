@@ -9,7 +9,7 @@ import pytest
 from leaf_model import Document, content, quarantine_bytes, rows_bytes
 from shard_model import merge_now, opened, seal_now
 
-from alder.catalog.model import DEBEZIUM, RULES_NEWEST, Collection, CollectionSettings
+from alder.catalog.model import DEBEZIUM, Collection, CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
 from leaf.rows.push_acceptance import PushHeader
@@ -148,7 +148,7 @@ def test_an_older_value_does_not_replace_a_newer_one(tmp_path: Path) -> None:
 def test_a_database_change_is_redriven_if_its_key_has_no_later_change(tmp_path: Path) -> None:
     unsent = "__debezium_unavailable_value"
     kept = CollectionSettings(envelope=DEBEZIUM)
-    collection = Collection("c", 1, "id", settings=kept, rules=RULES_NEWEST)
+    collection = Collection("c", 1, "id", settings=kept)
     documents = partial(merged_documents(DecodeLimits()), collection)
     with opened(tmp_path, True, kept, documents) as shard:
         header = PushHeader(1, 1, "log", 0, "t", 0, 4)

@@ -46,7 +46,7 @@ def test_a_long_list_of_numbers_takes_a_few_words_for_each():
     text = '{"v":[' + ",".join(["7"] * 50_000) + "]}"
     tracemalloc.start()
     try:
-        assert text_of(StrictParser(DecodeLimits(), True).parse(text)) == text
+        assert text_of(StrictParser(DecodeLimits()).parse(text)) == text
         assert tracemalloc.get_traced_memory()[1] < 50_000 * 32
     finally:
         tracemalloc.stop()

@@ -63,8 +63,8 @@ CASES = [
     ("list<decimal(3,2)>", "[1.1,null]", [Decimal("1.10"), None]),
     ("list<decimal(3,2)>", "[1.1,1.005]", None),
     ("json", "[]", "[]"),
-    ("json", '{"a":1,"b":{"c":null}}', '{"a":1,"b":{"c":null}}'),
-    ("json", '{"a":null}', '{"a":null}'),
+    ("json", '{"a":1,"b":{"c":null}}', None),
+    ("json", '{"a":null}', None),
     ("json", "5", None),
 ]
 
@@ -89,16 +89,21 @@ def test_a_value_that_fits_gets_its_declared_type(tag: str, value: str, expected
         assert columns.to_pydict() == {f"{stored}:o.v": [expected]}
 
 
-def test_an_object_declared_as_json_has_no_member_columns() -> None:
+def test_a_map_that_is_declared_as_json_has_member_columns() -> None:
     documents = pa.array(['{"n":1,"m":{"a":1,"b":null}}', '{"m":{"c":{"d":2}}}', '{"m":{"a":3}}'])
     types = pa.array(['{"m":"json"}', '{"m":"json"}', None])
     decoded = with_sent_types(JsonDecoder().decode(documents), documents, types, ENGINE)
     assert decoded.batch.to_pydict() == {
-        "int:m.a": [None, None, 3],
+        "int:m.a": [1, None, 3],
+        "int:m.c.d": [None, 2, None],
         "int:n": [1, None, None],
-        "json:m": ['{"a":1,"b":null}', '{"c":{"d":2}}', None],
     }
-    assert [(one.path, one.row) for one in decoded.first_seen] == [("n", 0), ("m", 0)]
+    assert [(one.path, one.row) for one in decoded.first_seen] == [
+        ("n", 0),
+        ("m.a", 0),
+        ("m.b", 0),
+        ("m.c.d", 1),
+    ]
 
 
 @pytest.mark.slow

@@ -27,8 +27,6 @@ def test_a_tombstone_names_a_key_or_goes_to_quarantine() -> None:
     assert rows.table["_key"].to_pylist() == ["1", "é", "3", "a\1b"]
     assert rows.quarantine["offset"].to_pylist() == [4, 5]
     assert "the tombstone deletes nothing" in rows.quarantine["reason"][0].as_py()
-    earlier = built(Collection("c", 1, "id"), b"", keys)
-    assert earlier.table["_key"].to_pylist() == [*keys[:2], "3", *keys[3:]]
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,7 @@ from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Shard
 from alder.conversion.arrow_ipc import from_bytes
 from alder_common.catalog.slots import shard_indexes, slot_of_key, slots_of_offsets, split_evenly
+from alder_common.records.row_layout import LAYOUTS
 from tailer.decode import DecodeLimits, JsonDecoder
 from tailer.decode.engine import Engine
 from tailer.decode.key_forms import key_reader
@@ -322,4 +323,5 @@ def test_typed_tables_become_rows_with_documents() -> None:
     assert rows.table.column("date:d").to_pylist() == table.column("d").to_pylist()
     assert rows.table.column("_offset").to_pylist() == [4, 6]
     assert pc.equal(rows.table.column("_time").cast(pa.int64())[0], 86_400_000_000).as_py()
-    assert json.loads(rows.table.column("_doc")[0].as_py()) == {"d": "1970-01-02", "x": "a"}
+    assert rows.table.column("_doc").to_pylist() == ["", ""], "a leaf writes them by their layout"
+    assert rows.table.column(LAYOUTS).null_count == 0

@@ -103,11 +103,12 @@ def test_a_record_becomes_the_same_rows_in_any_batching() -> None:
     assert rows_of(whole) == [
         (0, '{"k":"a","n":1,"at":0}'),
         (4, '{"k":null,"n":5,"at":4}'),
+        (5, '{"k":"f","n":7,"at":5}'),
         (7, '{"k":"h","n":8,"at":7}'),
     ]
     refused = refused_of(whole)
-    assert [entry["offset"] for entry in refused] == [1, 3, 5, 6, 8, 9, 10]
-    assert [entry["value"] for entry in refused] == [RECORDS[n] for n in (1, 3, 5, 6, 8, 9, 10)]
+    assert [entry["offset"] for entry in refused] == [1, 3, 6, 8, 9, 10]
+    assert [entry["value"] for entry in refused] == [RECORDS[n] for n in (1, 3, 6, 8, 9, 10)]
     assert "can't be transformed" in str(refused[0]["reason"])
     assert [part.range.end for part in whole] == [len(RECORDS)]
     chance = random.Random(1)
@@ -122,8 +123,8 @@ def test_keys_come_from_transformed_documents_and_deletions_pass_through() -> No
     keys: list[bytes | None] = [None] * len(RECORDS)
     keys[8] = b"a"
     (rows,) = built(raw_of(RECORDS, keys), [], "k")
-    assert rows.table.column("_key").to_pylist() == ["a", "h", "a"]
-    assert rows.table.column("_offset").to_pylist() == [0, 7, 8]
+    assert rows.table.column("_key").to_pylist() == ["a", "f", "h", "a"]
+    assert rows.table.column("_offset").to_pylist() == [0, 5, 7, 8]
     keyless = [entry for entry in rows.quarantine.to_pylist() if entry["offset"] == 4]
     assert keyless[0]["value"] == RECORDS[4]
     assert "key path" in keyless[0]["reason"]
@@ -142,7 +143,7 @@ def test_typed_records_are_transformed_as_documents() -> None:
         ("", CollectionSettings(), "date:day"),
         ("k", CollectionSettings(), "date:day"),
         ("k", CollectionSettings(merge=True), None),
-        ("k", CollectionSettings(envelope="debezium"), "string:day"),
+        ("k", CollectionSettings(envelope="debezium"), "date:day"),
         ("", CollectionSettings(transform_sql=TWICE, ordinal_bits=10), "string:day"),
     ],
     ids=["as it came", "key", "merge", "envelope", "transformed"],

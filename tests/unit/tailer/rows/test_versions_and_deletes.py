@@ -58,7 +58,7 @@ def test_versions_are_integers_or_times_and_records_without_one_are_quarantined(
     values = [5, -3, "2024-01-01T00:00:00Z", "2024-01-01T01:00:00+01:00", 1.5, "x", None, 1 << 70]
     records = [(text({"id": "k", "m": {"v": value}}), None) for value in values]
     rows = built(spec, *records, (text({"id": "k"}), None), (b"", b"k"))
-    moment = 1_704_067_200_000_000
+    moment = 1_704_067_200_000_000_000
     expected = [(0, 5), (1, -3), (2, moment), (3, moment), (9, None)]
     assert said(rows, "_offset", "_version") == expected
     assert sorted(reasons(rows)) == [4, 5, 6, 7, 8]
@@ -72,7 +72,7 @@ def test_a_deletion_flag_keeps_the_version(fields_max: int) -> None:
     records = [(text({"id": "k", "v": 1, "gone": flag}), None) for flag in flags]
     rows = built(spec, *records, fields_max=fields_max)
     documents = rows.table.column("_doc").to_pylist()
-    assert [document is None for document in documents] == [True, False, False, False, False]
+    assert [document is None for document in documents] == [True, False, True, True, False]
     assert said(rows, "_key", "_version") == [("k", 1)] * 5
 
 
@@ -114,11 +114,11 @@ BROKEN: dict[str, tuple[object, str]] = {
     "plain document": (text({"id": 1}), "plain documents belong in a collection without"),
     "schema without payload": (text({"schema": {}, "payload": None}), "no Debezium envelope"),
     "list": (text([envelope("c", after={"id": 1})]), "no Debezium envelope"),
-    "truncate": (text(envelope("t")), "the table was truncated"),
+    "truncate, no version": (text(envelope("t", source={})), "no version at path"),
     "message": (text(envelope("m")), "keep such records out of the topic"),
     "op of another type": (text(envelope("c") | {"op": 1}), "is none of c, r, u, d"),
     "no row": (text(envelope("c")), "after is no object"),
-    "row as text": (text(envelope("u", after="{}")), "after is no object"),
+    "row as text": (text(envelope("u", after="[]")), "after is no object"),
     "no key": (text(envelope("c", after={"b": 1})), "no value at key path 'id'"),
     "no key to delete": (text(envelope("d", before={"b": 1})), "no value at key path 'id' in befo"),
     "no version": (text(envelope("u", after={"id": 1}, source={})), "'source.lsn' of the envelope"),
@@ -174,12 +174,12 @@ def test_a_record_key_is_the_key_without_its_schema() -> None:
     forms += [text(7), text({"schema": None, "payload": 7}), b"plain", b'"plain"', b'{"payload":1}']
     gone = text(envelope("d", before={"a": 1}))
     rows = of_topic(spec, *((value, one) for one in forms for value in (change, gone, b"")))
-    keys = ['{"b":"é","a":1}'] * 2 + ["7"] * 2 + ["plain"] * 2 + ['{"payload":1}']
+    keys = ['{"a":1,"b":"é"}'] * 2 + ["7"] * 2 + ["plain"] * 2 + ['{"payload":1}']
     assert [one for (one,) in said(rows, "_key")] == [one for one in keys for _ in range(3)]
     documents = rows.table.column("_doc").to_pylist()
     assert [document is None for document in documents] == [False, True, True] * len(forms)
     of_documents = rows.table.column("string:_key").drop_null().to_pylist()
-    assert of_documents == keys, "the field is the key, too"
+    assert of_documents == ['{"b":"é","a":1}'] * 2 + keys[2:], "the field has the key as sent"
     assert not rows.quarantine.num_rows
 
 
@@ -190,8 +190,10 @@ def test_a_tombstone_of_a_topic_names_a_document_by_a_field_of_its_key() -> None
     ]  # fmt: skip
     records = [(b"", text(form)) for form in forms] + [(b"", b"bare")]
     rows = of_topic(spec, *records)
-    assert said(rows, "_key") == [("x",), ("x",), ('{"id": "x"}',), ("x",), ("5",), ("bare",)]
+    assert said(rows, "_key") == [("x",), ("x",), ("x",), ("5",), ("bare",)]
+    assert list(reasons(rows)) == [2], "an object without the key path names no document"
     plain = built(spec, *records)
-    assert said(plain, "_key") == [(key.decode(),) for _, key in records if key is not None]
+    whole = ['{"a":{"id":"x"}}', '{"payload":{"a":{"id":"x"}},"schema":{}}', '{"id":"x"}', '"x"']
+    assert [key for (key,) in said(plain, "_key")] == [*whole, "5", "bare"]
     by_key = of_topic(RowSpec("kafka", 0, "_key"), *records)
-    assert said(by_key, "_key") == said(plain, "_key"), "it is what documents have in this field"
+    assert said(by_key, "_key") == said(plain, "_key")

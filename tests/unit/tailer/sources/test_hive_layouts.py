@@ -77,7 +77,7 @@ def test_a_root_means_odd_partition_values_and_the_subfolders_of_unions(tmp_path
 def test_a_link_to_a_missing_folder_is_a_failure_and_no_removal(tmp_path, pattern):
     touch(tmp_path, "disk/a.json", "t/day=1/a.json")
     (tmp_path / "t/day=2").symlink_to(tmp_path / "disk")
-    lister = Lister(f"file://{tmp_path}/t/{pattern}", 100)
+    lister = Lister(f"file://{tmp_path}/t/{pattern}?links={tmp_path}/disk", 100)
     for target, count in (("unmounted", 2), ("disk", 1), ("unmounted", 2)):
         found = lister.list()
         assert (len(found.files), "day=2" in found.failure) == (count, count == 1)

@@ -136,12 +136,12 @@ def test_only_the_json_columns_are_parsed():
             "float:s.j.a.b": 1.5,
             "int:n": 1,
             "int:s.z": 2,
-            "json:m": '{"k":"5"}',
+            "string:m.k": "5",
             "string:s.a": "x",
         }
     ]
     in_order = [one.path for one in sorted(decoded.first_seen, key=lambda one: one.place)]
-    assert in_order == ["n", "s.a", "s.j.a.b", "s.z", "m", "day"]
+    assert in_order == ["n", "s.a", "s.j.a.b", "s.z", "m.k", "day"]
 
 
 def test_a_row_is_rejected_for_a_typed_value_or_for_its_json():

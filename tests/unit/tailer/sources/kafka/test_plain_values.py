@@ -79,7 +79,7 @@ def test_connect_values_are_converted_unless_they_are_envelopes() -> None:
     url, collection = TopicUrl.parse("kafka://a:1/t?format=connect"), Collection("c", 1)
     found = plain_values(url, collection).texts([value.encode()])
     assert b'"9999-12-31"' in found.texts[0]
-    assert found.types == pa.array(['{"d":"decimal(38,2)"}'])
+    assert found.types == pa.array(['{"d":"decimal(38,2)","t":"date"}'])
     unwrapping = replace(collection, settings=CollectionSettings(envelope=DEBEZIUM))
     found = plain_values(url, unwrapping).texts([value.encode()])
     assert b"BOI=" in found.texts[0]
