@@ -18,7 +18,6 @@ from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, quarantine_pb2
 from alder_common.interfaces.tiers import QUARANTINE_RECORDS_MAX, NodeDirectory
-from alder_common.records import lsn
 
 Record = common_pb2.QuarantinedRecord
 T = TypeVar("T", Record, quarantine_pb2.RecordPosition)
@@ -40,14 +39,11 @@ class Quarantine:
 
     async def page(self, request: quarantine_pb2.QuarantineRequest) -> list[Record]:
         """Returns one page of records. Raises AlderError if no replica of a shard responds."""
-        records = await self.queries.on_replicas(
+        return await self.queries.on_replicas(
             self.collection.name,
             self.timeout_s,
             lambda route, _: self._page(route.collection, request),
         )
-        for record in records:
-            record.reason = lsn.explained(record.reason, record.value)
-        return records
 
     async def redrive(
         self, request: quarantine_pb2.QuarantineRequest

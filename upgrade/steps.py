@@ -12,7 +12,7 @@ from typing import Final
 from alder.catalog.model import RULES_NEWEST
 from alder.common_errors import unsupported
 from alder.v1 import catalog_pb2
-from upgrade import faults, keys, sources, versions
+from upgrade import faults, keys, quarantine, sources, versions
 from upgrade.faults import Fault
 from upgrade.stored_replica import StoredReplica
 
@@ -60,8 +60,9 @@ STEPS: Final = (
         faults=(faults.UNREAD_TIMES, faults.HIDDEN_CHANGES, faults.LOST_KEY_CHANGES),
     ),
     Step(
-        9,  # A file has a format instead of a version of the rules.
+        9,  # A file has a format instead of a version of the rules. Quarantine reasons have codes.
         migrate_entry=sources.migrate_sources,
+        migrate_replica=quarantine.assign_codes,
         entry_faults=sources.source_faults,
         changes_rows=False,
     ),

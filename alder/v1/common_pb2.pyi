@@ -1,10 +1,18 @@
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
 from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
+
+class QuarantineCode(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    QUARANTINE_CODE_INVALID: _ClassVar[QuarantineCode]
+    QUARANTINE_CODE_NOT_APPLIED: _ClassVar[QuarantineCode]
+QUARANTINE_CODE_INVALID: QuarantineCode
+QUARANTINE_CODE_NOT_APPLIED: QuarantineCode
 
 class Position(_message.Message):
     __slots__ = ("source", "partition", "next_offset")
@@ -57,20 +65,22 @@ class Schema(_message.Message):
     def __init__(self, version: _Optional[int] = ..., fields: _Optional[_Iterable[_Union[SchemaField, _Mapping]]] = ..., overflow: _Optional[bool] = ...) -> None: ...
 
 class QuarantinedRecord(_message.Message):
-    __slots__ = ("source", "partition", "offset", "reason", "value", "size_bytes")
+    __slots__ = ("source", "partition", "offset", "reason", "value", "size_bytes", "code")
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    CODE_FIELD_NUMBER: _ClassVar[int]
     source: str
     partition: int
     offset: int
     reason: str
     value: bytes
     size_bytes: int
-    def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., reason: _Optional[str] = ..., value: _Optional[bytes] = ..., size_bytes: _Optional[int] = ...) -> None: ...
+    code: QuarantineCode
+    def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., reason: _Optional[str] = ..., value: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., code: _Optional[_Union[QuarantineCode, str]] = ...) -> None: ...
 
 class Problem(_message.Message):
     __slots__ = ("collection", "part", "state", "message")

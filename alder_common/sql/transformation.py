@@ -50,7 +50,7 @@ BATCH_LIMITS: Final = Limits(2.0, 512 << 20)
 RECORD_LIMITS: Final = Limits(20.0, 1 << 30)
 """The limits are not settings, because they must be the same on all tailers and at all times."""
 TOO_EXPENSIVE: Final = "it needs too much memory or CPU time"
-"""The quarantine reason of a rejected record. Digests include it, so it must never change."""
+"""The quarantine reason of a rejected record."""
 _WORKERS: Final = 2
 _SLICE_ROWS_MAX: Final = 32_768
 _SLICE_DIVISOR: Final = 32

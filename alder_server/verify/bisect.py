@@ -155,7 +155,7 @@ _MISSING: Final = {
 }
 _OTHER: Final = {
     False: (Kind.ALTERED, "the served document differs from the one in the log"),
-    True: (Kind.QUARANTINE, "the quarantined record or its reason differs from the log"),
+    True: (Kind.QUARANTINE, "the quarantined record or its reason's code differs from the log"),
 }
 
 

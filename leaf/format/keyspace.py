@@ -9,7 +9,7 @@ import struct
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, cast
 
 import numpy as np
 import orjson
@@ -93,7 +93,9 @@ REDRIVEN: Final = b"redriven"
 _U32: Final = struct.Struct(">I")
 _U64: Final = struct.Struct(">Q")
 _COUNTERS: Final = struct.Struct(">QQQQ16sQ")
-_QUARANTINED: Final = struct.Struct(">qI")
+_QUARANTINED: Final = struct.Struct(">QI")
+_CODE_SHIFT: Final = 56
+"""A quarantined record's code is stored in the top byte of its size."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -331,10 +333,10 @@ def decode_dead(data: bytes) -> FrozenBitMap:
         return FrozenBitMap.deserialize(unframed(data, what))
 
 
-def encode_quarantined(reason: str, value: bytes, size_bytes: int) -> bytes:
+def encode_quarantined(reason: str, value: bytes, size_bytes: int, code: int) -> bytes:
     """Serializes a quarantined record together with its size and the reason for the quarantine."""
     text = reason.encode()
-    return _QUARANTINED.pack(size_bytes, len(text)) + text + value
+    return _QUARANTINED.pack(code << _CODE_SHIFT | size_bytes, len(text)) + text + value
 
 
 def decode_quarantined(
@@ -342,7 +344,8 @@ def decode_quarantined(
 ) -> common_pb2.QuarantinedRecord:
     """Decodes a stored quarantined record into a protobuf message. Raises AlderError(CORRUPT)."""
     with _reading("a quarantined record"):
-        size_bytes, length = _QUARANTINED.unpack_from(data)
+        code_and_size, length = _QUARANTINED.unpack_from(data)
+        code, size_bytes = divmod(code_and_size, 1 << _CODE_SHIFT)
         value_begin = _QUARANTINED.size + length
         reason = data[_QUARANTINED.size : value_begin].decode()
 
@@ -353,6 +356,7 @@ def decode_quarantined(
         reason=reason,
         value=data[value_begin:],
         size_bytes=size_bytes,
+        code=cast(common_pb2.QuarantineCode, code),
     )
 
 

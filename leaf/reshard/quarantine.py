@@ -10,13 +10,13 @@ import numpy as np
 import pyarrow as pa
 
 from alder.v1 import common_pb2
+from alder.v1.common_pb2 import QUARANTINE_CODE_NOT_APPLIED
 from alder_common.catalog.slots import slots_of_offsets
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
 from leaf.reshard.parent import Parent, Slots, too_far_apart
 from leaf.reshard.slots import SlotFinder
 from leaf.reshard.writer import ChildWriter
-from leaf.rows.merge_patches import REFUSALS
 from leaf.rows.row_ids import places_of
 
 
@@ -79,7 +79,7 @@ def _record_slots(
     its key gets an arbitrary slot of the old shard, so that exactly one new shard receives the
     record.
     """
-    patches = [n for n, record in enumerate(records) if record.reason.startswith(REFUSALS)]
+    patches = [n for n, record in enumerate(records) if record.code == QUARANTINE_CODE_NOT_APPLIED]
     if patches:
         texts = pa.array([records[n].value for n in patches], pa.string())
         slots[patches] = finder.of_documents(pa.table({"_doc": texts}), slots[patches])

@@ -32,6 +32,7 @@ from numpy.typing import NDArray
 
 from alder.arrow_take import take_table_rows
 from alder.common_errors import corrupt
+from alder.v1.common_pb2 import QUARANTINE_CODE_NOT_APPLIED
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.key_count import key_count
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
@@ -53,11 +54,7 @@ _TYPES_MARK: Final = b"\x02"
 _NUMBER: Final = struct.Struct(">q")
 _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
-_UNWRITABLE: Final = "the document that the patch makes can't be written"
 _TOO_LARGE: Final = "with the patch its document has"
-NOT_UPDATED: Final = "the update can't be applied"
-REFUSALS: Final = (_UNWRITABLE, _TOO_LARGE, NOT_UPDATED)
-"""The prefixes of the reasons for which a patch is quarantined in its key's shard."""
 Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
 Read: TypeAlias = Callable[[Sequence[bytes]], list[bytes | None]]
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
@@ -365,7 +362,9 @@ def document_text(document: Json, limits: DocumentColumns) -> bytes:
     try:
         text = orjson.dumps(document)
     except orjson.JSONEncodeError as error:
-        raise _RefusedError(f"{_UNWRITABLE}: {error}") from error
+        raise _RefusedError(
+            f"the document that the patch makes can't be written: {error}"
+        ) from error
     if len(text) > limits.size_bytes_max:
         raise _RefusedError(
             f"{_TOO_LARGE} {len(text)} bytes, which exceeds the limit of "
@@ -388,10 +387,14 @@ def _quarantined(rows: PushedRows, reasons: Mapping[int, str]) -> pa.Table:
         rows.table.column("_doc").take(pa.array(places, pa.int64())).to_pylist()
     )
     values = [patch.encode() for patch in patches]
-    columns = {
-        "offset": rows.offsets[places],
-        "reason": list(reasons.values()),
-        "value": values,
-        "size_bytes": list(map(len, values)),
-    }
-    return pa.table(columns, QUARANTINE_SCHEMA) if places else QUARANTINE_SCHEMA.empty_table()
+    return not_applied(rows.offsets[places].tolist(), list(reasons.values()), values)
+
+
+def not_applied(
+    offsets: Sequence[int], reasons: Sequence[str], values: Sequence[bytes]
+) -> pa.Table:
+    """Builds the quarantine entries of the patches or updates that a leaf can't apply."""
+    codes = [QUARANTINE_CODE_NOT_APPLIED] * len(values)
+    return pa.table(
+        [offsets, reasons, values, list(map(len, values)), codes], schema=QUARANTINE_SCHEMA
+    )

@@ -20,6 +20,7 @@ from alder.common_errors import invalid, over_limit
 from alder.conversion.arrow_ipc import from_bytes
 from alder.conversion.sent_types import declared_types
 from alder.errors import AlderError
+from alder.v1.common_pb2 import QUARANTINE_CODE_INVALID
 from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.records.change_events import CHANGE, DECLARED_TYPES, TRUNCATE
 from alder_common.records.lake_commits import HISTORY_CHANGE
@@ -64,8 +65,10 @@ QUARANTINE_SCHEMA: Final = pa.schema(
         ("reason", pa.string()),
         ("value", pa.binary()),
         ("size_bytes", pa.int64()),
+        ("code", pa.int8()),
     ]
 )
+"""``code`` is a ``QuarantineCode``. A push has only the other columns."""
 _NONE_QUARANTINED: Final = QUARANTINE_SCHEMA.empty_table()
 
 
@@ -241,6 +244,7 @@ def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
     if not data:
         return _NONE_QUARANTINED
     table = from_bytes(data)
+    table = table.append_column("code", pa.repeat(QUARANTINE_CODE_INVALID, table.num_rows))
     try:
         table = table.select(QUARANTINE_SCHEMA.names).cast(QUARANTINE_SCHEMA)
     except (pa.ArrowException, KeyError) as error:

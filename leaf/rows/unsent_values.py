@@ -43,7 +43,6 @@ from leaf.rows.document_types import types_after_update
 from leaf.rows.duplicate_rows import have_no_key, with_numbered_keys
 from leaf.rows.key_map import UNNUMBERED, distinct_keys
 from leaf.rows.merge_patches import (
-    NOT_UPDATED,
     Json,
     KeyDocument,
     KeyDocuments,
@@ -51,6 +50,7 @@ from leaf.rows.merge_patches import (
     Read,
     document_text,
     first_rows,
+    not_applied,
     parsed_json,
     stored_names,
     with_documents,
@@ -58,16 +58,17 @@ from leaf.rows.merge_patches import (
 from leaf.rows.mongodb_updates import apply_update
 from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, SYSTEM_COLUMNS, PushedRows
 
+_NOT_UPDATED: Final = "the update can't be applied"
 _UPDATE_ADVICE: Final = (
     "set capture.mode=change_streams_update_full in the connector, and take a new snapshot"
 )
 _OWN: Final = BEFORE + TYPES
 _NO_EARLIER: Final = (
-    f"{NOT_UPDATED}: it omits large values, and the row's previous version is in quarantine; write "
-    "these values again in the database"
+    f"{_NOT_UPDATED}: it omits large values, and the row's previous version is in quarantine; "
+    "write these values again in the database"
 )
 _UNKNOWN: Final = (
-    f"{NOT_UPDATED}: Debezium has left out the large value of {{!r}}, and its earlier value was "
+    f"{_NOT_UPDATED}: Debezium has left out the large value of {{!r}}, and its earlier value was "
     "not found; set REPLICA IDENTITY FULL on the table, and update the row or take a new snapshot"
 )
 _SCALAR_TAGS: Final = ("date", "time", "timestamp", "timestamp_ns", "float")
@@ -134,7 +135,7 @@ class UnsentValues:
                     document, types = completed[place] = self._updated(state, change, types)
                 except ValueError as error:
                     value = orjson.dumps(_members(document.decode()) | {"change": Fragment(change)})
-                    refusals[place] = f"{NOT_UPDATED}: {error}; {_UPDATE_ADVICE}", value
+                    refusals[place] = f"{_NOT_UPDATED}: {error}; {_UPDATE_ADVICE}", value
                     continue
             elif is_part and state.text is None and (change or "").startswith(_OWN):
                 refusals[place] = _NO_EARLIER, document
@@ -164,8 +165,7 @@ class UnsentValues:
         if not refusals:
             return Patched(rows, QUARANTINE_SCHEMA.empty_table(), living, overflow, end)
         reasons, values = zip(*refusals.values(), strict=True)
-        columns = [rows.offsets[list(refusals)], reasons, values, list(map(len, values))]
-        refused = pa.table(list(map(pa.array, columns)), schema=QUARANTINE_SCHEMA)
+        refused = not_applied(rows.offsets[list(refusals)].tolist(), reasons, values)
         kept = np.setdiff1d(np.arange(count), list(refusals))
         return Patched(rows.taken(kept) if len(kept) else None, refused, living, overflow, end)
 

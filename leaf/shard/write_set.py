@@ -261,5 +261,7 @@ def _resolved(
 def put_quarantined(batch: Batch, stream: int, records: Iterable[Mapping[str, Any]]) -> None:
     """Adds quarantined records, given as rows of QUARANTINE_SCHEMA, to a batch."""
     for entry in records:
-        value = keyspace.encode_quarantined(entry["reason"], entry["value"], entry["size_bytes"])
+        value = keyspace.encode_quarantined(
+            entry["reason"], entry["value"], entry["size_bytes"], entry["code"]
+        )
         batch.put(keyspace.QUARANTINE, keyspace.quarantine_key(stream, entry["offset"]), value)

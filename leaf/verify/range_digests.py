@@ -377,8 +377,11 @@ class RangeLookup:
 def quarantined_hashes(
     key: PartitionKey, records: Sequence[common_pb2.QuarantinedRecord]
 ) -> Hashes:
-    """Hashes each quarantined record of one partition, including its reason, size and value."""
+    """Hashes the offset, code, size and value of each quarantined record of one partition.
+
+    The reason's wording is left out, so that a release can change it.
+    """
     offsets = np.asarray([one.offset for one in records], dtype=np.int64)
-    values = [b"%b\0%d\0%b" % (one.reason.encode(), one.size_bytes, one.value) for one in records]
+    values = [b"%d\0%d\0%b" % (one.code, one.size_bytes, one.value) for one in records]
     seeds = seeds_of(offsets, origins([key])[0])
     return row_hashes(seeds, pa.chunked_array([pa.array(values, pa.binary())]))

@@ -36,7 +36,6 @@ from alder_common.records.change_events import (
     TYPES,
     precedes_commit,
 )
-from alder_common.records.lsn import NO_VERSION
 from tailer.decode.connect_values import convert_by_schemas, types_by_schemas
 from tailer.decode.engine import Engine, sql_text
 from tailer.decode.key_forms import keep_decimal_keys, key_reader, row_schema_without
@@ -44,6 +43,7 @@ from tailer.rows.composite_keys import paired_in
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.mongodb import decimal_types, documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
+from tailer.rows.text_versions import LSN_MAX
 from tailer.rows.versions import numbers_in
 from tailer.sources.model import Quarantined, RawBatch
 
@@ -166,8 +166,9 @@ def unwrapped(
 def no_version(path: str, what: str) -> str:
     """The quarantine reason for a record without a version."""
     return (
-        f"{NO_VERSION} '{path}' of the {what}; an integer of 64 bits or a time in text is "
-        "one: send it again with one, or create the collection without --version"
+        f"no version at path '{path}' of the {what}; an integer of 64 bits, a time in text, or a "
+        f"log sequence number whose parts are at most {LSN_MAX} is one: send it again with one, "
+        "or create the collection with another --version, or without"
     )
 
 

@@ -6,7 +6,6 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.records import lsn
 from tailer.decode.engine import Engine
 from tailer.rows.text_times import times_in_texts
 
@@ -17,9 +16,12 @@ The remaining numbers count microseconds, so that 0001-01-01 and 9999-12-31 are 
 """
 _BEYOND_US: Final = (1 << 63) - 1 - 999 * _EXACT_US
 _NANOSECONDS: Final = r"[.,]\d{6}(?P<digits>\d{1,3})"
-_LSN: Final = f"^{lsn.PATTERN}$"
+_LSN: Final = r"^[0-9A-Fa-f]{8}:[0-9A-Fa-f]{8}:[0-9A-Fa-f]{4}$"
+LSN_MAX: Final = "03ffffff:03ffffff:0fff"
+"""The largest value of each part of a log sequence number that can be a version."""
+_PARTS_MAX: Final = [int(part, 16) for part in LSN_MAX.split(":")]
 _FILE, _BLOCK, _SLOT = (f"('0x' || split_part(v, ':', {part}))::BIGINT" for part in (1, 2, 3))
-_FITS: Final = " AND ".join(map("{} <= {}".format, (_FILE, _BLOCK, _SLOT), lsn.PARTS_MAX))
+_FITS: Final = " AND ".join(map("{} <= {}".format, (_FILE, _BLOCK, _SLOT), _PARTS_MAX))
 _LSN_NUMBER: Final = f"""IF({_FITS},
     ({_FILE} - (1 << 25)) * (1::BIGINT << 38) + ({_BLOCK} << 12) + {_SLOT}, NULL)"""
 """SQL that packs the 80 bits of a SQL Server log sequence number into 64; null if it doesn't fit.

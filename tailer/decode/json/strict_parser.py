@@ -1,7 +1,6 @@
 """The strict parser: parses one JSON document at a time in Python, and accepts exactly RFC 8259.
 
-A rejected document goes to quarantine. The reasons are part of what replicas compare, so they and
-the order of the checks must not change. Numbers are kept as text, so no digit is lost here.
+A rejected document goes to quarantine. Numbers are kept as text, so no digit is lost here.
 """
 
 import json

@@ -81,17 +81,18 @@ def test_bad_records_are_quarantined_and_the_others_ingested(connection: Connect
 
 
 @pytest.mark.parametrize("envelope", ["", "debezium"])
-def test_a_log_sequence_number_out_of_range_is_named(connection: Connection, envelope: str) -> None:
+def test_the_range_of_log_sequence_numbers_is_named(connection: Connection, envelope: str) -> None:
     name, settings = f"lsn{envelope}", CollectionSettings(version_path="s.lsn", envelope=envelope)
     connection.create_collection(name, key_path="id", settings=settings)
     numbers = ["03ffffff:03ffffff:0fff", "04000000:00000001:0001", "00000001:00000001:1000", None]
     row = {"op": "u", "after": {"id": 1}} if envelope else {"id": 1}
     token = connection.append(name, [row | {"s": {"lsn": one}} for one in numbers])
     connection.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
-    *beyond, absent = (record.reason for record in connection.quarantine(name))
-    for number, reason in zip(numbers[1:3], beyond, strict=True):
-        assert reason.startswith(f"the log sequence number {number} is too large to be a version")
-    assert absent.startswith("no version at path 's.lsn'")
+    refused = list(connection.quarantine(name))
+    assert [json.loads(record.value)["s"]["lsn"] for record in refused] == numbers[1:]
+    for record in refused:
+        assert record.reason.startswith("no version at path 's.lsn'")
+        assert f"log sequence number whose parts are at most {numbers[0]}" in record.reason
 
 
 def test_a_long_wait_of_ingest_logs_no_failed_query(

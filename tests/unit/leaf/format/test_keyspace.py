@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason
+from alder.v1.common_pb2 import QuarantineCode
 from leaf.format import keyspace
 from leaf.format.frame import unframed
 from leaf.format.keyspace import Counters, Manifest, SegmentEntry, StreamRecord
@@ -76,14 +77,21 @@ def test_tombstones_and_key_map_entries_round_trip(
     assert key_map.decode(key_map.encode(by_stream)) == by_stream
 
 
-@given(NAMES, st.binary(max_size=20), INT64, st.integers(0, (1 << 64) - 1).map(lambda n: n >> 1))
+@pytest.mark.parametrize("code", QuarantineCode.values())
+@given(
+    NAMES,
+    st.binary(max_size=20),
+    st.integers(0, (1 << 56) - 1),
+    st.integers(0, (1 << 64) - 1).map(lambda n: n >> 1),
+)
 def test_quarantined_records_round_trip(
-    reason: str, value: bytes, size_bytes: int, offset: int
+    code: int, reason: str, value: bytes, size_bytes: int, offset: int
 ) -> None:
-    data = keyspace.encode_quarantined(reason, value, size_bytes)
+    data = keyspace.encode_quarantined(reason, value, size_bytes, code)
     key = keyspace.quarantine_key(3, offset)
     found = keyspace.decode_quarantined(StreamRecord("log", 1, "t"), key, data)
     assert (found.source, found.partition, found.offset) == ("log", 1, offset)
+    assert found.code == code
     assert (found.reason, found.value, found.size_bytes) == (reason, value, size_bytes)
 
 
@@ -132,7 +140,7 @@ DECODERS: dict[str, tuple[Callable[[bytes], object], bytes]] = {
         lambda data: keyspace.decode_quarantined(
             StreamRecord("log", 0, "t"), keyspace.quarantine_key(0, 1), data
         ),
-        keyspace.encode_quarantined("no JSON", b"{", 1),
+        keyspace.encode_quarantined("no JSON", b"{", 1, 0),
     ),
     "tail block": (TailBlock.decode, TailBlock(1, 2, 3, pa.table({"a": [1, 2]})).encode()),
 }

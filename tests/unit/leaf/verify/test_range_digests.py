@@ -22,12 +22,13 @@ from shard_model import seal_now, shard_at
 
 from alder.catalog.model import CollectionSettings
 from alder.catalog.positions import PositionVector
+from alder.v1.common_pb2 import QuarantineCode, QuarantinedRecord
 from leaf.format import keyspace
 from leaf.query.shard_read import visibility_of
 from leaf.rows.digests import combined, group_sums, pair_hashes
 from leaf.rows.push_acceptance import PushHeader
 from leaf.shard.shard import Shard
-from leaf.verify.range_digests import Floor, Range, RangeReader, RangeReport
+from leaf.verify.range_digests import Floor, Range, RangeReader, RangeReport, quarantined_hashes
 
 NO_FLOOR = Floor()
 
@@ -177,13 +178,18 @@ def test_quarantined_records_are_counted_and_listed(tmp_path: Path) -> None:
     assert [sums.quarantined for sums in report.sums] == [1, 1]
     assert [record.offset for record in report.quarantined] == [3, 7]
     other = shard_at(tmp_path / "other")
-    records = quarantine_bytes([(3, "no", b"{"), (7, "never", b"\xff")])
+    records = quarantine_bytes([(3, "reworded", b"{"), (7, "neither", b"\xfe")])
     assert other.apply(header, 1, rows_bytes({1: {"a": 1}}), records, False).accepted
     again = read(other, [Range(("log", 0), 0, 5), Range(("log", 0), 5, 9)])
-    assert report.sums[0] == again.sums[0]
+    assert report.sums[0] == again.sums[0], "the wording of a reason is not compared"
     assert report.sums[1] != again.sums[1]
     for one in (shard, other):
         one.close()
+
+
+def test_the_hash_of_a_quarantined_record_covers_its_code() -> None:
+    records = [QuarantinedRecord(value=b"{}", code=code) for code in QuarantineCode.values()]
+    assert len(np.unique(quarantined_hashes(("log", 0), records), axis=0)) == len(records) > 1
 
 
 def test_unreadable_rows_are_reported_and_the_others_counted(tmp_path: Path) -> None:
