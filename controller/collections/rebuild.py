@@ -192,6 +192,10 @@ def finished(state: CatalogState, serving: Collection, collection_id: int) -> Se
             f"the rebuild of {serving.name} was aborted meanwhile; run the command again"
         )
     serves = replace(built, name=serving.name, topic="", epoch=built.epoch + 1)
+    if not built.has_deletions:
+        # All later deletions name the records as the copy has read them.
+        sources = tuple(replace(one, has_old_offsets=False) for one in built.sources)
+        serves = replace(serves, sources=sources)
     return (RemoveCollection(built.name), PutCollection(serves))
 
 

@@ -1,7 +1,7 @@
 """Checks which records the sources still have, before a shard is rebuilt from them.
 
 A topic may have lost its first records to retention, or may have been recreated; a file may be
-missing or changed. The check reads only metadata from the brokers and stores, and no records.
+missing or changed. The check reads metadata, and the first bytes of some files of earlier releases.
 """
 
 from typing import Final
@@ -10,7 +10,7 @@ from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.v1 import tailer_pb2
 from alder_common.cluster.log_reach import seek_past_gap
-from tailer.sources.driver import Drivers
+from tailer.sources.driver import Drivers, Gap
 
 NAMED_PARTITIONS_MAX: Final = 3
 """A message about missing records lists at most this many partitions."""
@@ -23,8 +23,12 @@ def gaps_of(collection: Collection, drivers: Drivers, resumes: bool) -> tailer_p
     at the partitions' start offsets, and the message says how to skip the gap. This call blocks.
     Raises AlderError(UNAVAILABLE) if the brokers don't respond.
     """
-    external = (one for one in collection.sources if one.kind.is_external)
-    gaps = [(source.name, gap) for source in external for gap in drivers.of(source).gaps(source)]
+    gaps: list[tuple[str, Gap]] = []
+    for source in (one for one in collection.sources if one.kind.is_external):
+        driver = drivers.of(source)
+        gaps += ((source.name, gap) for gap in driver.gaps(source))
+        if source.has_old_offsets and collection.has_deletions:
+            gaps += ((source.name, gap) for gap in driver.regrouped(source))
     text = ", and ".join(gap.reason for _, gap in gaps[:NAMED_PARTITIONS_MAX])
     if (more := len(gaps) - NAMED_PARTITIONS_MAX) > 0:
         text += f", and {more} more partitions lack records"

@@ -122,6 +122,10 @@ class SourceDriver:
         """Checks what an external source has lost, by metadata. Blocks, and raises AlderError."""
         return ()
 
+    def regrouped(self, source: Source) -> Iterable[Gap]:
+        """The partitions that an earlier release divided into other records. Blocks."""
+        return ()
+
     def replay_problem(self, source: Source) -> str:
         """Why a replay may differ even without gaps, if it may. Blocks, and raises AlderError."""
         return ""

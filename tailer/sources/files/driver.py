@@ -4,13 +4,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from alder.catalog.sources import Source
+from alder.errors import AlderError
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.sources.driver import Gap, Opening, SourceDriver
 from tailer.sources.files.discovery import Discovery
 from tailer.sources.files.json.mongodb_exports import keeps_wrappers
 from tailer.sources.files.listing import Lister
 from tailer.sources.files.partition import FilePartition, FileSource
-from tailer.sources.files.reader import FileReader
+from tailer.sources.files.reader import FileReader, regrouped_reason
 from tailer.sources.files.s3.identity import same_version
 from tailer.sources.files.sequence import FileSequence
 from tailer.sources.files.storage import stored_file
@@ -45,6 +46,15 @@ class Driver(SourceDriver):
             )
             if problem := next(filter(None, problems), ""):
                 yield Gap(entry.partition, problem)
+
+    def regrouped(self, source: Source) -> Iterator[Gap]:
+        reader = FileReader.of(source, self.limits)
+        for entry in source.partitions:
+            for file in entry.files():
+                with suppress(AlderError):  # `gaps` reports the files that can't be read.
+                    if reader.is_earlier_log(file):
+                        yield Gap(entry.partition, regrouped_reason(file))
+                        break
 
 
 def _file_problem(name: str, identity: str) -> str:

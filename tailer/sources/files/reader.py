@@ -74,9 +74,8 @@ class FileReader:
             for batch in rows.batches(offset):
                 if batch.end <= offset:
                     continue
-                is_earlier_log = file.format == EARLIER_FORMAT and isinstance(rows, LogFile)
-                if is_earlier_log and self.refuses_earlier_logs:
-                    raise _regrouped(file)
+                if self.refuses_earlier_logs and self.is_earlier_log(file):
+                    raise unavailable(regrouped_reason(file))
                 for note in () if offset else rows.notes:
                     logger.info("%s: %s", file.name, note)
                 batch, offset = _from_offset(batch, offset), batch.end
@@ -92,6 +91,13 @@ class FileReader:
                 spelling = self.options.spelling
                 yield with_spelling(batch, spelling) if spelling else batch
             _check_unchanged(stored, file)
+
+    def is_earlier_log(self, file: ListedFile) -> bool:
+        """True if an earlier release may have grouped the file's lines into other records."""
+        if file.format != EARLIER_FORMAT:
+            return False
+        with self._opened(file) as (_, rows):
+            return isinstance(rows, LogFile)
 
     def detect(self, file: ListedFile) -> ListedFile:
         """Returns a new file with its format, and logs what had to be guessed."""
@@ -143,11 +149,12 @@ def _check_unchanged(stored: StoredFile, file: ListedFile) -> None:
         raise _changed(file)
 
 
-def _regrouped(file: ListedFile) -> AlderError:
-    return unavailable(
-        f"file {file.name} is not read, because rows were deleted or erased by their offsets, and "
-        "an earlier release divided it into other records; delete those lines from the files, and "
-        "replace the source with a new one"
+def regrouped_reason(file: ListedFile) -> str:
+    """Says why a log of an earlier release is not read once its collection has deletions."""
+    return (
+        f"file {file.name} can't be read again, because rows were deleted or erased by their "
+        "offsets, and an earlier release divided it into other records; delete those lines from "
+        "the files, and replace the source with a new one"
     )
 
 

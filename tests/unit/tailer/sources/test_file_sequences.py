@@ -6,12 +6,13 @@ import os
 import random
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from unittest.mock import patch
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from file_reading import LIMITS, read_all, rows_of
-from tailer_world import FAST, World
+from tailer_world import FAST, FakeLeaf, World
 from waiting import until
 
 from alder.catalog.file_blocks import ListedFile
@@ -22,6 +23,7 @@ from alder_common.file_identity import identity_of
 from controller.collections.file_assignment import with_files
 from tailer.sources.files import sequence
 from tailer.sources.files.driver import Driver
+from tailer.sources.files.formats import detect_format
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.reader import FileReader
 from tailer.sources.files.sequence import FileSequence, counted
@@ -144,5 +146,20 @@ def test_files_that_keep_arriving_are_read_once_with_few_pushes(tmp_path):
             await until(lambda: warns(f"{paths[5]} is gone", f"{paths[7]} changed"))
         assert sorted(row["int:n"] for row in world.rows()) == sorted([*range(320)] * 3)
         assert len(world.stored[0].state.positions.offsets) <= 5
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("files", [3, 40], ids=["own partitions", "shared partitions"])
+def test_the_format_of_a_file_is_detected_once_also_across_a_restart(tmp_path, files):
+    async def main():
+        paths = write_lines(tmp_path, range(files))
+        world = World(shards=1, leaves=1, url=f"file://{tmp_path}")
+        with patch("tailer.sources.files.reader.detect_format", wraps=detect_format) as detection:
+            for _ in range(2):
+                world.leaves["leaf0"] = FakeLeaf(1, [0])  # An empty shard needs all files again.
+                async with world.running():
+                    await until(lambda: len(world.rows()) == 3 * files)
+        assert sorted(call.args[0].name for call in detection.mock_calls) == list(map(str, paths))
 
     asyncio.run(main())
