@@ -44,7 +44,7 @@ def _document(name, n, round_number):
         "versions": {"id": n, "at": version, "gone": round_number == 1 and n % 3 == 0, **row},
         "patches": {"id": n, "at": version, f"only{round_number}": n, **row},
         "changes": {"op": "u", "after": change},
-        "times": {"at": f"2026/01/{1 + n % 28:02} 10:11:12", **row},
+        "times": {"at": f"Jan {1 + n % 28}, 2026 10:11:12", **row},
         "floats": {"x": float("nan") if n == 7 else n / 4, **row},
     }[name]
 
