@@ -351,13 +351,8 @@ def _lags(
         (LOG_SOURCE, one.partition): max(one.begin_offset, one.local_offset)
         for one in log_ends.partitions
     }
-    known = {
-        (source.name, entry.partition)
-        for source in collection.sources
-        for entry in source.partitions
-    }
     lags = []
-    for source, partition in sorted({*known, *ends, *at}):
+    for source, partition in sorted({*collection.partition_keys, *ends, *at}):
         report = reports.get((source, partition), tailer_pb2.PartitionProgress())
         position, end = at[source, partition], ends.get((source, partition), -1)
         lag_us = lag_of(position, report, now_us)

@@ -14,8 +14,6 @@ from alder.errors import AlderError, Reason
 
 PROTOCOL: Final = 6
 """Raise it if a node of the last release would misread a message, or must not ignore a field."""
-UNNUMBERED_MAX: Final = 5
-"""The last protocol whose paths have no number."""
 MISMATCH_KEY: Final = "protocol"
 """The metadata key that marks the error of :func:`protocol_mismatch`."""
 
@@ -34,11 +32,11 @@ def split_path(path: str) -> tuple[str, int | None]:
 
 
 def protocol_mismatch(peer: str, number: int | None, own: str) -> AlderError:
-    """The error for a ``peer`` with another protocol; None stands for the unnumbered ones.
+    """The error for a ``peer`` with another protocol; None stands for any earlier one.
 
     The reason is UNAVAILABLE, so that nodes keep retrying, and recover once all are upgraded.
     """
-    theirs = f"{UNNUMBERED_MAX} or lower" if number is None else number
+    theirs = f"{PROTOCOL - 1} or lower" if number is None else number
     return AlderError(
         Reason.UNAVAILABLE,
         f"{peer} uses protocol {theirs}, but {own} uses protocol {PROTOCOL}; stop all nodes, "

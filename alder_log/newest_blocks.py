@@ -62,11 +62,11 @@ class NewestBlocks:
         their total size is within the request's limit. A request for only the first record of a
         cached block is also a hit. Such a request is used to get a timestamp for computing the lag.
         """
-        topic, partition, offset, end, size_bytes_max, types = wanted
+        topic, partition, offset, end, size_bytes_max = wanted
         first = self._blocks.peek((topic.key, partition, offset))
         if first is not None and size_bytes_max <= FIXED_BYTES:
             record = first.payloads[0].table.slice(0, 1)
-            return as_response([with_timestamps(record, first.first_timestamp_us, types)])
+            return as_response([with_timestamps(record, first.first_timestamp_us)])
         room = min(size_bytes_max, RESPONSE_BYTES_MAX)
         found: list[_Kept] = []
         while offset < end:
@@ -78,7 +78,7 @@ class NewestBlocks:
             offset += kept.records
         payloads, counts, firsts_us, _ = zip(*found, strict=True)
         bases_us = (np.array(firsts_us) - np.cumsum(counts) + counts).repeat(counts)
-        return as_response([with_timestamps(table_of(chain(*payloads)), bases_us, types)])
+        return as_response([with_timestamps(table_of(chain(*payloads)), bases_us)])
 
 
 def _held(payload: Payload) -> int:

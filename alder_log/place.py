@@ -51,18 +51,13 @@ class PlacedBlock:
 
 
 class ReadRange(NamedTuple):
-    """A request to read the records ``[offset, end)`` of a partition, up to ``size_bytes_max``.
-
-    If ``types`` is set, the result includes the optional column for value types that JSON can't
-    express.
-    """
+    """A request to read the records ``[offset, end)`` of a partition, up to ``size_bytes_max``."""
 
     topic: TopicSpec
     partition: int
     offset: int
     end: int
     size_bytes_max: int
-    types: bool
 
 
 class Archived(NamedTuple):

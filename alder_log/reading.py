@@ -138,9 +138,7 @@ class Reads:
         self, partition: Partition, request: log_pb2.ReadRequest, end: int
     ) -> memoryview:
         spec, size_bytes_max = partition.topic.spec, min(request.size_bytes_max, READ_BYTES_MAX)
-        asked = ReadRange(
-            spec, partition.number, request.offset, end, size_bytes_max, request.types
-        )
+        asked = ReadRange(spec, partition.number, request.offset, end, size_bytes_max)
         newest = self._newest.read(asked)
         count_lookup(Cache.LOG_BLOCKS, bool(newest))
         if newest:

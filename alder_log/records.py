@@ -18,12 +18,10 @@ def read_blocks(
     following: Iterable[tuple[bytes, bytes]],
     offset: int,
     size_bytes_max: int,
-    types: bool,
 ) -> memoryview:
     """Decodes stored blocks for a ``ReadResponse``. Returns the records starting at ``offset``.
 
-    The result is an Arrow stream. If ``types`` is set and any block has the optional column of
-    value types, the stream includes that column.
+    The result is an Arrow stream. It has the optional column of value types if any block has it.
 
     The total size of the records is at most ``size_bytes_max``, but at least one record is
     returned. The result ends before a damaged or missing block. Raises AlderError(CORRUPT) if the
@@ -34,7 +32,7 @@ def read_blocks(
     room = size_bytes_max
     for key, value in following:
         try:
-            table = _records(topic, partition, key, value, next_offset, types)
+            table = _records(topic, partition, key, value, next_offset)
         except AlderError:
             if found:
                 break
@@ -56,13 +54,8 @@ def read_blocks(
     return as_response(found)
 
 
-def _records(
-    topic: str, partition: int, key: bytes, value: bytes, offset: int, types: bool
-) -> pa.Table:
-    """Decodes a stored block. Returns its records and their timestamps, starting at ``offset``.
-
-    If ``types`` is set, the block's column of value types is kept.
-    """
+def _records(topic: str, partition: int, key: bytes, value: bytes, offset: int) -> pa.Table:
+    """Decodes a stored block. Returns its records and their timestamps, starting at ``offset``."""
     block = blocks.decode(topic, key, value)
     if not block.first_offset <= offset < block.end_offset:
         raise corrupt(topic, partition, offset, "it is missing")
@@ -74,17 +67,13 @@ def _records(
     if table.num_rows != block.records or table.schema != schema:
         raise corrupt(topic, partition, block.first_offset, "its records don't match its header")
     skipped = offset - block.first_offset
-    return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped, types)
+    return with_timestamps(table.slice(skipped), block.first_timestamp_us + skipped)
 
 
-def with_timestamps(table: pa.Table, first_us: int | NDArray[np.int64], types: bool) -> pa.Table:
-    """Adds the timestamp column, in which the record at index i has ``first_us + i``.
-
-    Drops the optional column of value types unless ``types`` is set.
-    """
+def with_timestamps(table: pa.Table, first_us: int | NDArray[np.int64]) -> pa.Table:
+    """Adds the timestamp column, in which the record at index i has ``first_us + i``."""
     times = pa.array(np.arange(table.num_rows, dtype=np.int64) + first_us)
-    wanted = table if types else table.select(log_records.SCHEMA.names)
-    return wanted.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
+    return table.add_column(len(log_records.SCHEMA), log_records.TIMESTAMP, times)
 
 
 def as_response(tables: Sequence[pa.Table]) -> memoryview:

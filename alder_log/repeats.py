@@ -73,7 +73,6 @@ class Repeats:
             topic=self.topic.name,
             topic_id=str(self.topic.topic_id),
             partition=run.partition,
-            types=True,
         )
         done = 0
         while done < sent.num_rows:

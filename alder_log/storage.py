@@ -135,9 +135,9 @@ class LogStorage:
 
     def read(self, wanted: ReadRange) -> memoryview:
         """Reads a range of records as an Arrow stream; see :func:`read_blocks`."""
-        topic, partition, offset, end, size_bytes_max, types = wanted
+        topic, partition, offset, end, size_bytes_max = wanted
         with closing(self._blocks(topic, partition, offset, end)) as following:
-            return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
+            return read_blocks(topic.name, partition, following, offset, size_bytes_max)
 
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
         """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``.

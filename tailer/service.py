@@ -9,7 +9,6 @@ a new owner gets the positions from the leaves.
 """
 
 import asyncio
-import logging
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -62,7 +61,6 @@ from tailer.settings import TailerSettings
 from tailer.sources.driver import Drivers, FollowedPartition, Opening
 from tailer.sources.model import PartitionSource
 
-logger = logging.getLogger(__name__)
 PartitionId = tuple[int, str, int]
 PARTITIONS_PER_CHECK: Final = 50
 """For each such number of partitions, problems are looked for one interval less often."""

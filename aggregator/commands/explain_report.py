@@ -25,6 +25,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
 from alder.sql.tokens import with_placeholders
+from alder.system.terminal import printable
 from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import shown_path
@@ -484,12 +485,7 @@ def _parts(path: str) -> list[str]:
 
 def _one_line(text: str) -> str:
     shown = text if len(text) <= TEXT_CHARACTERS_MAX else text[: TEXT_CHARACTERS_MAX - 1] + "…"
-    if shown.isprintable():
-        return shown
-    return "".join(
-        character if character.isprintable() else character.encode("unicode_escape").decode()
-        for character in shown
-    )
+    return printable(shown)
 
 
 def _ms(elapsed_us: int) -> str:

@@ -24,7 +24,6 @@ async def records_before(
         partition=partition,
         size_bytes_max=MESSAGE_BYTES_MAX,
         wait_ms=_WAIT_MS,
-        types=True,
     )
     while read.offset < end:
         try:

@@ -110,11 +110,7 @@ def positions_of(vectors: Mapping[str, PositionVector], collection: Collection) 
             f"{', '.join(sorted(vectors))}; add a semicolon and {collection.name}=... after the "
             "last position"
         )
-    known = {
-        (source.name, entry.partition)
-        for source in collection.sources
-        for entry in source.partitions
-    }
+    known = collection.partition_keys
     for key, offset in sorted(found.offsets.items()):
         if offset and key not in known:
             raise invalid(

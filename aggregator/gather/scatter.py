@@ -143,7 +143,6 @@ class Scatter:
             self.schemas.union(collection, parts),
             route.missing,
             sum(entry.rows_stored for entry in entries),
-            {entry.shard: entry.opening for entry in entries},
             {entry.shard: entry.incomplete for entry in entries if entry.incomplete},
             self.spellings.of(collection.collection_id),
             {entry.shard: entry.rewrites for entry in entries if entry.rewrites},

@@ -236,9 +236,8 @@ class State:
     """What leaves reported about a collection: positions by shard, and the union of the schemas.
 
     ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
-    at any cut. ``openings``: by shard, a number that changes each time the replica is opened.
-    ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``: what is
-    remembered of the collection's strings; None if a plan may assume nothing about them.
+    at any cut. ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``:
+    what is remembered of the collection's strings; None if a plan may assume nothing about them.
     ``rewrites`` by shard, ``only_appended``, ``quarantined``: see ShardPositions in ``leaf.proto``.
     """
 
@@ -246,7 +245,6 @@ class State:
     schema: Schema
     missing: frozenset[int] = frozenset()
     rows_stored: int = 0
-    openings: Mapping[int, int] = field(default_factory=dict)
     incomplete: Mapping[int, str] = field(default_factory=dict)
     spellings: KnownSpellings | None = None
     rewrites: Mapping[int, int] = field(default_factory=dict)

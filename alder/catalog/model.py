@@ -309,6 +309,11 @@ class Collection:
         return any(one.kind.is_external for one in self.sources)
 
     @property
+    def partition_keys(self) -> set[tuple[str, int]]:
+        """The source name and number of each partition that the catalog knows."""
+        return {(one.name, entry.partition) for one in self.sources for entry in one.partitions}
+
+    @property
     def has_lake_sources(self) -> bool:
         """True if it follows a Delta or Iceberg table."""
         return any(one.kind.is_lake for one in self.sources)

@@ -21,7 +21,7 @@ from alder.client.forks import InsideGrpc, Interrupt, note_channel
 from alder.dbapi_errors import Error, NotSupportedError, OperationalError, as_client_error
 from alder.defaults import SERVER_VARIABLE
 from alder.errors import DETAILS_KEY, Reason, from_rpc_error
-from alder.protocol import PROTOCOL, UNNUMBERED_MAX
+from alder.protocol import PROTOCOL
 from alder.rpc.methods import CHANNEL_OPTIONS, methods
 from alder.rpc.security import PLAIN, ChannelSecurity, tls_mistake
 from alder.v1 import access_pb2, catalog_pb2, cluster_pb2, log_pb2, query_pb2
@@ -217,7 +217,7 @@ class Endpoint:
         if call.code() is grpc.StatusCode.UNIMPLEMENTED:
             return NotSupportedError(
                 Reason.UNSUPPORTED,
-                f"the server at {self._address} uses protocol {UNNUMBERED_MAX} or lower, but this "
+                f"the server at {self._address} uses protocol {PROTOCOL - 1} or lower, but this "
                 f"client needs protocol {PROTOCOL}; upgrade the server, or install the client of "
                 "the server's release",
             )

@@ -138,14 +138,13 @@ class AppendResult(_message.Message):
     def __init__(self, id: _Optional[int] = ..., response: _Optional[_Union[AppendResponse, _Mapping]] = ..., error: _Optional[bytes] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
-    __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "types", "generation")
+    __slots__ = ("topic", "partition", "offset", "size_bytes_max", "wait_ms", "topic_id", "generation")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     SIZE_BYTES_MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_MS_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
-    TYPES_FIELD_NUMBER: _ClassVar[int]
     GENERATION_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
@@ -153,9 +152,8 @@ class ReadRequest(_message.Message):
     size_bytes_max: int
     wait_ms: int
     topic_id: str
-    types: bool
     generation: int
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., topic_id: _Optional[str] = ..., types: _Optional[bool] = ..., generation: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., offset: _Optional[int] = ..., size_bytes_max: _Optional[int] = ..., wait_ms: _Optional[int] = ..., topic_id: _Optional[str] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
     __slots__ = ("offset", "records", "end_offset", "waited_us", "generation")

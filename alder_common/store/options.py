@@ -54,11 +54,6 @@ class StoreMemory:
         self._cache = Cache(block_cache_bytes)
         self._write_buffers = WriteBufferManager(write_buffers_bytes, False)
 
-    @property
-    def write_buffers_bytes(self) -> int:
-        """The current total size of all write buffers, in bytes."""
-        return self._write_buffers.get_usage()
-
     def limit(self, options: Options, table: BlockBasedOptions) -> None:
         """Configures a store's options to use the shared block cache and write buffer budget."""
         table.set_block_cache(self._cache)

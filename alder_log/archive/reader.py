@@ -54,13 +54,13 @@ class ArchiveReader:
 
     def read(self, one: LogObject, wanted: ReadRange) -> memoryview:
         """Like ``LogStorage.read``, within one object."""
-        topic, partition, offset, end, size_bytes_max, types = wanted
+        topic, partition, offset, end, size_bytes_max = wanted
         following = (
             (blocks.block_key(topic.key, partition, first), value)
             for first, value in takewhile(lambda block: block[0] < end, self.blocks(one, offset))
         )
         with self._reading(one):
-            return read_blocks(topic.name, partition, following, offset, size_bytes_max, types)
+            return read_blocks(topic.name, partition, following, offset, size_bytes_max)
 
     def blocks(self, one: LogObject, offset: int = 0) -> Iterator[Stored]:
         """Yields the blocks of an object, from the one that has ``offset``."""

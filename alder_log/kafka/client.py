@@ -163,7 +163,7 @@ class KafkaLogClient:
             if not cursor.wait(min(request.wait_ms / 1_000, WAIT_S_MAX)):
                 return Read(offset, b"", cursor.fetched_end)
             size_bytes_max = min(request.size_bytes_max, READ_BYTES_MAX)
-            records = cursor.records(sys.maxsize, size_bytes_max, request.types)
+            records = cursor.records(sys.maxsize, size_bytes_max)
             generation = cursor.generation_at(offset) if request.generation else 0
             return Read(offset, records, cursor.end_offset(), generation=generation or 0)
 

@@ -90,13 +90,13 @@ class Cursor:
             return True
         raise self._brokers.failure(self._partition.url, KafkaError(KafkaError._TIMED_OUT))
 
-    def records(self, end: int, size_bytes_max: int, types: bool) -> memoryview:
+    def records(self, end: int, size_bytes_max: int) -> memoryview:
         """Returns the records from the cursor's offset up to ``end``, as an Arrow stream.
 
         Stops early where the log generation changes, or where the next block has not arrived yet.
         """
         place = self._partition.topic.name, self._partition.number
-        return read_blocks(*place, self._blocks(end), self.offset, size_bytes_max, types)
+        return read_blocks(*place, self._blocks(end), self.offset, size_bytes_max)
 
     def end_offset(self) -> int:
         """The offset after the last record of the partition."""

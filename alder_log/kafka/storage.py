@@ -119,7 +119,7 @@ class KafkaStorage:
 
     def read(self, wanted: ReadRange) -> memoryview:
         """Returns a range of records. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""
-        topic, partition, offset, end, size_bytes_max, types = wanted
+        topic, partition, offset, end, size_bytes_max = wanted
         place = self._partition(topic, partition)
         settle(self._brokers, place.url, partition)
         if (begin := self._cursors.search.begin_offset(place, end)) > offset:
@@ -127,7 +127,7 @@ class KafkaStorage:
             raise AlderError(Reason.OUT_OF_RANGE, message, begin_offset=str(begin))
         with self._cursors.at(place, offset) as cursor:
             cursor.wait(self._url.timeout_s / 10)
-            return cursor.records(end, size_bytes_max, types)
+            return cursor.records(end, size_bytes_max)
 
     def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
         """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``."""

@@ -23,6 +23,7 @@ def precompile(checkout: Path) -> None:
     """Otherwise one version's first round would pay for its bytecode and its compiled loops."""
     packages = [str(one.parent) for one in checkout.glob("*/__init__.py")]
     subprocess.run([sys.executable, "-m", "compileall", "-q", "-j0", *packages], check=True)
+    # Earlier commits have only the second module.
     for module in "alder_server.compile", "leaf.compiled.compiler":
         if (checkout / f"{module.replace('.', '/')}.py").exists():
             subprocess.run([sys.executable, "-m", module], cwd=checkout, check=True)

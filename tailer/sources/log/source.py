@@ -71,7 +71,6 @@ class LogSource:
             size_bytes_max=min(self.limits.size_bytes_max, self.size_bytes_max()),
             wait_ms=wait_ms,
             topic_id=self.topic_id,
-            types=True,
             generation=leader_epoch,
         )
         try:

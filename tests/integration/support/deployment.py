@@ -44,6 +44,12 @@ class ManagedProcess:
 
     def start(self) -> None:
         """Starts it and waits for its ready line. Raises AssertionError with its output."""
+        ready = self.launch()
+        eventually(lambda: ready.is_set() or self._has_ended(), f"the ready line of {self.name}")
+        assert ready.is_set(), f"{self.name} ended: {self.log_path.read_text()[-4000:]}"
+
+    def launch(self) -> threading.Event:
+        """Starts it without waiting. Its ready line sets the returned event."""
         command = [*self.program, *self.arguments]
         output, written = os.pipe()
         with self.log_path.open("a") as log, open(os.devnull) as nothing:
@@ -53,8 +59,7 @@ class ManagedProcess:
         os.close(written)
         ready = threading.Event()
         threading.Thread(target=self._watch, args=(output, ready), daemon=True).start()
-        eventually(lambda: ready.is_set() or self._has_ended(), f"the ready line of {self.name}")
-        assert ready.is_set(), f"{self.name} ended: {self.log_path.read_text()[-4000:]}"
+        return ready
 
     def _has_ended(self) -> bool:
         return self.process is not None and self.process.poll() is not None

@@ -78,7 +78,7 @@ async def records(reader, count: int, partition: int = 0) -> list[Record]:
     """Reads the log as a tailer does, until it has at least ``count`` records."""
     found: list[Record] = []
     request = log_pb2.ReadRequest(
-        topic="t", partition=partition, size_bytes_max=300, wait_ms=100, types=True, generation=-1
+        topic="t", partition=partition, size_bytes_max=300, wait_ms=100, generation=-1
     )
     async with asyncio.timeout(WAIT_S_MAX):
         while len(found) < count:

@@ -9,7 +9,7 @@ from log_records import Record, appended, records_of
 from log_scenario import append, create, message, read, read_all, refused, stream, use
 
 from alder.conversion import log_records
-from alder.conversion.arrow_ipc import from_bytes, to_bytes
+from alder.conversion.arrow_ipc import to_bytes
 from alder.conversion.log_records import FIXED_BYTES
 from alder.errors import Reason
 from alder.v1 import log_pb2
@@ -127,9 +127,6 @@ def test_types_are_kept_however_blocks_are_cut_and_joined(tmp_path: Path) -> Non
             await append(log, log_pb2.AppendRequest(topic="t", records=data))
         for begin in (0, 5, 15, 59):
             request = log_pb2.ReadRequest(topic="t", offset=begin, size_bytes_max=1 << 20)
-            plain = await log.read(request)
-            assert "types" not in from_bytes(plain.records).column_names
-            request.types = True
             found = records_of(await log.read(request))
             assert [(one.value, one.types) for one in found] == [
                 (one.value, one.types) for one in records[begin:]
@@ -141,7 +138,7 @@ def test_types_are_kept_however_blocks_are_cut_and_joined(tmp_path: Path) -> Non
     store = Store(tmp_path / "log", FAMILIES)
     versions = [value[0] for _, value in store.scan("blocks")]
     store.close()
-    assert versions == [2, 3] * 3, "an earlier program reads what has no types"
+    assert versions == [2, 3] * 3, "only blocks with types have their column"
 
 
 def test_invalid_records_are_rejected_and_leave_the_log_usable(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ def append(log, *documents, **fields):
 
 
 async def read(log):
-    request = log_pb2.ReadRequest(topic="t", size_bytes_max=1 << 20, types=True)
+    request = log_pb2.ReadRequest(topic="t", size_bytes_max=1 << 20)
     return records_of(
         log_pb2.ReadResponse.FromString((await log.read(request)).SerializeToString())
     )

@@ -16,10 +16,9 @@ from alder_log.storage import LogStorage
 
 def test_reads_give_the_same_before_and_after_a_restart(tmp_path: Path) -> None:
     requests = [
-        log_pb2.ReadRequest(topic="t", offset=offset, size_bytes_max=size, types=types)
+        log_pb2.ReadRequest(topic="t", offset=offset, size_bytes_max=size)
         for offset in range(4)
         for size in (1, 1 << 20)
-        for types in (False, True)
     ]
     answers = []
 

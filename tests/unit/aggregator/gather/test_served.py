@@ -13,9 +13,9 @@ from alder_common.catalog.schema import Schema
 EVENTS = Collection("ev", 1, shards=(Shard(0, 0, 2048, "leaf-0"), Shard(1, 2048, 4096, "leaf-1")))
 
 
-def state(first: int, second: int, opening: int = 1, **told: object) -> State:
+def state(first: int, second: int, **told: object) -> State:
     positions = {0: PositionVector({("log", 0): first}), 1: PositionVector({("log", 0): second})}
-    return State(positions, Schema(), openings={0: 1, 1: opening}, **told)
+    return State(positions, Schema(), **told)
 
 
 def test_a_reopened_shard_must_reach_its_last_served_cut() -> None:
@@ -23,12 +23,12 @@ def test_a_reopened_shard_must_reach_its_last_served_cut() -> None:
     served.check(EVENTS, state(0, 0))
     cut = PositionVector({("log", 0): 10})
     served = served.with_cut(EVENTS, cut)
-    assert served.behind(EVENTS, state(12, 9, opening=2)) == {1: cut}
+    assert served.behind(EVENTS, state(12, 9)) == {1: cut}
     with pytest.raises(LeafError, match=r"leaf-1 .*shard 1 .* offset 9 .* up to 10") as error:
-        served.check(EVENTS, state(12, 9, opening=2))
+        served.check(EVENTS, state(12, 9))
     assert error.value.reason is Reason.UNAVAILABLE
     assert error.value.shards == (1,), "a policy may do without it"
-    served.check(EVENTS, state(12, 10, opening=2))
+    served.check(EVENTS, state(12, 10))
 
 
 def at(offset: int) -> PositionVector:
@@ -48,7 +48,7 @@ def test_new_shards_must_reach_the_cut_served_for_their_slots(shards: list[Shard
     half = Collection("ev", 1, shards=EVENTS.shards[1:])
     served = Served().with_cut(half, at(12), is_complete=False)
     served = served.with_cut(EVENTS, at(10))
-    now = State({one.shard: at(11) for one in shards}, Schema(), openings={1: 1})
+    now = State({one.shard: at(11) for one in shards}, Schema())
     behind = served.behind(Collection("ev", 1, shards=tuple(shards)), now)
     assert behind == {one.shard: at(12) for one in shards}
 
