@@ -136,10 +136,12 @@ class Recovery:
         except AlderError as error:
             if error.reason in _TRANSIENT:
                 raise
-            is_final = error.reason is Reason.OUT_OF_RANGE
-            await self._give_up(
-                collection, baseline, error.message, math.inf if is_final else RETRY_S
-            )
+            if error.reason is Reason.OUT_OF_RANGE:
+                # The error's own advice is about giving up rows, which nobody has asked for.
+                why = "its log or its other sources no longer have all of its records"
+                await self._give_up(collection, baseline, why, math.inf)
+            else:
+                await self._give_up(collection, baseline, error.message, RETRY_S)
             return False
         copy_id = response.collection.collection_id
         await self._store(collection, replace(baseline, unrecoverable="", rebuild_id=copy_id))

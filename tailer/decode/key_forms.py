@@ -59,7 +59,7 @@ def unconverted_column(collection: Collection, source: str) -> str:
     """The column of a source's change events whose dates and decimals stay as they were sent."""
     if collection.key_form is not KeyForm.VERBATIM or not collection.settings.envelope:
         return ""
-    topics = (one.url for one in collection.sources if one.name == source and one.kind.is_stream)
+    topics = (one.url for one in collection.sources if one.name == source and one.is_kafka)
     is_converted = any(TopicUrl.parse(url).value_format == "connect" for url in topics)
     return "" if is_converted else split(collection.key_path)[0]
 

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tarfile
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,9 @@ from alder.states.jobs import JobState
 from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.store.rocksdb import Store
 from alder_log.storage import LogStorage
+from controller.changes import PutCollection
 from leaf.format import keyspace
+from upgrade.catalog import open_catalog
 
 HERE = Path(__file__).parent
 RULES = {
@@ -57,6 +60,16 @@ def trim_log(root):
         for topic in found.topics:
             for number, bounds in enumerate(topic.bounds):
                 log.truncate(topic.spec, number, bounds.end, found.next_timestamp_us)
+
+
+def pause_sources(root):
+    with closing(open_catalog(root / "data" / "catalog.sqlite")) as catalog:
+        state = catalog.load()
+        paused = [
+            replace(one, sources=tuple(replace(source, paused=True) for source in one.sources))
+            for one in state.snapshot.collections.values()
+        ]
+        catalog.commit(state, [*map(PutCollection, paused)])
 
 
 @contextmanager
@@ -198,8 +211,13 @@ def test_a_release_with_a_trimmed_log_is_migrated_and_moves_to_a_store(sample, t
 def test_old_checkpoints_and_objects_are_migrated_when_a_lost_leaf_needs_them(tmp_path):
     unpack(WITH_STORE, tmp_path)
     shutil.rmtree(tmp_path / "data" / "leaf-1")
+    pause_sources(tmp_path)  # Otherwise the log would refill the leaf sooner.
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
     with running(deployment) as connection:
+        log, shards = tmp_path / "serve.log", 3 * len(COLLECTIONS)
+        eventually(lambda: log.read_text().count("from rules 2") == shards, "the checkpoints")
+        for name in COLLECTIONS:
+            connection.change_sources(name, paused=False)
         check_rounds(connection, 1)
         append_round(connection, 2)
         await_rebuilds(connection, 2)
