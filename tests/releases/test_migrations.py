@@ -256,6 +256,7 @@ def test_a_cluster_with_a_trimmed_log_is_migrated(sample, tmp_path):
         eventually(lambda: not connection.status().problems, "the copies")
         deployment.processes["leaf-0"].kill()
         append_round(connection, 3)
+        deployment.processes["leaf-0"].start()
         verify(deployment, ["uuids"], "not proven")
 
 
