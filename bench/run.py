@@ -17,7 +17,7 @@ from typing import Final
 from rich.console import Console
 
 from bench import options, page, report
-from bench.harness import commits
+from bench.harness import call_plain_paths, commits
 from bench.live import application, small_appends, subscriptions
 from bench.report import Row
 from bench.rows import (
@@ -93,6 +93,8 @@ def main() -> None:
         files = (given.scratch or scratch / "files").resolve()
         files.mkdir(parents=True, exist_ok=True)
         beside = given.beside
+        if beside is not None:
+            call_plain_paths()
         if beside is not None and not beside.is_dir():
             beside = commits.unpack(str(beside), scratch / "earlier")
             commits.precompile(beside)

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from alder.client.connection import connect
+from bench.harness import call_plain_paths
 from bench.harness.cluster import cluster
 from bench.harness.commits import ROOT, precompile, unpack
 from bench.scaling.meter import ROLES, Meter, Usage
@@ -43,6 +44,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory(prefix="alder-scaling-") as name:
         checkouts = {"this": ROOT}
         if given.beside:
+            call_plain_paths()
             checkouts[given.beside] = unpack(given.beside, Path(name, "earlier"))
             precompile(checkouts[given.beside])
         print(f"| {' | '.join(_COLUMNS)} |\n{'|---' * len(_COLUMNS)}|")

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final
 
+from bench.harness import call_plain_paths
 from bench.harness.alder import Alder
 from bench.harness.commits import ROOT, precompile, unpack
 from bench.scorecard.table import format_table
@@ -28,6 +29,7 @@ def main() -> None:
     parser.add_argument("--beside", default=LAST_RELEASE, metavar="COMMIT", help="(%(default)s)")
     parser.add_argument("--minutes", type=float, default=12, help="the time limit (%(default)s)")
     given = parser.parse_args()
+    call_plain_paths()
     deadline_s = time.monotonic() + given.minutes * 60
     with tempfile.TemporaryDirectory(prefix="alder-scorecard-") as name:
         scratch = Path(name)
