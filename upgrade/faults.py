@@ -2,12 +2,13 @@
 
 A collection is rebuilt only for a fault that its settings allow, and that its rows show wherever
 rows can show it. So an upgrade reads the sources of few collections again.
+
+A record in quarantine is not lost, so it is no fault, even if today's rules would accept it. Its
+producer may have sent a corrected one since, so only the user can decide to redrive it.
 """
 
-import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import partial
 from typing import Final
 
 import numpy as np
@@ -64,14 +65,6 @@ def _has_snapshots(replica: StoredReplica) -> bool:
     return bool(settings.envelope) and precedes_commit(settings.version_path)
 
 
-def _has_quarantined(reason: str, replica: StoredReplica) -> bool:
-    """True if a quarantined record has a reason with the wording of the earlier rules."""
-    stream = keyspace.StreamRecord("", 0, "")
-    entries = replica.store.scan(keyspace.QUARANTINE)
-    records = (keyspace.decode_quarantined(stream, key, value) for key, value in entries)
-    return any(re.search(reason, record.reason) for record in records)
-
-
 def _has_unread_times(replica: StoredReplica) -> bool:
     """True if today's rules find an event time in a row that has only the time of its arrival."""
     if not replica.collection.time_path:
@@ -101,14 +94,6 @@ IGNORED_TOMBSTONES: Final = Fault(
 INEXACT_CHANGES: Final = Fault(
     "change events lost the digits of decimals, large unchanged values, and truncations",
     _has_changes,
-)
-REFUSED_LISTS: Final = Fault(
-    "documents with long lists of objects went to quarantine, from where a redrive takes them",
-    partial(_has_quarantined, r"^more than \d+ fields in one document"),
-)
-REFUSED_JSON: Final = Fault(
-    "documents with NaN or a repeated key went to quarantine, from where a redrive takes them",
-    partial(_has_quarantined, r"(NaN|Infinity) is not JSON|duplicate key"),
 )
 UNREAD_TIMES: Final = Fault(
     "event times in some formats were not read, so rows have the time of their arrival",

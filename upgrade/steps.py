@@ -50,9 +50,9 @@ STEPS: Final = (
         migrate_replica=versions.scale_time_versions,
         faults=(faults.INEXACT_CHANGES,),
     ),
-    Step(4, faults=(faults.REFUSED_LISTS,)),  # The limit on keys counts each path once.
+    Step(4),  # The limit on keys counts each path once.
     Step(5),  # Typed rows have no text.
-    Step(6, faults=(faults.REFUSED_JSON,)),  # NaN is null, and a repeated key's last value wins.
+    Step(6),  # NaN is null, and a repeated key's last value wins.
     Step(7),  # The time path `auto`, and time zones.
     Step(
         8,  # Keys are hashed in a normal form. Values have their schemas' types. More time formats.

@@ -140,7 +140,6 @@ def expected_faults(rules):
     conditions = {
         "objects": rules < 1,
         "changes": rules < 3,
-        "floats": rules < 6,
         "times": rules < 8,
     }
     return {name for name, is_faulty in conditions.items() if is_faulty}
@@ -176,6 +175,9 @@ def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
         check_rounds(connection, 1)
         append_round(connection, 2)
         await_rebuilds(connection, RULES[sample])
+        if RULES[sample] < 6:  # The documents with NaN are still in quarantine.
+            assert rows(connection, "SELECT count(*) FROM floats") == [(3 * KEYS - 2,)]
+            deployment.alder("quarantine", "floats", "redrive")
         assert rows(connection, "SELECT count(*) FROM floats") == [(3 * KEYS,)]
         assert rows(
             connection, "SELECT count(*) FROM times WHERE hour(_time) = 10 AND second(_time) = 12"
