@@ -1,4 +1,4 @@
-"""The same events give the same rows and digests, whether streamed or read from any file format.
+"""The same events give the same rows and texts, whether streamed or read from any file format.
 
 Events are read as JSON lines, as a stream appends them, and as typed rows of every format, in
 batches and row groups of random sizes. Only an empty list differs, because only a typed file
@@ -19,6 +19,7 @@ from leaf_model import text_digest
 from pyarrow import orc
 
 from alder.catalog.file_blocks import ListedFile
+from alder_common.records.template_hashes import TEMPLATE_HASHES
 from leaf.rows.digests import combined
 from tailer.decode import DecodeLimits, JsonDecoder, TableDecoder
 from tailer.rows.row_builder import RowBuilder, RowSpec
@@ -113,15 +114,18 @@ def load(path: Path, limits: ReadLimits, settings: TailerSettings) -> tuple[int,
 
 
 def filled(row: dict[str, object]) -> dict[str, object]:
-    times = {"_time", "_log_time"}
-    return {name: value for name, value in row.items() if value is not None and name not in times}
+    # Template hashes only speed up a seal, and only large batches of JSON have them.
+    others = {"_time", "_log_time", TEMPLATE_HASHES}
+    return {name: value for name, value in row.items() if value is not None and name not in others}
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
-def test_all_formats_give_the_same_rows_and_digests(
-    tmp_path: Path, seed: int, pytestconfig: pytest.Config
+def test_all_formats_give_the_same_rows_and_texts(
+    tmp_path: Path, seed: int, pytestconfig: pytest.Config, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Typed rows get their texts here. test_typed_rows.py shows that a leaf writes the same ones.
+    monkeypatch.setattr("tailer.rows.row_builder.row_layouts", lambda *_: None)
     count = ROWS_LONG if pytestconfig.getoption("--long") else ROWS
     chance = random.Random(seed)
     table = events(count, seed)
