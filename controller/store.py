@@ -90,6 +90,10 @@ CREATE TABLE IF NOT EXISTS origins (
 CREATE TABLE IF NOT EXISTS checksum (
     one INTEGER PRIMARY KEY CHECK (one = 1), revision INTEGER NOT NULL, rows BLOB NOT NULL
 ) STRICT;
+-- The first release does not check the format, and is the only one that commits with an UPDATE.
+CREATE TRIGGER IF NOT EXISTS newer_format BEFORE UPDATE ON catalog BEGIN
+    SELECT RAISE(ABORT, 'a later version of Alder has upgraded this data; run that version');
+END;
 INSERT OR IGNORE INTO catalog VALUES (1, {FIRST_REVISION}, 1);
 COMMIT;
 """
@@ -249,7 +253,8 @@ class CatalogStore:
         if version < CATALOG_FORMAT:
             self._connection.executescript(_SCHEMA)
             with self._transaction("IMMEDIATE"):
-                if not version:
+                # The first release commits without the checksum, even to a later format.
+                if not version or self._stored_checksum()[0] < self._numbers()[0]:
                     self._put_checksum(self._checksum())
                 execute(f"PRAGMA user_version = {CATALOG_FORMAT}")
 

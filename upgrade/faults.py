@@ -17,9 +17,7 @@ import pyarrow as pa
 from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.paths import RECORD_FIELDS
-from alder_common.records import patch_modes
 from alder_common.records.change_events import precedes_commit
-from leaf.format import keyspace
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 from upgrade.stored_replica import StoredReplica
 
@@ -106,13 +104,3 @@ LOST_KEY_CHANGES: Final = Fault(
     "a change of a key lost large values, and tombstones missed keys that are dates or decimals",
     lambda replica: _has_changes(replica) and _reads_kafka(replica),
 )
-
-
-def rebuild_obstacle(replica: StoredReplica) -> str:
-    """Says what a rebuild would undo in this replica; empty if nothing."""
-    prefix = keyspace.SETTLED_PREFIX
-    if replica.store.last(keyspace.META, prefix):
-        return "records that were dropped or redriven from quarantine might return to it"
-    if replica.collection.settings.merge and patch_modes.MEMBER in replica.view.schema.fields:
-        return f"the field {patch_modes.MEMBER} would choose how its patches are applied"
-    return ""

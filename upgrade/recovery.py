@@ -6,8 +6,8 @@ It looks after each collection that has a baseline:
   rules, and so has a replica that was refilled from the log. So replicas with another baseline
   than the rest are replaced by copies.
 - If earlier rules have lost or misread data, the collection is rebuilt, one at a time. The rebuilt
-  collection has no baseline. If that is not possible, the catalog gets the reason, which
-  `alder status` shows.
+  collection has no baseline. If that is not possible or not safe (:mod:`upgrade.obstacles`), the
+  catalog gets the reason, which `alder status` shows.
 
 All state is in the catalog, so any controller can resume the work.
 """
@@ -16,7 +16,7 @@ import asyncio
 import logging
 import math
 import time
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial, reduce
@@ -35,7 +35,7 @@ from controller.jobs import divergence
 from controller.jobs.survey import Survey
 from controller.placement.reports import Reports
 from controller.service import Controller
-from upgrade.sources import rebuild_obstacle
+from upgrade.obstacles import collection_obstacle, count_quarantined, lack_of_space
 
 logger = logging.getLogger(__name__)
 BUSY_INTERVAL_S: Final = 1.0
@@ -121,8 +121,11 @@ class Recovery:
             return False
         if any(self._is_rebuilding(other) for other in self._with_baselines()):
             return True
-        obstacle = max(rebuild_obstacle(collection.to_proto()), *(one.obstacle for one in stored))
-        if obstacle := obstacle or lack_of_space(collection, reports):
+        if obstacle := (
+            max(replica.obstacle for replica in stored)
+            or collection_obstacle(collection, faults, reports)
+            or lack_of_space(collection, reports)
+        ):
             await self._give_up(collection, baseline, obstacle, RETRY_S)
             return False
         return await self._begin(collection, baseline)
@@ -152,21 +155,36 @@ class Recovery:
     async def _finish(self, collection: Collection, baseline: Baseline, reports: Reports) -> bool:
         """Lets the copy serve once it has all that queries may have seen."""
         if not self._is_rebuilding(collection):
-            await self._give_up(collection, baseline, "its rebuild was aborted", math.inf)
+            why = baseline.unrecoverable or "its rebuild was aborted"
+            await self._give_up(collection, baseline, why, math.inf)
             return False
         copy = self._controller.snapshot.collections[next_name(collection.name)]
         target = _served_cut(collection, reports)
         # The target comes first, so that a copy can reach it while records keep arriving.
         later = await self._survey.reports(self._controller.snapshot)
         replicas, owner = list(_replicas(copy)), copy.collection_id
-        if target is not None and all(later.answers(owner, replica) for replica in replicas):
-            at = cut(later.positions(owner, replica) for replica in replicas)
-            if at.reaches(target):
-                step = catalog_pb2.REBUILD_STEP_FINISH
-                await self._controller.rebuild(
-                    catalog_pb2.RebuildRequest(name=collection.name, step=step, collection_id=owner)
-                )
-                logger.info("%s is rebuilt by today's rules", collection.name, extra=ALWAYS)
+        if target is None or not all(later.answers(owner, replica) for replica in replicas):
+            return True
+        at = cut(later.positions(owner, replica) for replica in replicas)
+        if not at.reaches(target):
+            return True
+        current = self._controller.snapshot.collections.get(collection.name, collection)
+        obstacle = collection_obstacle(current, set(baseline.faults), later)
+        if count_quarantined(copy, later) > count_quarantined(collection, later):
+            served = _served_cut(collection, later)
+            if served is None or not all(
+                served.reaches(later.positions(owner, replica)) for replica in replicas
+            ):
+                return True  # The copy may have read invalid records that are still on their way.
+            obstacle = "today's rules or limits would move some of its rows to quarantine"
+        step = catalog_pb2.REBUILD_STEP_ABORT if obstacle else catalog_pb2.REBUILD_STEP_FINISH
+        await self._controller.rebuild(
+            catalog_pb2.RebuildRequest(name=collection.name, step=step, collection_id=owner)
+        )
+        if obstacle:
+            await self._give_up(collection, baseline, obstacle, math.inf)
+        else:
+            logger.info("%s is rebuilt by today's rules", collection.name, extra=ALWAYS)
         return True
 
     def _is_rebuilding(self, collection: Collection) -> bool:
@@ -206,18 +224,6 @@ def split_by_baseline(owner: int, shard: Shard, reports: Reports) -> tuple[set[s
             groups[sum(at.offsets.values()), str(at)].add(replica.leaf)
     ranked = [groups[key] for key in sorted(groups, key=lambda key: (len(groups[key]), key))]
     return ranked.pop() if ranked else set(), set().union(*ranked)
-
-
-def lack_of_space(collection: Collection, reports: Reports) -> str:
-    """Names a leaf that has no space for a second copy of its replicas; empty if all have."""
-    needed_bytes = Counter[str]()
-    for replica in _replicas(collection):
-        # Merges need space too, and old segments move to object storage as they did before.
-        needed_bytes[replica.leaf] += 2 * reports.of(collection.collection_id, replica).disk_bytes
-    for leaf, size_bytes in sorted(needed_bytes.items()):
-        if size_bytes and reports.by_leaf[leaf].disk_free_bytes < size_bytes:
-            return f"a rebuild needs {size_bytes / 1e6:,.0f} MB of free disk space on {leaf}"
-    return ""
 
 
 def _replicas(collection: Collection) -> Iterator[Replica]:

@@ -19,7 +19,7 @@ from leaf.format import keyspace
 from leaf.remote.reading import ObjectStorage
 from leaf.segment.page_cache import PageCache
 from leaf.shard.recovery import recover
-from upgrade.faults import rebuild_obstacle
+from upgrade.obstacles import replica_obstacle
 from upgrade.steps import Step, steps_after
 from upgrade.stored_replica import PROGRESS_PREFIX, StoredReplica
 
@@ -53,7 +53,7 @@ def upgrade_replica(
         baseline = replica.state.baseline
         if collection.baseline:
             logger.info("upgrading %s from rules %d", name, rules, extra=ALWAYS)
-            baseline = _baseline(replica, steps)
+            baseline = _baseline(replica, rules, steps)
         _commit(store, rules, {keyspace.BASELINE_KEY: baseline.SerializeToString()})
         for step in steps:
             if step.migrate_replica:
@@ -62,7 +62,7 @@ def upgrade_replica(
         _commit(store, RULES_NEWEST, {})
 
 
-def _baseline(replica: StoredReplica, steps: list[Step]) -> ReplicaBaseline:
+def _baseline(replica: StoredReplica, rules: int, steps: list[Step]) -> ReplicaBaseline:
     """The replica's positions, and the faults of which it shows signs."""
     faults = set(replica.state.baseline.faults)
     for step in steps:
@@ -70,7 +70,7 @@ def _baseline(replica: StoredReplica, steps: list[Step]) -> ReplicaBaseline:
     return ReplicaBaseline(
         positions=replica.view.positions.to_proto(),
         faults=sorted(faults),
-        obstacle=rebuild_obstacle(replica),
+        obstacle=replica.state.baseline.obstacle or replica_obstacle(replica, rules),
     )
 
 

@@ -24,6 +24,8 @@ from leaf.segment.page_cache import PageCache
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 from upgrade.stored_replica import PROGRESS_PREFIX, Entries, StoredReplica
 
+RULES: Final = 3
+"""The first version of the rules with today's numbers."""
 Numbers = NDArray[np.int64]
 Scale = Callable[[Numbers], Numbers]
 _EXACT_US: Final = 8_800_000_000_000_000
@@ -37,7 +39,7 @@ _RUNS_DONE: Final = PROGRESS_PREFIX + b"archived tombstones"
 
 def scale_time_versions(replica: StoredReplica) -> None:
     """Rewrites the versions of a replica, if any of them is a time."""
-    if not replica.collection.settings.version_path or (scale := _find_scale(replica)) is None:
+    if (scale := find_scale(replica)) is None:
         return
     replica.check_free_space(replica.store.size_bytes())
     replica.rewrite("keys", keyspace.KEYS, b"", partial(_scale_keys, scale))
@@ -48,10 +50,11 @@ def scale_time_versions(replica: StoredReplica) -> None:
         _scale_runs(scale, replica)
 
 
-def _find_scale(replica: StoredReplica) -> Scale | None:
+def find_scale(replica: StoredReplica) -> Scale | None:
     """Decides by the stored rows which numbers are times, because a number does not show that."""
     settings = replica.collection.settings
-    path = settings.version_path
+    if not (path := settings.version_path):
+        return None
     if settings.envelope:
         if not path.startswith("after."):
             return None  # The other versions of an envelope were integers.

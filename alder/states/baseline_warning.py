@@ -11,7 +11,7 @@ def baseline_warning(name: str, baseline: Baseline) -> str:
     outcome = "A rebuild is recovering it"
     if baseline.unrecoverable:
         outcome = (
-            f"It can't be recovered: {baseline.unrecoverable.removesuffix('.')}. If you can remove "
-            f"that cause, run `alder rebuild {name}` afterwards"
+            f"It is not rebuilt: {baseline.unrecoverable.removesuffix('.')}. If you can remove or "
+            f"accept that, run `alder rebuild {name}`"
         )
     return f"earlier rules may have lost or misread data of {name}: {faults}. {outcome}"

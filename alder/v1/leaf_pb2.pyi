@@ -792,7 +792,7 @@ class ReplicasRequest(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., collection_id: _Optional[int] = ..., with_digests: _Optional[bool] = ..., wait_ms: _Optional[int] = ..., with_fragments: _Optional[bool] = ..., with_log_needs: _Optional[bool] = ..., with_lost_objects: _Optional[bool] = ...) -> None: ...
 
 class ReplicaReport(_message.Message):
-    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until", "baseline", "storage_bytes", "lacks_objects")
+    __slots__ = ("collection_id", "shard", "open", "incomplete", "failure", "positions", "rows", "disk_bytes", "load", "digest", "recent_pushes", "log_needs", "erased_until", "purged_until", "baseline", "quarantined", "storage_bytes", "lacks_objects")
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARD_FIELD_NUMBER: _ClassVar[int]
     OPEN_FIELD_NUMBER: _ClassVar[int]
@@ -808,6 +808,7 @@ class ReplicaReport(_message.Message):
     ERASED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     PURGED_UNTIL_FIELD_NUMBER: _ClassVar[int]
     BASELINE_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     STORAGE_BYTES_FIELD_NUMBER: _ClassVar[int]
     LACKS_OBJECTS_FIELD_NUMBER: _ClassVar[int]
     collection_id: int
@@ -825,9 +826,10 @@ class ReplicaReport(_message.Message):
     erased_until: int
     purged_until: int
     baseline: _upgrade_pb2.ReplicaBaseline
+    quarantined: int
     storage_bytes: int
     lacks_objects: bool
-    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ..., baseline: _Optional[_Union[_upgrade_pb2.ReplicaBaseline, _Mapping]] = ..., storage_bytes: _Optional[int] = ..., lacks_objects: _Optional[bool] = ...) -> None: ...
+    def __init__(self, collection_id: _Optional[int] = ..., shard: _Optional[int] = ..., open: _Optional[bool] = ..., incomplete: _Optional[str] = ..., failure: _Optional[str] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., load: _Optional[float] = ..., digest: _Optional[bytes] = ..., recent_pushes: _Optional[_Iterable[_Union[PushDigest, _Mapping]]] = ..., log_needs: _Optional[_Union[LogNeeds, _Mapping]] = ..., erased_until: _Optional[int] = ..., purged_until: _Optional[int] = ..., baseline: _Optional[_Union[_upgrade_pb2.ReplicaBaseline, _Mapping]] = ..., quarantined: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., lacks_objects: _Optional[bool] = ...) -> None: ...
 
 class LogNeeds(_message.Message):
     __slots__ = ("synced", "unexpired", "checkpointed")

@@ -24,7 +24,7 @@ from alder.errors import AlderError, Reason
 from alder.v1.storage_pb2 import OwnerRecord
 from alder_common.backup import encoding
 from alder_common.backup.objects import Versioned, make_directory, sync
-from alder_common.backup.pins import key_part
+from alder_common.backup.pins import PINS, key_part
 from alder_common.backup.store import BackupStore
 
 SERVERS: Final = "servers"
@@ -102,6 +102,12 @@ def servers_in(store: BackupStore) -> Mapping[str, OwnerRecord]:
     )
     records = {name: read_record(store, name) for name in names}
     return {name: one for name, one in records.items() if one and not one.is_forgotten}
+
+
+def has_unnamed_server(store: BackupStore) -> bool:
+    """True if the store has the objects of release 0.3, whose servers left no record."""
+    has_record = any(map(_CONTROLLER.fullmatch, store.objects.listing(SERVERS)))
+    return not has_record and bool(store.objects.listing(PINS))
 
 
 class Ownership:

@@ -10,7 +10,14 @@ from pathlib import Path
 
 from alder.catalog.identity import new_server_name
 from alder.v1.storage_pb2 import OwnerRecord
-from alder_common.backup.ownership import Note, NotOwner, Ownership, record_key, servers_in
+from alder_common.backup.ownership import (
+    Note,
+    NotOwner,
+    Ownership,
+    has_unnamed_server,
+    record_key,
+    servers_in,
+)
 from alder_common.backup.pins import OWNERS
 from alder_common.backup.store import MARKER
 from alder_log import EmbeddedLog
@@ -107,6 +114,11 @@ class ServerOwner:
                 f"{store.url} belongs to the server {min(others)}, and {self._data} is not its "
                 f"directory; nothing was deleted. Give this server a store of its own, or "
                 f"{self._advice}"
+            )
+        if not record.sequence and not self._found and has_unnamed_server(store):
+            raise NotOwner(
+                f"{store.url} belongs to a server of release 0.3, and {self._data} is new; nothing "
+                "was deleted. Start that server's directory, or give this one a store of its own"
             )
         # A directory of release 0.3 does not name its store.
         has_pins = not record.sequence and any(self._data.glob(f"*/{OWNERS}/*"))

@@ -90,6 +90,7 @@ class ReplicaCalls:
             report.positions.CopyFrom(shard.view.positions.to_proto())
             report.baseline.CopyFrom(shard.baseline)
             report.rows = shard.view.rows_stored
+            report.quarantined = shard.view.counters.quarantined
             report.storage_bytes = shard.view.segments.remote_bytes
             report.erased_until = shard.view.erasures.applied_until
             report.purged_until = shard.view.erasures.purged_until

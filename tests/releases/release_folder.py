@@ -57,7 +57,8 @@ def serving(root: Path, config: Path, token: str | None = None) -> Iterator[Conn
     """A connection to a server over ``root/data``, which is drained at the end."""
     # CHECK INDEX of a thousand fields takes up to a minute even on an idle machine.
     patient, limit = root / "patient.toml", f"check_time_s_max = {WAIT_S_MAX}"
-    patient.write_text(config.read_text().replace("check_time_s_max = 60.0", limit))
+    settings = _without_removed_settings(config.read_text())
+    patient.write_text(settings.replace("check_time_s_max = 60.0", limit))
     target = f"127.0.0.1:{free_port()}"
     arguments = ["serve", "--data", str(root / "data"), "--listen", target, "--leaves", "2"]
     arguments += ["--config", str(patient), *(["--auth", "required"] if token else [])]
@@ -70,9 +71,32 @@ def serving(root: Path, config: Path, token: str | None = None) -> Iterator[Conn
         server.stop()
 
 
+def _without_removed_settings(config: str) -> str:
+    """Takes the step that the changelog asks of users."""
+    steps = re.findall(r"\*\*Remove these settings\*\*.*", (ROOT / "CHANGELOG.md").read_text())
+    names = "|".join(re.findall(r"`(\w+)`", " ".join(steps)))
+    return re.sub(rf"^(?:{names}) = .*$", "", config, flags=re.MULTILINE)
+
+
+def await_recovery(connection: Connection) -> None:
+    """Waits until each collection with faults of earlier rules is rebuilt, or can't be."""
+
+    def is_done() -> bool:
+        baselines = [one.baseline for one in connection.collections() if one.baseline]
+        return all(baseline.unrecoverable or not baseline.faults for baseline in baselines)
+
+    eventually(is_done, "the rebuilds after the upgrade")
+
+
 def unpack(folder: Path, root: Path) -> None:
     """Puts a copy of the release's data at ``root/data``."""
     with tarfile.open(folder / DATA) as archive:
+        archive.extractall(root, filter="data")
+
+
+def unpack_keys(sample: str, root: Path) -> None:
+    """The same for a sample of `make_keys.py`."""
+    with tarfile.open(FOLDERS / "keys" / f"{sample}.tar.xz") as archive:
         archive.extractall(root, filter="data")
 
 
@@ -107,6 +131,7 @@ def quarantines(connection: Connection) -> Mapping[str, object]:
             for record in connection.quarantine(one.name, dropped=dropped)
         ]
         for one in connection.collections()
+        if not one.topic  # The copy of a rebuild.
     }
 
 

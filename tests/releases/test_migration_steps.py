@@ -2,15 +2,17 @@
 
 import logging
 import shutil
+import sqlite3
 from contextlib import closing
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
-from test_migrations import unpack
+from release_folder import unpack_keys
 
 from alder.catalog.model import RULES_NEWEST
 from alder.errors import AlderError, Reason
+from alder.v1.upgrade_pb2 import ReplicaBaseline
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from tailer.decode import DecodeLimits
@@ -47,7 +49,7 @@ def test_each_version_of_the_rules_has_one_step():
 
 
 def test_the_entry_of_a_later_release_is_refused(tmp_path):
-    unpack("1df43e0", tmp_path)
+    unpack_keys("1df43e0", tmp_path)
     entry = collections(tmp_path)["uuids"].to_proto()
     entry.rules = RULES_NEWEST + 1
     with pytest.raises(AlderError, match="stored by a later version") as refusal:
@@ -56,7 +58,7 @@ def test_the_entry_of_a_later_release_is_refused(tmp_path):
 
 
 def test_a_catalog_is_migrated_only_with_enough_disk_space(tmp_path, monkeypatch):
-    unpack("e8fd053", tmp_path)
+    unpack_keys("e8fd053", tmp_path)
     with monkeypatch.context() as patch:
         fill_disk(patch)
         with pytest.raises(AlderError, match="MB of free disk space"):
@@ -64,10 +66,30 @@ def test_a_catalog_is_migrated_only_with_enough_disk_space(tmp_path, monkeypatch
     assert collections(tmp_path)["uuids"].baseline.rules == 7
 
 
+def test_the_first_release_commits_only_until_the_upgrade(tmp_path):
+    def commit_as_first_release():
+        with closing(sqlite3.connect(tmp_path / "data" / "catalog.sqlite")) as catalog, catalog:
+            catalog.execute("UPDATE catalog SET revision = revision + 1")
+
+    unpack_keys("e8fd053", tmp_path)
+    commit_as_first_release()
+    entries = collections(tmp_path)
+    with pytest.raises(sqlite3.IntegrityError, match="run that version"):
+        commit_as_first_release()
+    assert collections(tmp_path) == entries
+
+
+def test_versions_that_become_finer_stop_the_rebuild(tmp_path):
+    unpack_keys("9bb6127", tmp_path)
+    for name in ("versions", "changes"):
+        stored = contents(upgrade(tmp_path, name))[keyspace.META][keyspace.BASELINE_KEY]
+        assert ("UPDATE" in ReplicaBaseline.FromString(stored).obstacle) == (name == "versions")
+
+
 @pytest.mark.parametrize("name", ["versions", "patches", "changes"])
 def test_a_replica_waits_for_disk_space_and_is_converted_once(name, tmp_path, monkeypatch):
     for root in (tmp_path / "plain", tmp_path / "full"):
-        unpack("a2c45ab", root)
+        unpack_keys("a2c45ab", root)
         collections(root)
     expected = contents(upgrade(tmp_path / "plain", name))
     with monkeypatch.context() as patch:
@@ -79,7 +101,7 @@ def test_a_replica_waits_for_disk_space_and_is_converted_once(name, tmp_path, mo
 
 
 def test_progress_is_logged(tmp_path, monkeypatch, caplog):
-    unpack("9bb6127", tmp_path)
+    unpack_keys("9bb6127", tmp_path)
     monkeypatch.setattr(stored_replica, "PROGRESS_INTERVAL_S", 0)
     with caplog.at_level(logging.INFO, "upgrade"):
         upgrade(tmp_path, "versions")

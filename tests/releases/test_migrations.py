@@ -7,7 +7,6 @@ import json
 import shutil
 import subprocess
 import sys
-import tarfile
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 import volume
 from deployment import cluster, standalone
 from key_data import COLLECTIONS, KEYS, LARGE, documents, partition
+from release_folder import unpack_keys
 from waiting import WAIT_S_MAX, eventually
 
 from alder.client import Error
@@ -43,11 +43,6 @@ KEYED = ("uuids", "padded", "objects", "versions", "patches", "changes")
 EVERY_KEY = range(KEYS)
 
 
-def unpack(sample, root):
-    with tarfile.open(HERE / "keys" / f"{sample}.tar.xz") as archive:
-        archive.extractall(root, filter="data")
-
-
 def migrate_under_kills(root, *store):
     command = [sys.executable, HERE / "killed_upgrade.py", root / "data", *store]
     kills = int(subprocess.check_output(command, timeout=WAIT_S_MAX))
@@ -62,14 +57,15 @@ def trim_log(root):
                 log.truncate(topic.spec, number, bounds.end, found.next_timestamp_us)
 
 
-def pause_sources(root):
+def change_entries(root, change):
     with closing(open_catalog(root / "data" / "catalog.sqlite")) as catalog:
         state = catalog.load()
-        paused = [
-            replace(one, sources=tuple(replace(source, paused=True) for source in one.sources))
-            for one in state.snapshot.collections.values()
-        ]
-        catalog.commit(state, [*map(PutCollection, paused)])
+        entries = map(change, state.snapshot.collections.values())
+        catalog.commit(state, [*map(PutCollection, entries)])
+
+
+def paused(entry):
+    return replace(entry, sources=tuple(replace(one, paused=True) for one in entry.sources))
 
 
 @contextmanager
@@ -168,7 +164,7 @@ def await_reports(connection, rules):
 
 @pytest.mark.parametrize("sample", RULES)
 def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
-    unpack(sample, tmp_path)
+    unpack_keys(sample, tmp_path)
     migrate_under_kills(tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2)
     with running(deployment) as connection:
@@ -195,7 +191,7 @@ def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
 
 @pytest.mark.parametrize("sample", ["a2c45ab", "e8fd053"])
 def test_a_release_with_a_trimmed_log_is_migrated_and_moves_to_a_store(sample, tmp_path):
-    unpack(sample, tmp_path)
+    unpack_keys(sample, tmp_path)
     trim_log(tmp_path)
     migrate_under_kills(tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
@@ -209,11 +205,30 @@ def test_a_release_with_a_trimmed_log_is_migrated_and_moves_to_a_store(sample, t
         append_round(connection, 3)
 
 
+def test_no_rebuild_undoes_a_deletion_or_takes_rows_away(tmp_path):
+    def with_risks(entry):
+        settings = replace(entry.settings, retain_us=86_400_000_000 * (entry.name == "times"))
+        return replace(entry, settings=settings, has_deletions=entry.name == "objects")
+
+    unpack_keys("a2c45ab", tmp_path)
+    change_entries(tmp_path, with_risks)
+    limits = {"decode.document_size_bytes_max": 80}  # Only the change events are larger.
+    with running(standalone(tmp_path, {}, 2, limits)) as connection:
+        await_reports(connection, 0)
+        reasons = {name: one.unrecoverable for name, one in faulty(connection).items()}
+        assert "deleted or erased" in reasons["objects"]
+        assert "retention" in reasons["times"]
+        assert "quarantine" in reasons["changes"]
+        assert {one.name for one in connection.collections()} == COLLECTIONS.keys()
+        assert rows(connection, "SELECT count(*) FROM times") == [(2 * KEYS,)]
+        check_rounds(connection, 1)
+
+
 @pytest.mark.smoke
 def test_old_checkpoints_and_objects_are_migrated_when_a_lost_leaf_needs_them(tmp_path):
-    unpack(WITH_STORE, tmp_path)
+    unpack_keys(WITH_STORE, tmp_path)
     shutil.rmtree(tmp_path / "data" / "leaf-1")
-    pause_sources(tmp_path)  # Otherwise the log would refill the leaf sooner.
+    change_entries(tmp_path, paused)  # Otherwise the log would refill the leaf sooner.
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
     with running(deployment) as connection:
         log, shards = tmp_path / "serve.log", 3 * len(COLLECTIONS)
@@ -229,7 +244,7 @@ def test_old_checkpoints_and_objects_are_migrated_when_a_lost_leaf_needs_them(tm
 
 
 def test_archived_tombstones_are_migrated_under_kills(tmp_path):
-    unpack(WITH_STORE, tmp_path)
+    unpack_keys(WITH_STORE, tmp_path)
     migrate_under_kills(tmp_path, tmp_path / "store")
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
     with running(deployment) as connection:
@@ -239,7 +254,7 @@ def test_archived_tombstones_are_migrated_under_kills(tmp_path):
 
 @pytest.mark.parametrize("sample", ["a2c45ab", "e8fd053"])
 def test_a_cluster_with_a_trimmed_log_is_migrated(sample, tmp_path):
-    unpack(sample, tmp_path)
+    unpack_keys(sample, tmp_path)
     trim_log(tmp_path)
     for leaf in ("leaf-0", "leaf-1"):
         (tmp_path / "data" / leaf).rename(tmp_path / leaf)
@@ -272,7 +287,7 @@ def await_two_replicas(connection, names):
 
 
 def test_a_replica_that_was_upgraded_at_other_positions_is_replaced(tmp_path):
-    unpack("e8fd053", tmp_path)
+    unpack_keys("e8fd053", tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2)
     with running(deployment) as connection:
         connection.cluster.set_replicas("uuids", 2)

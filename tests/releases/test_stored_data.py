@@ -19,6 +19,7 @@ from release_folder import (
     TOKEN,
     answers,
     append,
+    await_recovery,
     await_sealed,
     catalog_of,
     check_indexes,
@@ -59,6 +60,8 @@ def test_stored_data_opens_completely(folder: Path, tmp_path: Path) -> None:
         if folder in DISTINCT:
             check_indexes(connection)
         tokens = append(connection, recorded["appended"])
+        assert answers(connection, recorded["after"], tokens) == recorded["after"]
+        await_recovery(connection)
         assert answers(connection, recorded["after"], tokens) == recorded["after"]
 
 

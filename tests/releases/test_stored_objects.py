@@ -6,6 +6,7 @@ To create the sample for a new format of anything in the store, name it in SAVED
         python tests/releases/test_stored_objects.py
 """
 
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -88,6 +89,18 @@ def test_stored_objects_pins_and_manifests_open_completely(tmp_path):
     with serving(tmp_path, with_storage(ORIGINAL, tmp_path)) as connection:
         assert answers(connection, recorded["before"]) == recorded["before"]
         check_indexes(connection)
+
+
+def test_a_new_directory_does_not_take_over_the_store_of_an_earlier_release(tmp_path):
+    unpack(SAMPLE, tmp_path)
+    (tmp_path / "data").rename(tmp_path / "original")
+    config, recorded = with_storage(ORIGINAL, tmp_path), read_answers(ORIGINAL)
+    with pytest.raises(AssertionError, match=r"server of release 0\.3"), serving(tmp_path, config):
+        pass
+    shutil.rmtree(tmp_path / "data")
+    (tmp_path / "original").rename(tmp_path / "data")
+    with serving(tmp_path, config) as connection:
+        assert answers(connection, recorded["before"]) == recorded["before"]
 
 
 @pytest.mark.parametrize("is_backup", [False, True])

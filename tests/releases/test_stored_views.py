@@ -9,7 +9,7 @@ from release_folder import CONFIG, FOLDERS, catalog_of, serving, unpack
 from alder.catalog.definitions import Definition, Version
 from alder.v1 import catalog_pb2
 from controller.changes import PutDefinition
-from controller.store import CatalogStore
+from upgrade.catalog import open_catalog
 
 RELEASE = FOLDERS / "catalog3-frame5-leaf5-log3-meta1-shared1-state1-tail1"
 BUYS = "SELECT kind = 'buy' AS wanted FROM events WHERE wanted AND KIND IS NOT NULL"
@@ -21,7 +21,7 @@ def test_an_appended_document_does_not_change_a_view_of_an_earlier_release(tmp_p
     # No name in the release's own views can be captured. This one is stored as they are: unbound.
     version = Version(1, BUYS, reads=("events",))
     view = Definition("buys", catalog_pb2.DEFINITION_KIND_VIEW, (version,))
-    with closing(CatalogStore(tmp_path / "data" / "catalog.sqlite")) as store:
+    with closing(open_catalog(tmp_path / "data" / "catalog.sqlite")) as store:
         state = store.commit(store.load(), [PutDefinition(view)])
     assert not any(one.newest.is_bound for one in state.snapshot.definitions.values())
     with serving(tmp_path, RELEASE / CONFIG) as connection:

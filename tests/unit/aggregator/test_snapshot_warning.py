@@ -49,6 +49,6 @@ def test_the_faults_of_a_baseline_are_listed_with_their_outcome():
         "columns. A rebuild is recovering it"
     )
     assert warning(Baseline(2, faults, "the log was trimmed")).endswith(
-        "It can't be recovered: the log was trimmed. If you can remove that cause, run "
-        "`alder rebuild t` afterwards"
+        "It is not rebuilt: the log was trimmed. If you can remove or accept that, run "
+        "`alder rebuild t`"
     )
