@@ -28,6 +28,8 @@ def replica_obstacle(replica: StoredReplica, rules: int) -> str:
 
 def collection_obstacle(collection: Collection, faults: set[str], reports: Reports) -> str:
     """The reasons that can also arise while the rebuild is running."""
+    if paused := [source.name for source in collection.sources if source.paused]:
+        return f"its source {paused[0]} is paused"  # The copy would hold up all other rebuilds.
     # DELETE and ERASE name the records that were rows then. Other records may become rows now.
     if collection.has_deletions and (collection.keyed or count_quarantined(collection, reports)):
         return "other records might take the place of rows that were deleted or erased"
@@ -46,7 +48,7 @@ def lack_of_space(collection: Collection, reports: Reports) -> str:
             needed_bytes[leaf] += 2 * report.disk_bytes
     for leaf, size_bytes in sorted(needed_bytes.items()):
         if size_bytes and reports.by_leaf[leaf].disk_free_bytes < size_bytes:
-            return f"a rebuild needs {size_bytes / 1e6:,.0f} MB of free disk space on {leaf}"
+            return f"{leaf} needs free disk space of twice the size of the collection's replicas"
     return ""
 
 

@@ -119,14 +119,14 @@ class Recovery:
         if not faults:
             self._resting_until_s[owner] = math.inf
             return False
-        if any(self._is_rebuilding(other) for other in self._with_baselines()):
+        if any(map(self._is_rebuilding, self._with_baselines())) or self._has_job(owner):
             return True
         if obstacle := (
             max(replica.obstacle for replica in stored)
             or collection_obstacle(collection, faults, reports)
             or lack_of_space(collection, reports)
         ):
-            await self._give_up(collection, baseline, obstacle, RETRY_S)
+            await self._give_up(collection, baseline, obstacle, 0.0)
             return False
         return await self._begin(collection, baseline)
 
@@ -158,34 +158,49 @@ class Recovery:
             why = baseline.unrecoverable or "its rebuild was aborted"
             await self._give_up(collection, baseline, why, math.inf)
             return False
-        copy = self._controller.snapshot.collections[next_name(collection.name)]
         target = _served_cut(collection, reports)
         # The target comes first, so that a copy can reach it while records keep arriving.
         later = await self._survey.reports(self._controller.snapshot)
-        replicas, owner = list(_replicas(copy)), copy.collection_id
-        if target is None or not all(later.answers(owner, replica) for replica in replicas):
+        if not self._is_rebuilding(collection):
             return True
-        at = cut(later.positions(owner, replica) for replica in replicas)
-        if not at.reaches(target):
+        entries = self._controller.snapshot.collections
+        collection, copy = entries[collection.name], entries[next_name(collection.name)]
+        if obstacle := collection_obstacle(collection, set(baseline.faults), later):
+            await self._end_rebuild(collection, copy, catalog_pb2.REBUILD_STEP_ABORT)
+            await self._give_up(collection, replace(baseline, rebuild_id=0), obstacle, 0.0)
+            return False
+        if target is None or not all(later.answers(copy.collection_id, r) for r in _replicas(copy)):
             return True
-        current = self._controller.snapshot.collections.get(collection.name, collection)
-        obstacle = collection_obstacle(current, set(baseline.faults), later)
-        if count_quarantined(copy, later) > count_quarantined(collection, later):
-            served = _served_cut(collection, later)
-            if served is None or not all(
-                served.reaches(later.positions(owner, replica)) for replica in replicas
-            ):
-                return True  # The copy may have read invalid records that are still on their way.
-            obstacle = "today's rules or limits would move some of its rows to quarantine"
-        step = catalog_pb2.REBUILD_STEP_ABORT if obstacle else catalog_pb2.REBUILD_STEP_FINISH
-        await self._controller.rebuild(
-            catalog_pb2.RebuildRequest(name=collection.name, step=step, collection_id=owner)
-        )
-        if obstacle:
-            await self._give_up(collection, baseline, obstacle, math.inf)
-        else:
+        reached = [later.positions(copy.collection_id, replica) for replica in _replicas(copy)]
+        if not cut(reached).reaches(target):
+            return True
+        if count_quarantined(copy, later) <= count_quarantined(collection, later):
+            await self._end_rebuild(collection, copy, catalog_pb2.REBUILD_STEP_FINISH)
             logger.info("%s is rebuilt by today's rules", collection.name, extra=ALWAYS)
+        # A copy that is ahead may just have seen new invalid records first.
+        elif (served := _served_cut(collection, later)) and all(map(served.reaches, reached)):
+            await self._end_rebuild(collection, copy, catalog_pb2.REBUILD_STEP_ABORT)
+            why = "today's rules or limits would move some of its rows to quarantine"
+            await self._give_up(collection, baseline, why, math.inf)
         return True
+
+    async def _end_rebuild(
+        self, collection: Collection, copy: Collection, step: catalog_pb2.RebuildStep
+    ) -> None:
+        await self._controller.rebuild(
+            catalog_pb2.RebuildRequest(
+                name=collection.name, step=step, collection_id=copy.collection_id
+            )
+        )
+
+    def _has_job(self, collection_id: int) -> bool:
+        """A rebuild would make the collection's split or merge fail."""
+        return any(
+            operation.collection_id == collection_id and not operation.has_ended
+            for job in self._controller.state.jobs.values()
+            if not job.has_ended
+            for operation in job.operations
+        )
 
     def _is_rebuilding(self, collection: Collection) -> bool:
         copy = self._controller.snapshot.collections.get(next_name(collection.name))

@@ -82,9 +82,8 @@ def rebuild_obstacle(message: catalog_pb2.Collection) -> str:
             is_old = source.has_old_offsets if file.format else 0 < file.version < _LAST_VERSION
             if is_old and file.format in ("", EARLIER_FORMAT) and _may_be_log(file, source):
                 return (
-                    f"rows were deleted or erased by their offsets, and an earlier release divided "
-                    f"{file.name} into other records; delete those lines from the files, and "
-                    f"replace the source {source.name} with a new one"
+                    "rows were deleted or erased by their offsets, and an earlier release may have "
+                    f"divided {file.name} into other records"
                 )
     return ""
 

@@ -163,7 +163,8 @@ def read_answers(folder: Path) -> dict[str, object]:
 
 def check_indexes(connection: Connection) -> None:
     """Asserts that every index finds the same rows as a scan."""
-    for collection in connection.collections():
+    await_recovery(connection)
+    for collection in (one for one in connection.collections() if not one.topic):
         rows = connection.execute(f"CHECK INDEX {collection.name}", timeout_s=WAIT_S_MAX).fetchall()
         assert rows, collection.name
         assert [row for row in rows if row[4] != "equal"] == [], (collection.name, rows)

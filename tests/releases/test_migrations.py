@@ -237,10 +237,10 @@ def test_old_checkpoints_and_objects_are_migrated_when_a_lost_leaf_needs_them(tm
             connection.change_sources(name, paused=False)
         check_rounds(connection, 1)
         append_round(connection, 2)
-        await_rebuilds(connection, 2)
         split(connection, ["versions"])
         append_round(connection, 3)
         verify(deployment, ["versions"], "equal")
+        await_rebuilds(connection, 2)
 
 
 def test_archived_tombstones_are_migrated_under_kills(tmp_path):
