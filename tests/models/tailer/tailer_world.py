@@ -152,6 +152,15 @@ class FakeLeaf:
             raise AlderError(Reason.DEADLINE, "the answer was lost")
         return response
 
+    async def advance(self, requests):
+        async for request in requests:
+            refused = set()
+            for push in request.pushes:
+                results = (await self.apply(push)).shards
+                if any(result.status != leaf_pb2.APPLY_STATUS_APPLIED for result in results):
+                    refused.add(push.collection_id)
+            yield leaf_pb2.AdvanceResponse(requests=1, refused_collections=refused)
+
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
