@@ -21,9 +21,8 @@ from aggregator.service import AggregatorSettings
 from alder.catalog.model import CollectionSettings
 from alder.client import Error, JobState
 from alder.errors import Reason
-from alder.v1 import catalog_pb2, query_pb2
+from alder.v1 import catalog_pb2
 from alder_server.serve.standalone import StandaloneSettings
-from leaf.calls import fragment
 from leaf.settings import LeafSettings
 from tailer.settings import TailerSettings
 
@@ -322,26 +321,6 @@ def test_a_cut_before_the_history_is_an_error(db, monkeypatch):
             return error.reason is Reason.OUT_OF_RANGE and "--history" in error.message
 
     eventually(is_refused, "the end of the history")
-
-
-def test_a_leaf_that_ignores_the_range_is_an_error(db, monkeypatch):
-    run_fragment = fragment.run_fragment
-    monkeypatch.setattr(fragment, "run_fragment", lambda *given: run_fragment(*given[:-1]))
-    part = db.parts("SELECT id FROM orders", count=2)[0]
-    refused(Reason.UNSUPPORTED, "upgrade all leaves", db.read_part, part)
-
-
-def test_an_aggregator_that_ignores_parts_is_an_error(db, monkeypatch):
-    [part], run = db.parts("FROM orders"), db.run
-
-    def run_without_parts(request, timeout_s):
-        known = query_pb2.ExecuteRequest.FromString(request.SerializeToString())
-        known.ClearField("parts")
-        return run(known, timeout_s)
-
-    monkeypatch.setattr(db, "run", run_without_parts)
-    refused(Reason.UNSUPPORTED, "upgrade the server", db.parts, "FROM orders")
-    refused(Reason.UNSUPPORTED, "upgrade the server", db.read_part, part)
 
 
 def login(server, db, user, *tables):

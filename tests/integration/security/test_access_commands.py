@@ -19,6 +19,7 @@ from alder.auth.model import FIRST_RIGHTS, Grant, Right
 from alder.auth.settings import AuthSettings
 from alder.cli.main import cli
 from alder.client import Error
+from alder.protocol import numbered_path
 from alder.v1 import catalog_pb2
 from alder_server.serve.standalone import StandaloneSettings
 
@@ -157,7 +158,7 @@ def test_a_writer_is_notified_of_its_quarantined_records(server, root):
 
 def raw(channel, rpc, token):
     """The raw bytes of the responses to an empty request."""
-    call = channel.unary_stream(f"/alder.v1.{rpc}")
+    call = channel.unary_stream(numbered_path(f"/alder.v1.{rpc}"))
     return call(b"", metadata=[("authorization", f"Bearer {token}")])
 
 

@@ -30,6 +30,7 @@ from waiting import WAIT_S_MAX, eventually
 import alder.v1
 from alder.errors import from_details
 from alder.rpc.methods import Method, methods
+from alder_common.rpc.older_callers import for_older_callers
 from alder_server.gateways.http.app import App
 from alder_server.gateways.postgres.session.protocol import REQUESTS
 from alder_server.guard.rules import RULES
@@ -112,13 +113,15 @@ def request_of(site: Site, name: str, method: Method) -> object:
 OUTCOMES = {"UNAUTHENTICATED": STRANGER, "PERMISSION_DENIED": FORBIDDEN, "INTERNAL": "bug"}
 
 
-def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
+def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller, *, is_plain=False) -> str:
     method = METHODS[name]
     request = request_of(site, name, method)
     login = [("authorization", f"Bearer {caller.token}")] if caller.token else []
     try:
         sent = iter([request]) if method.client_streaming else request
-        answer = method.numbered().on(channel)(sent, metadata=login, timeout=WAIT_S_MAX)
+        has_number = "alder" in method.path and not is_plain  # gRPC's own services have none.
+        call = (method.numbered() if has_number else method).on(channel)
+        answer = call(sent, metadata=login, timeout=WAIT_S_MAX)
         if method.server_streaming:
             first = next(answer, None)
             answer.cancel()
@@ -128,8 +131,8 @@ def by_rpc(site: Site, channel: grpc.Channel, name: str, caller: Caller) -> str:
         if caller.token and caller.token[-40:] in error.details():
             return "the token is repeated"
         if not error.trailing_metadata():  # The error comes from gRPC itself, not from Alder.
-            return error.details()
-        if "does not serve" in error.details():
+            return ABSENT if error.code() is grpc.StatusCode.UNIMPLEMENTED else error.details()
+        if "this node does not serve /alder" in error.details():
             return ABSENT
         return OUTCOMES.get(error.code().name, ALLOWED)
     return ALLOWED
@@ -143,6 +146,10 @@ def test_rpcs(site: Site, callers: list[Caller]) -> None:
                 ask = partial(by_rpc, site, channel, name)
                 if name.partition("/")[0] in table.SERVICES[kind] and name not in table.NOT_SERVED:
                     wrong += mistakes(f"{name} of the {kind}", table.RPCS[name], callers, ask)
+                    # Without a protocol number, the same privileges apply.
+                    if for_older_callers(METHODS[name].path, print):
+                        plain = partial(ask, is_plain=True)
+                        wrong += mistakes(f"plain {name}", table.RPCS[name], callers, plain)
                 elif set(map(ask, callers)) - {STRANGER} != {ABSENT}:
                     wrong.append(f"the {kind} has {name}")
     assert not wrong, "\n".join(wrong)

@@ -23,6 +23,7 @@ from alder.cli.main import cli
 from alder.client import Error
 from alder.client.channel import Channel
 from alder.errors import Reason
+from alder.protocol import numbered_path
 from alder.v1 import catalog_pb2, tailer_pb2
 from alder_common.logs.lines import JsonLines, TextLines
 from alder_server.serve.standalone import StandaloneSettings
@@ -232,6 +233,7 @@ def test_every_node_of_a_cluster_checks_sources(tmp_path, root):
 
 
 def refusal_of(channel, method, request):
+    call = channel.unary_unary(numbered_path(f"/alder.v1.{method}"))
     with pytest.raises(grpc.RpcError) as refusal:
-        channel.unary_unary(f"/alder.v1.{method}")(request.SerializeToString(), timeout=30)
+        call(request.SerializeToString(), timeout=30)
     return dict(refusal.value.trailing_metadata())["alder-reason"]
