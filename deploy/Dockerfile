@@ -1,5 +1,5 @@
 # From the top of the repository: docker build -f deploy/Dockerfile -t alder:0.5.0 .
-FROM python:3.11-slim AS build
+FROM python:3.14-slim AS build
 WORKDIR /source
 COPY pyproject.toml README.md deploy/constraints.txt ./
 COPY aggregator aggregator
@@ -15,7 +15,7 @@ RUN python -m venv /opt/alder && /opt/alder/bin/pip install --no-cache-dir -c co
 # Otherwise each new container would compile the loops again.
 RUN /opt/alder/bin/python -P -m alder_server.compile --install
 
-FROM python:3.11-slim
+FROM python:3.14-slim
 COPY --from=build /opt/alder /opt/alder
 RUN useradd --uid 10001 --user-group --home-dir /data alder && install -d -o alder -g alder /data
 ENV PATH=/opt/alder/bin:$PATH XDG_CACHE_HOME=/tmp

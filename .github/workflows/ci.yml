@@ -21,9 +21,9 @@ jobs:
   test:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ (github.event_name == 'push' || github.event_name == 'pull_request') && 30 || 120 }}
-    # .ci/run installs Debian 12's packages as root, among them Java 17, Chromium and PostgreSQL.
+    # .ci/run installs Debian 12's packages as root, among them Chromium and PostgreSQL.
     container:
-      image: python:3.11-bookworm
+      image: python:3.14-bookworm
       # Tests create network namespaces and mount small disks, which needs --privileged. They also
       # kill servers and wait for the children to disappear, which needs an init that reaps them.
       options: --privileged --init --shm-size 2g
@@ -36,11 +36,15 @@ jobs:
         run: git config --global --add safe.directory '*'
       - uses: actions/setup-go@v6
         with:
-          go-version: stable
+          go-version-file: client/examples/go/go.mod
           cache: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none

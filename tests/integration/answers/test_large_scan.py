@@ -1,7 +1,6 @@
 """A streamed scan of batches of full size, over a column with a large dictionary.
 
-It is a quick test so that `make test-oldest` runs it: before version 25, pyarrow crashes when it
-exports the string views of such a scan.
+Before version 25, pyarrow crashed when it exported the string views of such a scan.
 """
 
 import duckdb
