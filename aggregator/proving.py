@@ -1,7 +1,6 @@
 """Forwards the requests of ``alder verify`` to a leaf that serves the shard."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from aggregator.execution.queries import Queries
 from aggregator.gather.routing import Route
@@ -10,7 +9,6 @@ from alder.errors import AlderError, Reason
 from alder.v1 import proof_pb2
 from alder_common.interfaces.tiers import NodeDirectory, VerifyClient
 
-T = TypeVar("T")
 Request = proof_pb2.DigestRequest | proof_pb2.ProbeRequest | proof_pb2.CheckStoredRequest
 
 
@@ -39,7 +37,7 @@ class VerifyRouter:
         """Reads all stored data of a shard to detect damage; see proof.proto."""
         return await self._ask(request, lambda leaf: leaf.check_stored(request, timeout_s))
 
-    async def _ask(self, request: Request, call: Callable[[VerifyClient], Awaitable[T]]) -> T:
+    async def _ask[T](self, request: Request, call: Callable[[VerifyClient], Awaitable[T]]) -> T:
         """Sends a request to a replica of the shard, or to the next replica if the first is down.
 
         Other errors, such as damaged data, are raised without trying another replica.

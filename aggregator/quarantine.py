@@ -6,7 +6,7 @@ record that it received. If a call fails, the earlier pages stay processed.
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.execution.queries import Queries
 from aggregator.gather.coverage import leaf_of
@@ -20,7 +20,6 @@ from alder.v1 import catalog_pb2, common_pb2, leaf_pb2, quarantine_pb2
 from alder_common.interfaces.tiers import QUARANTINE_RECORDS_MAX, NodeDirectory
 
 Record = common_pb2.QuarantinedRecord
-T = TypeVar("T", Record, quarantine_pb2.RecordPosition)
 READY_S_MAX: Final = 5.0
 
 
@@ -170,7 +169,7 @@ def _leaf_not_ready(leaf: str, why: str, command: str = "alder status") -> Alder
     )
 
 
-def _in_order(records: Iterable[T]) -> list[T]:
+def _in_order[T: (Record, quarantine_pb2.RecordPosition)](records: Iterable[T]) -> list[T]:
     """Sorts records by position and removes the duplicates that come from several replicas."""
     by_position = {(one.source, one.partition, one.offset): one for one in records}
     return [by_position[key] for key in sorted(by_position)]

@@ -168,7 +168,7 @@ class Aggregator:
 
     async def execute(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[query_pb2.ExecuteResponse, None]:
+    ) -> AsyncGenerator[query_pb2.ExecuteResponse]:
         """Runs a SELECT, command or saved query. Yields pieces of an Arrow stream, then a trailer.
 
         Each Arrow field has its SQL type under the metadata key ``alder.type``. JSON and VARIANT
@@ -244,7 +244,7 @@ class Aggregator:
 
     async def subscribe(
         self, request: query_pb2.SubscribeRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[query_pb2.SubscribeResponse, None]:
+    ) -> AsyncGenerator[query_pb2.SubscribeResponse]:
         """Yields a query's result and then its changes, until the caller stops or cancels it."""
         request.query_id, progress = self._query_id(request), Progress(Stage.SENDING)
         with (

@@ -5,7 +5,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.execution.model import lost_rows_warning
 from aggregator.execution.queries import Queries
@@ -33,7 +33,6 @@ Described = (
     | tailer_pb2.DescribeTailerResponse
     | cluster_pb2.DescribeClusterResponse
 )
-T = TypeVar("T", bound=Described)
 _REMOVED_RECORDS: Final = re.compile(r"[^;]* were removed [^;]* before they were read")
 """The start of a tailer's error about records that a log or topic no longer has."""
 _UNSAVED: Final = (
@@ -118,7 +117,7 @@ class _StatusRequests:
         node = self.snapshot.nodes.get(node_id)
         return self.with_machines and bool(node and node.address)
 
-    async def _ask(self, node_id: str, call: Callable[[], Awaitable[T]]) -> T | None:
+    async def _ask[T: Described](self, node_id: str, call: Callable[[], Awaitable[T]]) -> T | None:
         asked_us = time.time_ns() // 1_000
         try:
             async with asyncio.timeout(self.timeout_s):

@@ -5,13 +5,9 @@ import weakref
 from collections import OrderedDict
 from collections.abc import Callable, Hashable, Iterable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from alder_common.telemetry.latency import LATENCIES
 from alder_common.telemetry.metrics import CACHE_EVICTIONS, CACHE_HITS, CACHE_MISSES, Cache
-
-K = TypeVar("K", bound=Hashable)
-V = TypeVar("V")
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +21,7 @@ class CacheUsage:
     evictions: int = 0
 
 
-class LruCache(Generic[K, V]):
+class LruCache[K: Hashable, V]:
     """A thread-safe map that evicts the least recently used entries to stay within ``size_max``.
 
     An entry has size 1 by default, so ``size_max`` limits the number of entries. To limit memory,

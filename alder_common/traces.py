@@ -26,13 +26,13 @@ def exporting() -> Iterator[None]:
             provider.shutdown()
 
 
-def server_span(name: str, parent: str, query_id: str) -> AbstractContextManager["Span | None"]:
+def server_span(name: str, parent: str, query_id: str) -> AbstractContextManager[Span | None]:
     """Starts a server span; yields None if tracing is off. An invalid parent starts a new trace."""
     return _server_span(name, parent, query_id) if traces.ON else traces.NO_SPAN
 
 
 @contextmanager
-def _server_span(name: str, parent: str, query_id: str) -> Iterator["Span"]:
+def _server_span(name: str, parent: str, query_id: str) -> Iterator[Span]:
     from opentelemetry.trace import SpanKind
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 

@@ -9,7 +9,6 @@ import logging
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -17,7 +16,6 @@ from alder_log.place import Place, Recovered, Refusal, Storage
 from alder_log.settings import LogSettings
 
 logger = logging.getLogger(__name__)
-_Result = TypeVar("_Result")
 
 
 class LogDisk:
@@ -67,7 +65,7 @@ class LogDisk:
             logger.warning("the log did not close cleanly: %s", error)
         self._writer.shutdown()
 
-    async def read(self, work: Callable[[Storage], _Result]) -> _Result:
+    async def read[Result](self, work: Callable[[Storage], Result]) -> Result:
         """Runs ``work`` on a reader thread. Raises AlderError(UNAVAILABLE, CORRUPT)."""
         try:
             loop = asyncio.get_running_loop()
@@ -77,7 +75,7 @@ class LogDisk:
                 raise
             raise self._with_advice(error) from error
 
-    async def write(self, work: Callable[[Storage], _Result]) -> _Result:
+    async def write[Result](self, work: Callable[[Storage], Result]) -> Result:
         """Runs ``work`` on the writer thread. Raises Refusal, AlderError(UNAVAILABLE, CORRUPT)."""
         if self.failure is not None:
             raise self.failure.with_traceback(None)
@@ -153,7 +151,7 @@ class LogDisk:
             Reason.CORRUPT, f"{self._place.damage_advice()} ({error.message})", **error.metadata
         )
 
-    async def _on_writer(self, work: Callable[[], _Result]) -> _Result:
+    async def _on_writer[Result](self, work: Callable[[], Result]) -> Result:
         return await asyncio.get_running_loop().run_in_executor(self._writer, work)
 
 

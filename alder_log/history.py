@@ -103,16 +103,16 @@ class History:
         # Whole generations may have been lost with their records.
         return own > generation or not self.lost_at(position - 1)
 
-    def written(self, offset: int, generation: int) -> "History":
+    def written(self, offset: int, generation: int) -> History:
         """Returns a copy of the history in which ``generation`` begins at ``offset``."""
         generations = (*self.generations, (offset, generation))
         return replace(self, generations=generations[-GENERATIONS_MAX:])
 
-    def with_lost(self, lost: Bounds) -> "History":
+    def with_lost(self, lost: Bounds) -> History:
         """Returns a copy of the history with one more range of lost offsets."""
         return replace(self, lost=tuple(sorted((*self.lost, lost))))
 
-    def before(self, end: int) -> "History":
+    def before(self, end: int) -> History:
         """Returns a copy of the history that covers only the offsets before ``end``."""
         return History(
             tuple(one for one in self.generations if one[0] < end),
@@ -125,7 +125,7 @@ class History:
         return bytes([META_FORMAT]) + json.dumps(lists).encode()
 
     @classmethod
-    def decode(cls, data: bytes) -> "History":
+    def decode(cls, data: bytes) -> History:
         """Parses the output of :meth:`encode`.
 
         Raises AlderError(UNSUPPORTED) for an unknown format version.

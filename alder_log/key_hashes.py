@@ -76,7 +76,7 @@ def _query(sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> pa.
 
 
 @cache
-def _database() -> "duckdb.DuckDBPyConnection":
+def _database() -> duckdb.DuckDBPyConnection:
     # DuckDB takes long to import, and a log that gets no UPDATE never needs it.
     from alder.sql import duckdb_engine
 

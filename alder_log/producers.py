@@ -89,7 +89,7 @@ class Producer(NamedTuple):
             return self.ends
         return {self.last_partition: self.ends[self.last_partition]}
 
-    def advanced(self, records: int, partition: int, end: int, now_us: int) -> "Producer":
+    def advanced(self, records: int, partition: int, end: int, now_us: int) -> Producer:
         """Returns the producer's progress after it has appended one more batch.
 
         ``records`` is the number of records in the batch. The batch ends at the offset ``end`` of
@@ -109,7 +109,7 @@ class Producer(NamedTuple):
         return header + b"".join(starmap(_END.pack, self.ends.items())) + (self.state or b"")
 
     @classmethod
-    def decode(cls, data: bytes) -> "Producer":
+    def decode(cls, data: bytes) -> Producer:
         """Parses the output of :meth:`encode`.
 
         Raises AlderError(UNSUPPORTED) for an unknown format version.

@@ -10,7 +10,7 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 from alder.common_errors import invalid
 from alder.conversion.log_records import request_bytes
@@ -59,8 +59,6 @@ RETENTION_CHECK_S: Final = 60.0
 """Time between two checks for records that are older than the retention of their topic."""
 _NAME_CHARACTERS_MAX: Final = 255
 _HOLD_MS_MAX: Final = 600_000
-_Arguments = TypeVarTuple("_Arguments")
-_Result = TypeVar("_Result")
 
 
 class EmbeddedLog:
@@ -504,16 +502,16 @@ class EmbeddedLog:
         )
         return None if error is None else problem_of(name, LOG_PART, error)
 
-    async def exclusively(
-        self, work: Callable[[*_Arguments], Awaitable[_Result]], *given: *_Arguments
-    ) -> _Result:
+    async def exclusively[Result, *Arguments](
+        self, work: Callable[[*Arguments], Awaitable[Result]], *given: *Arguments
+    ) -> Result:
         """Runs ``work`` under the write lock.
 
         ``work`` runs to completion even if the caller is cancelled, so that the in-memory state
         always matches the store.
         """
 
-        async def alone() -> _Result:
+        async def alone() -> Result:
             async with self._exclusive:
                 self.topics.check_open()
                 return await work(*given)

@@ -309,7 +309,7 @@ class LogStorage:
 
     def _blocks(
         self, topic: TopicSpec, partition: int, offset: int, end: int
-    ) -> Generator[tuple[bytes, bytes], None, None]:
+    ) -> Generator[tuple[bytes, bytes]]:
         """Yields the stored key and value of each block that has records in ``[offset, end)``."""
         prefix = partition_prefix(topic.key, partition)
         begin = block_key(topic.key, partition, offset)

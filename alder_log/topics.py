@@ -49,7 +49,7 @@ class TopicSpec:
         return json.dumps(asdict(self), default=str).encode()
 
     @classmethod
-    def from_json(cls, data: bytes) -> "TopicSpec":
+    def from_json(cls, data: bytes) -> TopicSpec:
         """Parses the output of :meth:`to_json`. Raises AlderError(CORRUPT) for invalid data."""
         try:
             fields = json.loads(data)
@@ -66,7 +66,7 @@ class Partition:
     It wakes waiting readers when the offsets or the topic change.
     """
 
-    def __init__(self, topic: "Topic", number: int) -> None:
+    def __init__(self, topic: Topic, number: int) -> None:
         self.topic = topic
         self.number = number
         self.bounds = Bounds()

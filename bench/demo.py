@@ -271,7 +271,7 @@ def same(left: Sequence[Sequence[object]], right: Sequence[Sequence[object]]) ->
         return one == two
 
     return len(left) == len(right) and all(
-        len(one) == len(two) and all(map(equal, one, two))
+        len(one) == len(two) and all(map(equal, one, two, strict=True))
         for one, two in zip(left, right, strict=True)
     )
 

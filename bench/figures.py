@@ -4,11 +4,9 @@ import math
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 RUNS_MIN: Final = 3
-K = TypeVar("K")
-T = TypeVar("T")
 
 
 def percentile(samples: Sequence[float], share: float) -> float:
@@ -32,7 +30,7 @@ def geometric_mean(values: Sequence[float]) -> float:
     return math.exp(math.fsum(map(math.log, values)) / len(values))
 
 
-def timed_s(run: Callable[[], T]) -> tuple[float, T]:
+def timed_s[T](run: Callable[[], T]) -> tuple[float, T]:
     """Calls ``run`` and returns the elapsed seconds and its result."""
     begun = time.perf_counter()
     result = run()
@@ -40,7 +38,7 @@ def timed_s(run: Callable[[], T]) -> tuple[float, T]:
 
 
 @dataclass(slots=True)
-class Run(Generic[T]):
+class Run[T]:
     """One system's timings in seconds, and the results of the same calls."""
 
     samples_s: list[float]
@@ -52,7 +50,7 @@ class Run(Generic[T]):
         return median(self.samples_s) * 1e3
 
 
-def repeated(
+def repeated[K, T](
     over: Callable[[], bool], tasks: Sequence[K], work: Callable[[K], T]
 ) -> dict[K, Run[T]]:
     """Cycles through all tasks until ``over()`` is true, completing at least one round."""
@@ -65,7 +63,7 @@ def repeated(
     return runs
 
 
-def interleaved(
+def interleaved[K, T](
     systems: Mapping[str, Callable[[K], T]], tasks: Sequence[K], budget_s: float, warm_up: bool
 ) -> dict[str, Run[T]]:
     """Runs every task on every system in turn, so that machine noise affects all equally.

@@ -4,11 +4,10 @@ import argparse
 from collections.abc import Sequence
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.peers.kinds import KINDS
 
-T = TypeVar("T")
 RESULTS: Final = Path(__file__).parent / "results"
 ROWS: Final = (
     "load-json", "disk-usage", "lookups", "aggregations", "overload", "live-queries",
@@ -21,7 +20,7 @@ ROWS: Final = (
 """The rows, in the order in which they run and are shown."""
 
 
-def _size(default: T, meaning: str) -> T:
+def _size[T](default: T, meaning: str) -> T:
     """Defines a field of :class:`Options` with the help text of its flag."""
     made: T = field(default=default, metadata={"help": meaning})
     return made

@@ -8,7 +8,7 @@ import shutil
 import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rich.console import Console
 from rich.markup import escape
@@ -20,7 +20,6 @@ from bench.peers.base import MissingError, Peer
 from bench.peers.kinds import KINDS
 
 COLLECTION: Final = "bluesky"
-T = TypeVar("T")
 
 
 class World:
@@ -132,7 +131,7 @@ class World:
             self.say(f"[bold yellow]{name} can't run here:[/] {escape(str(error))}")
             return None
 
-    def reopened(self, name: str, work: Callable[[Path], T]) -> T:
+    def reopened[T](self, name: str, work: Callable[[Path], T]) -> T:
         """Closes a peer, calls ``work`` with its folder, and reopens the peer."""
         folder = self.scratch / name.replace(" ", "-")
         self._peers.pop(name).close()

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.catalog.model import Snapshot
 from alder.common_errors import conflict, over_limit, unavailable
@@ -25,7 +25,6 @@ from controller.changes import CatalogState, Change, NewOrigin
 from controller.store import CatalogStore
 
 _ATTEMPTS_MAX: Final = 100
-_Result = TypeVar("_Result")
 Decision = Callable[[CatalogState], Sequence[Change]]
 
 
@@ -73,7 +72,7 @@ class _FileStore:
         await self._blocking(lambda: self._file().close())
         self._executor.shutdown()
 
-    async def _blocking(self, work: Callable[[], _Result]) -> _Result:
+    async def _blocking[Result](self, work: Callable[[], Result]) -> Result:
         return await asyncio.get_running_loop().run_in_executor(self._executor, work)
 
 
@@ -185,7 +184,7 @@ class Catalog:
 
         return await self.uninterrupted(in_turn())
 
-    async def uninterrupted(self, work: Coroutine[None, None, _Result]) -> _Result:
+    async def uninterrupted[Result](self, work: Coroutine[None, None, Result]) -> Result:
         """Runs ``work`` to completion, even if the caller is cancelled.
 
         If a commit were cancelled midway, the in-memory catalog could differ from the stored

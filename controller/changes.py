@@ -151,7 +151,7 @@ class CatalogState:
     auto_balance: cluster_pb2.AutoBalance = field(default_factory=cluster_pb2.AutoBalance)
     alerts: Mapping[str, alert_pb2.Alert] = field(default_factory=dict, repr=False)
 
-    def applied(self, changes: Sequence[Change]) -> "CatalogState":
+    def applied(self, changes: Sequence[Change]) -> CatalogState:
         """Returns the state after a commit of these changes.
 
         The revision increases by one, unless the changes are only the progress of alerts.
@@ -211,7 +211,7 @@ class CatalogState:
         snapshot = replace(snapshot, assignment=assignment)
         return CatalogState(snapshot, next_collection_id, jobs, auto_balance, alerts)
 
-    def with_liveness(self, live: Callable[[str], bool]) -> "CatalogState":
+    def with_liveness(self, live: Callable[[str], bool]) -> CatalogState:
         """Returns a copy of a newly loaded state, with each node's liveness set by ``live(id)``.
 
         Also sets the field ``assignment``, which is not stored. This field is the version of the

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import xxhash
 from google.protobuf.message import DecodeError, Message
@@ -119,8 +119,6 @@ _TRANSIENT: Final = (
     sqlite3.SQLITE_PERM,
     sqlite3.SQLITE_READONLY,
 )
-M = TypeVar("M", bound=Message)
-T = TypeVar("T")
 _Values = tuple[bytes | str | int, ...]
 
 
@@ -215,7 +213,9 @@ class CatalogStore:
         """Closes the file."""
         self._connection.close()
 
-    def _load(self, table: str, kind: type[M], from_proto: Callable[[M], T]) -> dict[Any, T]:
+    def _load[M: Message, T](
+        self, table: str, kind: type[M], from_proto: Callable[[M], T]
+    ) -> dict[Any, T]:
         """Decodes the protobuf messages stored in a SQLite table, in key order."""
         rows = self._connection.execute(f"SELECT {_KEYS[table]}, message FROM {table} ORDER BY 1")
         return {key: from_proto(kind.FromString(message)) for key, message in rows}

@@ -53,7 +53,7 @@ def migrate_sources(message: catalog_pb2.Collection) -> None:
             for block in entry.blocks:
                 listed = _unpack(block)
                 if not listed.formats and min(listed.rules, default=_LAST_VERSION) < _LAST_VERSION:
-                    listed.formats.extend(map(_format_of, listed.names, listed.rules))
+                    listed.formats.extend(map(_format_of, listed.names, listed.rules, strict=True))
                     block.data = zstandard.compress(listed.SerializeToString())
             if entry.name and not entry.blocks:
                 entry.format = entry.format or _format_of(entry.name, entry.rules)
@@ -123,7 +123,7 @@ def _files(source: catalog_pb2.Source) -> Iterator[_File]:
         for listed in map(_unpack, entry.blocks):
             versions = listed.rules or [_LAST_VERSION] * len(listed.names)
             formats = listed.formats or [""] * len(listed.names)
-            yield from map(_File, listed.names, versions, formats)
+            yield from map(_File, listed.names, versions, formats, strict=True)
         if entry.name and not entry.blocks:
             yield _File(entry.name, entry.rules, entry.format)
 

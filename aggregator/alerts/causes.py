@@ -23,7 +23,7 @@ from alder.v1.alert_pb2 import AlertDefinition
 from alder.v1.query_pb2 import ExecuteRequest, ExecuteResponse
 from alder_common.sql.postgres_dialect import without_prefix
 
-Execute = Callable[[ExecuteRequest, float], AsyncGenerator[ExecuteResponse, None]]
+Execute = Callable[[ExecuteRequest, float], AsyncGenerator[ExecuteResponse]]
 OFFSETS_MAX: Final = 20
 _TIMEOUT_S: Final = 10.0
 _RETRY_S: Final = 1.0
@@ -59,7 +59,7 @@ async def causes_of(
         if offsets.null_count or table.num_rows > 2 * ROWS_MAX:
             return None
         keys = (await rows_of(queries, definition, table.select(range(table.num_columns - 2)))).keys
-    except (AlderError, TimeoutError):
+    except AlderError, TimeoutError:
         return None  # The statement's failure has been logged like that of any query.
     found = {}
     for changes in change.fired, change.resolved:

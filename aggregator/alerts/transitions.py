@@ -27,7 +27,7 @@ class Rows:
     keys: Hashes
     texts: pa.Array
 
-    def __getitem__(self, part: slice) -> "Rows":
+    def __getitem__(self, part: slice) -> Rows:
         return Rows(self.keys[part], self.texts[part])
 
 

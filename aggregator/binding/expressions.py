@@ -257,7 +257,7 @@ class Expressions:
         results = [*(branch.result for branch in node.branches), node.otherwise]
 
         def build(nodes: list[Expression]) -> Expression:
-            return Case(tuple(map(When, conditions, nodes)), nodes[-1])
+            return Case(tuple(map(When, conditions, nodes, strict=False)), nodes[-1])
 
         return nested.one_of(self.context, [self.value(one, scope) for one in results], build)
 

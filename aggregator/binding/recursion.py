@@ -5,7 +5,7 @@ the replies to a reply, so it is bound again with wider types until it adds noth
 """
 
 from collections.abc import Callable, Hashable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.binding.query import Outputs
 from aggregator.values import coercions, nested, types
@@ -15,14 +15,13 @@ from aggregator.values.value import Value
 from alder_common.syntax import budget
 from alder_common.syntax.nodes import Expression, Node
 
-N = TypeVar("N", bound=Node)
 ROUNDS_MAX: Final = 10
 """After this many rounds the values count as JSON whose types are not known."""
 _OUTLINE_STEPS: Final = 1000
 """Types share their parts, so a short statement can have a type with a huge outline."""
 
 
-def settle_types(
+def settle_types[N: Node](
     outputs: Outputs,
     known: Sequence[Type],
     step: Callable[[Sequence[Type]], tuple[N, list[Value]]],

@@ -120,8 +120,8 @@ class Scope:
     identities of all group keys. ``searches``: the calls of `match` in the WHERE.
     """
 
-    parent: "Scope | None" = None
-    ctes: Mapping[str, "ScopedCte"] = field(default_factory=dict)
+    parent: Scope | None = None
+    ctes: Mapping[str, ScopedCte] = field(default_factory=dict)
     tables: list[Table] = field(default_factory=list)
     joined: list[Joined] = field(default_factory=list)
     aliases: Sequence[tuple[str, Expression]] = ()
@@ -130,7 +130,7 @@ class Scope:
     groups: frozenset[Expression] | None = None
     searches: Sequence[Expression] = ()
 
-    def chain(self) -> "list[Scope]":
+    def chain(self) -> list[Scope]:
         """This scope and those around it, the innermost first."""
         return [self] if self.parent is None else [self, *self.parent.chain()]
 
@@ -218,7 +218,7 @@ class ScopedCte:
 
     entry: Cte
     parent: Scope | None
-    ctes: Mapping[str, "ScopedCte"]
+    ctes: Mapping[str, ScopedCte]
     depth: int = 0
     is_simple: bool = False
     table: str = ""

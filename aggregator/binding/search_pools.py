@@ -3,7 +3,7 @@
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from functools import reduce
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.functions.text_query import Words
 from aggregator.values.subtrees import Extent, Subtree
@@ -16,7 +16,6 @@ from alder_common.syntax.nodes import Expression
 
 COLUMNS_MAX: Final = 64
 """Up to this many columns are searched one by one, which lets every kind of term use indexes."""
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +27,7 @@ class Pool:
     derive: Callable[[DerivedColumn], Value]
 
     @classmethod
-    def of(cls, subtrees: Sequence[Subtree]) -> "Pool | None":
+    def of(cls, subtrees: Sequence[Subtree]) -> Pool | None:
         """The pool for subtrees of one origin; None if their columns are better searched singly.
 
         A path that has objects and other values would then be read from whole documents.
@@ -50,7 +49,7 @@ class Pool:
         return tree.operation("IS NOT NULL", column.node)
 
 
-def pooled(targets: Sequence[T], subtree_of: Callable[[T], Subtree | None]) -> list[T | Pool]:
+def pooled[T](targets: Sequence[T], subtree_of: Callable[[T], Subtree | None]) -> list[T | Pool]:
     """Replaces the targets of each origin by one pool, where that is better."""
     subtrees = list(map(subtree_of, targets))
     by_origin: dict[Hashable, list[Subtree]] = {}

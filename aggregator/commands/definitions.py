@@ -37,7 +37,7 @@ class Creation:
     @classmethod
     def parse(
         cls, sql: str, first: Sequence[Token], what: str, form: str
-    ) -> "tuple[Creation, TokenReader] | None":
+    ) -> tuple[Creation, TokenReader] | None:
         """Parses the start of a CREATE for ``what``, which is VIEW, MATERIALIZED VIEW or QUERY.
 
         Returns the Creation and a token reader that is positioned after the name. Returns None for

@@ -65,7 +65,7 @@ class Diff:
         found = await server.queries.in_planner(lambda: difference(node, aggregates, names))
         return await self._compare_results(found, _QueryRunner(run, server))
 
-    async def _compare_results(self, found: Difference, runner: "_QueryRunner") -> Answer:
+    async def _compare_results(self, found: Difference, runner: _QueryRunner) -> Answer:
         if found.collection is None:
             later, earlier = await self._at_both(found, runner)
             return await runner.answer(
@@ -85,9 +85,7 @@ class Diff:
         sql = _groups(count, keys, found.independent, offsets)
         return await runner.answer(sql, count, later, earlier, causes)
 
-    async def _at_both(
-        self, found: Difference, runner: "_QueryRunner"
-    ) -> tuple[pa.Table, pa.Table]:
+    async def _at_both(self, found: Difference, runner: _QueryRunner) -> tuple[pa.Table, pa.Table]:
         later = await runner.rows(found.at(self.later))
         return later, await runner.rows(found.at(self.earlier))
 

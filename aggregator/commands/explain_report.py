@@ -92,15 +92,15 @@ class Branch:
 
     text: str
     masked: str = ""
-    inside: "list[Branch]" = field(default_factory=list)
+    inside: list[Branch] = field(default_factory=list)
 
-    def add(self, text: str, masked: str = "") -> "Branch":
+    def add(self, text: str, masked: str = "") -> Branch:
         """Adds a child line and returns its node."""
         branch = Branch(text, masked)
         self.inside.append(branch)
         return branch
 
-    def add_sql(self, label: str, sql: str) -> "Branch":
+    def add_sql(self, label: str, sql: str) -> Branch:
         """Adds a child line with SQL, which may contain the values of parameters."""
         return self.add(
             f"{label}: {sql}", f"{label}: {with_placeholders(sql[:TEXT_CHARACTERS_MAX])}"
@@ -186,7 +186,7 @@ def _add_preaggregation(root: Branch, plan: Plan) -> None:
     branch.add_sql("finish", names.finish_sql())
 
 
-def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
+def _add_joins(root: Branch, plan: Plan, names: _Names) -> None:
     """Adds a plan's possible join strategies to the report. One of them is chosen at run time."""
     if not plan.reductions and not plan.broadcasts and not plan.colocated:
         return
@@ -207,7 +207,7 @@ def _add_joins(root: Branch, plan: Plan, names: "_Names") -> None:
 
 
 def _add_read(
-    root: Branch, read: Read, collection: Collection, names: "_Names", steps: Sequence[Step] = ()
+    root: Branch, read: Read, collection: Collection, names: _Names, steps: Sequence[Step] = ()
 ) -> Branch:
     leaves = len(collection.shards_by_leaf())
     shards = _count(len(collection.shards), "shard")
@@ -403,7 +403,7 @@ class _Names:
             conditions = tree.conjuncts(_innermost_where(renamed))
             texts = [to_sql(entry) for entry in conditions]
             return to_sql(renamed), texts
-        except (AlderError, RecursionError):
+        except AlderError, RecursionError:
             # If a statement is too large to parse again, show it with the generated names.
             return sql, []
 

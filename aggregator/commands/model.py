@@ -66,7 +66,7 @@ class Answer:
     parts: query_pb2.PlannedParts | None = None
 
     @classmethod
-    def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> "Answer":
+    def of_rows(cls, columns: Columns, rows: Iterable[Sequence[object]]) -> Answer:
         """Builds a result from Python rows and the names and SQL types of its columns."""
         fields = [
             pa.field(name, _ARROW_TYPES[sql_type], metadata={SQL_TYPE_KEY: sql_type.encode()})
@@ -80,7 +80,7 @@ class Answer:
         return cls(pa.Table.from_arrays(arrays, schema=pa.schema(fields)))
 
     @classmethod
-    def of_query(cls, answered: Answered) -> "Answer":
+    def of_query(cls, answered: Answered) -> Answer:
         """Wraps the result and scan statistics of a query."""
         plan = answered.prepared.plan
         return cls(

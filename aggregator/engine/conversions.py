@@ -54,7 +54,7 @@ def converted(sql: str, types: Sequence[str]) -> str | None:
     statement's columns are renamed by position, because several of them may have the same name.
     """
     columns = [f"r{position}" for position in range(len(types))]
-    items = list(map(_converted, columns, types))
+    items = list(map(_converted, columns, types, strict=True))
     if items == columns:
         return None
     return f"SELECT {', '.join(items)} FROM ({sql}) AS result({', '.join(columns)})"

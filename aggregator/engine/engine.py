@@ -120,7 +120,7 @@ class Session:
     pool: Pool
     stack: ExitStack
     sources: list[StreamSource] = field(default_factory=list)
-    retries: list["Session"] = field(default_factory=list)
+    retries: list[Session] = field(default_factory=list)
 
     @property
     def cursor(self) -> duckdb.DuckDBPyConnection:
@@ -148,7 +148,7 @@ class Session:
         for retry in self.retries:
             retry.interrupt()
 
-    def for_wide_rows(self) -> "Session | None":
+    def for_wide_rows(self) -> Session | None:
         """A session in which to retry the last statement; see :meth:`Pool.for_wide_rows`."""
         pool = self.pool.for_wide_rows(self.prepared.statement_size())
         if pool is None:
@@ -183,7 +183,7 @@ class Engine:
         self._copies_bytes = settings.memory_bytes_max // _COPIES_SHARE
         self._copies: WeakKeyDictionary[Database, Copies] = WeakKeyDictionary()
 
-    def limited_to(self, memory_bytes: int) -> "Engine":
+    def limited_to(self, memory_bytes: int) -> Engine:
         """The engine for queries under a memory quota; 0 is no quota. Does not block.
 
         Its databases cache no rows, so that idle ones take little memory.

@@ -5,7 +5,7 @@ import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.execution.metadata import Metadata
 from aggregator.gather import decisions
@@ -17,7 +17,6 @@ from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 CATALOG_WAIT_S: Final = 0.02
 """How long to wait for a newer catalog if a leaf seems to have one already.
 
@@ -37,7 +36,7 @@ class Attempts:
     plans: PlanCache
     poison_statements: PoisonStatements
 
-    async def run(
+    async def run[T](
         self,
         sql: str,
         names: Sequence[str],

@@ -84,8 +84,8 @@ class Run:
     progress: Progress = field(default_factory=Progress)
     coverage: Coverage = field(default_factory=Coverage)
     begun_s: float = field(default_factory=time.monotonic)
-    prepared: "Prepared | None" = None
-    answered: "Answered | None" = None
+    prepared: Prepared | None = None
+    answered: Answered | None = None
     """The result with all leaf responses. The slow-query log clears this field after using it."""
     rights: Identity = field(default_factory=IDENTITY.get)
     lent_by: str = ""
@@ -120,7 +120,7 @@ class Run:
     """
     inserted: query_pb2.Inserted | None = None
     """What an INSERT has stored, if later queries wait for its rows by themselves."""
-    adjust_cut: "Callable[[Cut], Cut] | None" = None
+    adjust_cut: Callable[[Cut], Cut] | None = None
     """Replaces the selected cut before planning. A query with it must not skip shards."""
     record_ranges: Mapping[str, leaf_pb2.RecordRange] = field(default_factory=dict)
     """By table name, the only records whose rows a part reads."""
@@ -197,7 +197,7 @@ class Cut:
     warnings: tuple[str, ...] = ()
     is_final: bool = True
 
-    def of(self, names: Sequence[str]) -> "Cut":
+    def of(self, names: Sequence[str]) -> Cut:
         """Returns the same cut, restricted to the given collections."""
         return replace(self, collections={name: self.collections[name] for name in names})
 

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 
@@ -73,7 +73,6 @@ from alder_common.syntax.nodes import Query
 from alder_common.tasks.lanes import Workers
 from alder_common.telemetry.metrics import Cache, count_lookup
 
-T = TypeVar("T")
 _WRITTEN_MAX: Final = 256
 _VALUE_ERRORS: Final = frozenset(
     {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
@@ -249,11 +248,11 @@ class Queries:
         )
         return in_zone(result, plan.instants, run.zone).schema
 
-    async def in_planner(self, call: Callable[[], T]) -> T:
+    async def in_planner[T](self, call: Callable[[], T]) -> T:
         """Calls a function on a planning thread, with its limits. It must have no side effects."""
         return await self._planning.run(call)
 
-    async def with_evaluator(self, call: Callable[[Evaluator], T]) -> T:
+    async def with_evaluator[T](self, call: Callable[[Evaluator], T]) -> T:
         """Like :meth:`in_planner`, for a function that evaluates constants."""
         return await self._planning.run(lambda: call(self._planning.evaluator))
 
@@ -290,7 +289,7 @@ class Queries:
         """Looks up a collection by name. Raises AlderError(UNKNOWN_COLLECTION)."""
         return (await self._metadata.collections([name]))[name]
 
-    async def on_replicas(
+    async def on_replicas[T](
         self,
         name: str,
         timeout_s: float,
@@ -378,7 +377,7 @@ class Queries:
         result = in_zone(answered.result, prepared.plan.instants, run.zone)
         return replace(answered, result=result)
 
-    async def with_plan(
+    async def with_plan[T](
         self,
         run: Run,
         allowed: Authorized,

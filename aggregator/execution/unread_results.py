@@ -37,7 +37,7 @@ class UnreadResults:
 
     async def pieces(
         self, rows: pa.Table, user: str, piece_bytes: int = CHUNK_BYTES
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yields a result as an Arrow stream. The caller must keep no reference to ``rows``.
 
         Raises AlderError(OVERLOADED) before the first piece if the result fits nowhere.

@@ -104,7 +104,7 @@ class Term:
     is_guess: bool = False
     hint: str = ""
 
-    def without_keyword(self) -> "Term | None":
+    def without_keyword(self) -> Term | None:
         """What ``name.keyword`` means in Elasticsearch: a test of the whole value of ``name``."""
         if len(self.field) < 2 or self.field[-1] != _KEYWORD:
             return None
@@ -116,7 +116,7 @@ class Combined:
     """AND, OR or NOT of other queries. The AND of none matches every row."""
 
     operator: str
-    parts: "tuple[Search, ...]"
+    parts: tuple[Search, ...]
 
 
 Search = Term | Combined

@@ -40,21 +40,21 @@ class Words:
 class Both:
     """The AND of two or more subqueries."""
 
-    parts: "tuple[Query, ...]"
+    parts: tuple[Query, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Either:
     """The OR of two or more subqueries."""
 
-    parts: "tuple[Query, ...]"
+    parts: tuple[Query, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
     """The negation of a subquery."""
 
-    part: "Query"
+    part: Query
 
 
 Query = Words | Both | Either | Not

@@ -11,7 +11,6 @@ import time
 from collections.abc import Awaitable, Callable, Hashable
 from dataclasses import dataclass
 from functools import partial
-from typing import Generic, TypeVar
 
 from aggregator.gather.coverage import LeafError, LeafHangs, leaf_of
 from aggregator.gather.leaf_calls import HANGS_S, gather
@@ -21,11 +20,9 @@ from aggregator.protection.hedge_budget import HedgeBudget
 from alder.errors import AlderError
 from alder_common.telemetry.metrics import HEDGES, HEDGES_WON
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class Call(Generic[T]):
+class Call[T]:
     """A request that any replica can serve.
 
     ``send`` sends the request to a leaf for some shards. Requests of one ``kind`` have similar
@@ -49,7 +46,7 @@ class Hedger:
         self._surveyor = surveyor
         self._budget = budget
 
-    async def ask_all(self, route: Route, call: Call[T]) -> list[T]:
+    async def ask_all[T](self, route: Route, call: Call[T]) -> list[T]:
         """Returns responses that cover each shard of the route exactly once. Raises AlderError."""
         by_leaf = route.collection.shards_by_leaf()
         if not route.replicas:
@@ -57,7 +54,7 @@ class Hedger:
         found = await gather([self.ask(route, *asked, call) for asked in by_leaf.items()])
         return [answer for answers in found for answer in answers]
 
-    async def ask(self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
+    async def ask[T](self, route: Route, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
         """Sends a request to a leaf, and to other replicas too if the leaf is late.
 
         Returns the leaf's response, or the responses of the other replicas if they finish first.
@@ -82,14 +79,14 @@ class Hedger:
         self._budget.answered(call.kind, time.monotonic() - begun_s)
         return answers
 
-    async def _counted(self, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
+    async def _counted[T](self, leaf: str, shards: list[int], call: Call[T]) -> list[T]:
         self._router.in_flight[leaf_of(leaf)] += 1
         try:
             return [await call.send(leaf, shards)]
         finally:
             self._router.in_flight[leaf_of(leaf)] -= 1
 
-    async def _hedge(
+    async def _hedge[T](
         self, route: Route, leaf: str, shards: list[int], call: Call[T], wait_s: float
     ) -> list[T]:
         """Resends a slow request to other replicas after ``wait_s``, and returns their responses.
@@ -133,7 +130,7 @@ class Hedger:
         return all(await gather([ask(leaf_of(name), own) for name, own in others.items()]))
 
 
-def _drop_error(task: asyncio.Task[T]) -> None:
+def _drop_error[T](task: asyncio.Task[T]) -> None:
     """Retrieves the error of a request that lost the race, so that asyncio does not log it."""
     if not task.cancelled():
         task.exception()

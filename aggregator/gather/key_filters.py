@@ -73,7 +73,7 @@ def _in_json(keys: pa.Array) -> list[str]:
     """The values of terms for keys; none if a time has no year from 1 to 9999, as infinity."""
     try:
         values = keys.to_pylist()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return []
     if pa.types.is_integer(keys.type):
         return list(map(str, values))

@@ -7,14 +7,13 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.gather.coverage import LeafError, leaf_of
 from aggregator.protection.circuits import Circuits
 from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason, Silent, Unreachable
 
-T = TypeVar("T")
 HANGS_S: Final = 0.5
 """A healthy leaf responds to a trivial request well within this time."""
 _PROBE_AFTER_S: Final = 0.1
@@ -24,7 +23,7 @@ _OF_THE_LEAF: Final = frozenset(
 """Error reasons that are the leaf's fault, not the statement's."""
 
 
-async def gather(calls: Sequence[Awaitable[T]]) -> list[T]:
+async def gather[T](calls: Sequence[Awaitable[T]]) -> list[T]:
     """Runs the calls concurrently. The first failure cancels the others and is raised."""
     if len(calls) == 1:
         return [await calls[0]]

@@ -52,7 +52,7 @@ class Route:
         """Returns the other leaves that can serve ``shard`` instead of ``leaf``."""
         return tuple(one for one in self.replicas.get(shard, ()) if one != leaf_of(leaf))
 
-    def moved(self, leaves: Mapping[int, str]) -> "Route":
+    def moved(self, leaves: Mapping[int, str]) -> Route:
         """Returns a route that reads only the shards in ``leaves``, each from the given leaf."""
         shards = tuple(
             Shard(one.shard, one.slot_begin, one.slot_end, self.name(leaves[one.shard], one.shard))
@@ -61,7 +61,7 @@ class Route:
         )
         return replace(self, collection=replace(self.collection, shards=shards))
 
-    def only(self, collection: Collection) -> "Route":
+    def only(self, collection: Collection) -> Route:
         """Returns a route that reads only some of the shards."""
         return self if collection is self.collection else replace(self, collection=collection)
 

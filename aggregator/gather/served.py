@@ -42,13 +42,13 @@ class Served:
 
     def with_cut(
         self, collection: Collection, cut: PositionVector, is_complete: bool = True
-    ) -> "Served":
+    ) -> Served:
         """Returns an updated copy after a query has read these shards at ``cut``."""
         slots = [_ALL] if share_of(collection) == 1 else map(_slots, collection.shards)
         front = _highest(self.front, cut) if is_complete else self.front
         return Served(self._with(dict.fromkeys(slots, cut)), front)
 
-    def with_scans(self, collection: Collection, answer: Gathered) -> "Served":
+    def with_scans(self, collection: Collection, answer: Gathered) -> Served:
         """Returns an updated copy after a query has read the newest rows of each shard."""
         slots = {one.shard: _slots(one) for one in collection.shards}
         read = {slots[one.shard]: PositionVector.from_proto(one.positions) for one in answer.scans}

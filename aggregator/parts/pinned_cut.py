@@ -44,7 +44,7 @@ class PinnedCollection(Struct, frozen=True, array_like=True):
     rewritten: list[ShardRewrites]
 
     @classmethod
-    def of(cls, collection: Collection, state: State) -> "PinnedCollection":
+    def of(cls, collection: Collection, state: State) -> PinnedCollection:
         """Pins the state that the leaves have reported."""
         schema = state.schema
         paths = [] if schema.only_declared else schema.in_order()
@@ -102,7 +102,7 @@ class PinnedCut(Struct, frozen=True, array_like=True):
     definitions: dict[str, int]
 
     @classmethod
-    def of(cls, at: Cut, allowed: Authorized, now_us: int) -> "PinnedCut":
+    def of(cls, at: Cut, allowed: Authorized, now_us: int) -> PinnedCut:
         """Pins the cut that was selected for a statement."""
         return cls(
             now_us,

@@ -3,7 +3,7 @@
 import base64
 import zlib
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -12,7 +12,6 @@ from aggregator.subscriptions.position import OPAQUE, PositionCipher
 from alder.common_errors import invalid, unsupported
 from alder.errors import AlderError
 
-T = TypeVar("T")
 _BYTES_MAX: Final = 64 << 20
 
 
@@ -34,7 +33,7 @@ class Texts:
         text = base64.urlsafe_b64encode(zlib.compress(msgspec.msgpack.encode(value))).decode()
         return self._cipher().encrypt(text) if self.lent_by else text
 
-    def decode(self, text: str, kind: type[T]) -> T:
+    def decode[T](self, text: str, kind: type[T]) -> T:
         """The value of a text. Raises AlderError: INVALID_ARGUMENT, FORBIDDEN."""
         is_encrypted = text.startswith(OPAQUE)
         if self.lent_by and not is_encrypted:
@@ -43,7 +42,7 @@ class Texts:
             data = base64.urlsafe_b64decode(self._cipher().decrypt(text) if is_encrypted else text)
             packed = zlib.decompressobj().decompress(data, _BYTES_MAX)
             return msgspec.msgpack.decode(packed, type=kind)
-        except (AlderError, ValueError, zlib.error, msgspec.DecodeError):
+        except AlderError, ValueError, zlib.error, msgspec.DecodeError:
             raise invalid(
                 "the cut or part is damaged, or is from another user or server; pass it on as it "
                 "arrived"

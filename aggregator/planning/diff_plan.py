@@ -79,7 +79,7 @@ class Difference:
         items = self.node.items if self.keys is None else _name_keys(self.keys)
         return tree.select([*items, causes], rows, self.where)
 
-    def of_groups(self, keys: pa.Table) -> "Difference":
+    def of_groups(self, keys: pa.Table) -> Difference:
         """Adds a filter to the query, to skip groups other than those with the given keys.
 
         The filter is only an optimization: the result may still include other groups.

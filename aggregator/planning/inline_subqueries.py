@@ -18,7 +18,7 @@ conditions first.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.binding.binder import Bound
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
@@ -57,7 +57,6 @@ from alder_common.syntax.nodes import (
 
 _MERGED_NODES_MAX: Final = 4_000
 """A subquery stays if merging would copy more nodes, since each level can multiply their number."""
-N = TypeVar("N", bound=Node)
 Columns = Mapping[str, Expression]
 """The expression behind each column of a subquery."""
 
@@ -312,7 +311,7 @@ def _copied_nodes(node: Node, alias: str, columns: Columns) -> int:
     return sum(sizes[names[1]] for names in tree.column_names(node) if names[0] == alias)
 
 
-def _substitute_columns(root: N, alias: str, columns: Columns) -> N:
+def _substitute_columns[N: Node](root: N, alias: str, columns: Columns) -> N:
     """Replaces the columns of the table ``alias`` by their expressions."""
 
     def substitute(node: Expression) -> Expression:

@@ -38,7 +38,7 @@ class Unnest:
     columns: Sequence[str]
 
     @classmethod
-    def of(cls, table: TableRef) -> "Unnest | None":
+    def of(cls, table: TableRef) -> Unnest | None:
         """None for any other table."""
         if not isinstance(table, TableFunction) or table.sample:
             return None

@@ -4,7 +4,7 @@ import asyncio
 import sys
 import threading
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.planning.planner import Planner
 from aggregator.statement import security
@@ -14,7 +14,6 @@ from alder_common.syntax.budget import Budget
 from alder_common.syntax.parsing import too_deep
 from alder_common.tasks.lanes import Workers, watched
 
-T = TypeVar("T")
 THREADS: Final = 2
 """One may be busy with a slow plan. More would only compete for the interpreter lock."""
 
@@ -51,7 +50,7 @@ class PlanningThreads:
             planner.close()
             evaluator.close()
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         """Calls a function on a planning thread, and stops it if the caller is cancelled.
 
         The function may be started more than once. Raises AlderError(LIMIT) if its trees are too
@@ -59,7 +58,7 @@ class PlanningThreads:
         """
         return await self._workers.run(lambda: self._attempt(call))
 
-    async def _attempt(self, call: Callable[[], T]) -> T:
+    async def _attempt[T](self, call: Callable[[], T]) -> T:
         # Only the event loop changes the stack, so an interrupt never hits the next user's work.
         tools = self._idle.pop() if self._idle else None
         budget = Budget()

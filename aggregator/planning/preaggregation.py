@@ -138,7 +138,11 @@ class _Planner:
     def plan(self) -> Preaggregation:
         bindings, rest, node = self.bound.bindings, self.pushed.rest, self._find_select()
         names = [item.alias or default_name(item) for item in node.items]
-        items = [*map(tree.named, node.items, self.bound.columns if node is rest else names)]
+        items = [
+            *map(
+                tree.named, node.items, self.bound.columns if node is rest else names, strict=False
+            )
+        ]
         aliases = {table.alias for table in list_joined(node.source)}
         functions = Catalog.of_engine().aggregates
         collector = _Collector(aliases, functions, bindings.prefix, UNKNOWN, items, {})

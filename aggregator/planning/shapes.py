@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 from hashlib import blake2b
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.functions.allowed import MATCH
 from aggregator.predicates import list_members
@@ -52,7 +52,6 @@ from alder_common.syntax.nodes import (
 
 VALUES_MAX: Final = 10_000
 _NAMING_FIELDS: Final = "name", "names", "operator", "kind"
-N = TypeVar("N", bound=Node)
 
 
 class Role(Enum):
@@ -180,7 +179,7 @@ class _Values:
         self.roles.append(role)
         return Placeholder(len(self.values) - 1, alias=node.alias)
 
-    def take_from_query(self, node: N) -> N:
+    def take_from_query[N: Node](self, node: N) -> N:
         """Leaves out select lists, because the text of an item is the name of its column."""
 
         def visit(child: Node) -> Node:

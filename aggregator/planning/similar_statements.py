@@ -7,7 +7,7 @@ literal at that offset, and every other character of the two texts must be equal
 import re
 from collections.abc import Hashable, Mapping, Sequence
 from string import digits
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from alder_common.lru import LruCache
 from alder_common.syntax import masking, tree
@@ -15,7 +15,6 @@ from alder_common.syntax.nodes import Cast, Constant, Expression
 from alder_common.syntax.parsing import Statement
 from alder_common.telemetry.metrics import Cache, count_lookup
 
-T = TypeVar("T")
 SQL_CHARACTERS_MAX: Final = 8 << 10
 """Texts are compared on the event loop."""
 _LITERAL: Final = re.compile(r"('(?:[^']|'')*+'|(?:-|(?<![\w.$]))[0-9]++(?:\.[0-9]++)?(?![\w.]))")
@@ -26,7 +25,7 @@ _Varying = Mapping[int, int]
 """For each value of a shape that may vary, the position of its literal among those of the text."""
 
 
-class SimilarStatements(Generic[T]):
+class SimilarStatements[T]:
     """Keeps one parsed statement for each group of similar texts. Not thread-safe."""
 
     def __init__(self, size_max: int) -> None:

@@ -39,7 +39,7 @@ class Quantile:
     descending: bool = False
 
     @classmethod
-    def read(cls, call: Function, column: str, types: Types) -> "tuple[Expression, Quantile]":
+    def read(cls, call: Function, column: str, types: Types) -> tuple[Expression, Quantile]:
         """The argument of a call, and its description. Raises NoSplitError."""
         match call.labels, call.arguments, call.orders:
             case (), [value], [] if call.name == "median":

@@ -135,7 +135,9 @@ def _of_decimals(call: Call, sign: str, left: Value, right: Value) -> Value:
         return call.sql(f"a0 {sign} a1", left, right)
     if result_scale == max(scale, other_scale) > SCALE_MAX:
         places = (scale, other_scale) if sign == "*" else (result_scale, result_scale)
-        left, right = map(call.cast, (left, right), (f"DECIMAL(38,{one})" for one in places))
+        left, right = map(
+            call.cast, (left, right), (f"DECIMAL(38,{one})" for one in places), strict=True
+        )
         return call.sql(f"(a0 {sign} a1)::DECIMAL(38,{result_scale})", left, right)
     if sign == "*" and result_scale > SCALE_MAX:
         return call.sql(_LONG_PRODUCT, call.cast(left, NUMERIC), call.cast(right, NUMERIC))

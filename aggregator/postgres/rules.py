@@ -108,7 +108,7 @@ def _apply(call: Call, operands: Sequence[Value]) -> Value:
     for parameters, rule in RULES[call.name]:
         if parameters and parameters[-1] == "...":
             parameters = [*parameters[:-2], *[parameters[-2]] * (len(given) + 2 - len(parameters))]
-        if len(parameters) == len(given) and all(map(_fits, parameters, given)):
+        if len(parameters) == len(given) and all(map(_fits, parameters, given, strict=True)):
             passed = [
                 _pass_argument(call, *pair) for pair in zip(parameters, operands, strict=True)
             ]

@@ -57,7 +57,7 @@ Ranked = list[tuple[Rank, Term]]
 class Predicate:
     """A condition about which nothing is known. Each subclass knows more."""
 
-    parts: "Sequence[Predicate]" = ()
+    parts: Sequence[Predicate] = ()
 
     def implied(self) -> Ranked:
         """Terms that hold where the condition is true."""

@@ -30,12 +30,11 @@ import itertools
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.errors import AlderError, Reason
 from alder_common.tasks.lanes import TRIAL_S, ExpressLane
 
-T = TypeVar("T")
 NEWEST_SHARE: Final = 0.1
 """The weight of the newest duration in the moving average."""
 RETRY_S_MIN: Final = 0.05
@@ -261,7 +260,7 @@ class Gate:
         # A trial beside a free slot would only bypass the priority of new calls.
         self._express = ExpressLane(lambda: not self._admission.awaits_quiet)
 
-    def place(self, client: str, left_s: float) -> "Place":
+    def place(self, client: str, left_s: float) -> Place:
         """Reserves an execution slot or a queue position for a query.
 
         Raises AlderError(OVERLOADED).
@@ -278,7 +277,7 @@ class Gate:
         if turn is not None:
             await turn
 
-    async def run(self, ticket: int, query: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, ticket: int, query: Callable[[], Awaitable[T]]) -> T:
         """Runs a query once it gets an execution slot.
 
         While it is queued, the query may also get a brief trial run, in which a short query can
@@ -321,7 +320,7 @@ class Place:
         self._gate = gate
         self._ticket = ticket
 
-    def __enter__(self) -> "Place":
+    def __enter__(self) -> Place:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -331,7 +330,7 @@ class Place:
         """Waits until the query may run."""
         await self._gate.turn_of(self._ticket)
 
-    async def run(self, query: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, query: Callable[[], Awaitable[T]]) -> T:
         """Runs the query once it gets an execution slot, and returns its result.
 
         While it is queued, the query may get a brief trial run. If it does not finish in that time,

@@ -29,7 +29,7 @@ class Budget:
 
     bytes_max: int
     progress: Progress
-    pool: "GatherPool | None" = None
+    pool: GatherPool | None = None
     directory: Path | None = None
     disk_bytes_max: int = 0
     streams: ExitStack = field(default_factory=ExitStack)
@@ -61,7 +61,7 @@ class Budget:
             )
         return self.directory
 
-    def for_hedge(self, replaced_bytes: int) -> "Budget":
+    def for_hedge(self, replaced_bytes: int) -> Budget:
         """The budget of a hedged request, whose bytes count only if they replace another's."""
         taken_bytes = self.taken_bytes - replaced_bytes
         return replace(self, progress=Progress(), pool=None, taken_bytes=taken_bytes)

@@ -8,7 +8,7 @@ import enum
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.auth.model import Right
 from alder.common_errors import invalid
@@ -17,7 +17,6 @@ from alder.v1 import query_pb2
 from alder_common.interfaces.tiers import QueryService
 from alder_common.rpc.caller import IDENTITY
 
-T = TypeVar("T")
 SIBLING_S_MAX: Final = 10.0
 SQL_CHARACTERS_MAX: Final = 4_000
 """Longer SQL text is truncated in the list of queries."""
@@ -80,7 +79,7 @@ class RunningQuery:
         if self._cancelled:
             self.cancel()
 
-    async def unless_cancelled(self, work: Awaitable[T]) -> T:
+    async def unless_cancelled[T](self, work: Awaitable[T]) -> T:
         """Awaits work without a deadline. Raises AlderError(CANCELLED) after :meth:`cancel`."""
         try:
             async with asyncio.timeout(None) as deadline:

@@ -80,7 +80,7 @@ class Distribution:
 
     def over(
         self, keys: Iterable[tuple[str, Expression]], terms: Iterable[leaf_pb2.Term]
-    ) -> "Distribution":
+    ) -> Distribution:
         """Returns a copy with ``whole_key`` and ``never_null`` set for these keys and filters."""
         whole = [name for name, node in keys if self._sharding(node) is not None]
         known = {term.path for term in terms if term.operator != "null"}
@@ -92,7 +92,7 @@ class Distribution:
         by_group = bool(self.whole_key) and self.never_null
         return self.sole or by_group or self._sharding(argument) is not None
 
-    def together(self, column: str, other: "Distribution", other_column: str) -> bool:
+    def together(self, column: str, other: Distribution, other_column: str) -> bool:
         """True if two collections can be joined on these columns without moving any rows.
 
         That holds if both collections are on the same single leaf. It also holds if they are

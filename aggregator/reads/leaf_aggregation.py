@@ -36,7 +36,7 @@ def build_aggregation(
         return leaf_pb2.Aggregation(
             keys=[leaf_pb2.GroupKey(name=name, value=_value(node)) for name, node in keys],
             aggregates=[_call(name, call, where.columns) for name, call in calls],
-            conditions=list(map(_condition, where.conditions, where.predicates)),
+            conditions=list(map(_condition, where.conditions, where.predicates, strict=False)),
         )
     except _NotSimple:
         return None

@@ -59,7 +59,7 @@ class AnyGroups:
     """Any ``count`` groups of an aggregate will do. ``sample`` reads the keys of a few rows."""
 
     count: int
-    sample: "Read"
+    sample: Read
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,8 +192,8 @@ class Plan:
     direct: tuple[DirectFinish, tuple[str, ...]] | None = None
     constant: bool = False
     reductions: tuple[Reduction, ...] = ()
-    broadcasts: tuple[tuple[str, "Plan"], ...] = ()
-    colocated: tuple[tuple[str, "Plan"], ...] = ()
+    broadcasts: tuple[tuple[str, Plan], ...] = ()
+    colocated: tuple[tuple[str, Plan], ...] = ()
     local: LocalSteps | None = None
     assumed: frozenset[StringPath] = frozenset()
     instants: tuple[int, ...] = ()
@@ -211,7 +211,7 @@ class Plan:
     preaggregation: Preaggregation | None = None
     """An alternative that runs if the large table has few groups."""
 
-    def with_preaggregation(self) -> "Plan":
+    def with_preaggregation(self) -> Plan:
         """The plan that runs its ``preaggregation``."""
         other = self.preaggregation
         assert other is not None

@@ -10,7 +10,7 @@ table are pushed down, and the OR also stays in the statement.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.statement import memberships
 from aggregator.statement.aliases import expand_aliases
@@ -44,7 +44,6 @@ _DROPPED_BY_ON: Final[Mapping[str, tuple[bool, bool]]] = {
     "ANTI": (False, True),
 }
 """For each join type, whether its ON can drop rows of the left table and of the right table."""
-E = TypeVar("E", bound=Expression)
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +159,7 @@ def only_alias(condition: Expression, aliases: set[str]) -> str | None:
     return tables.pop() if len(tables) == 1 and tables <= aliases else None
 
 
-def over_rows(expression: E) -> E:
+def over_rows[E: Expression](expression: E) -> E:
     """Rewrites an expression over one table so that it refers to the leaf's table `rows`."""
 
     def unqualify(column: ColumnRef) -> ColumnRef:

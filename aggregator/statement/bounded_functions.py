@@ -7,7 +7,7 @@ well.
 """
 
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.statement import templates
 from alder_common.sql.size_bounds import TOO_LARGE, VALUES_MAX
@@ -37,10 +37,9 @@ _SIZES: Final[Mapping[str, tuple[int, Mapping[int, str]]]] = {
 }
 _ALIKE: Final = {"generate_series": "range"}
 BOUNDED: Final = frozenset({*_SIZES, *_ALIKE})
-N = TypeVar("N", bound=Node)
 
 
-def limit_sizes(root: N) -> N:
+def limit_sizes[N: Node](root: N) -> N:
     """The tree in which such calls fail if their result would be too large."""
 
     def bound_calls(node: Node) -> Node:

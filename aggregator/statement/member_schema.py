@@ -133,11 +133,11 @@ class MemberSchema:
         self.assumptions.resolved |= {members.child(parents[0], key): None for key in keys}
         return keys
 
-    def elements(self) -> "MemberSchema":
+    def elements(self) -> MemberSchema:
         """Describes the elements of the lists among the values."""
         return self._below((one, members.elements(path)) for one, path in self.sources)
 
-    def member(self, key: str) -> tuple[str, "MemberSchema"]:
+    def member(self, key: str) -> tuple[str, MemberSchema]:
         """The key as the documents spell it, and the description of its values."""
         name = paths.matching(key, self._known_keys()) or key
         if not self.is_member:
@@ -170,11 +170,11 @@ class MemberSchema:
         name = TableName.decode(collection).name
         return f"{name} has no field {missing}, so it is NULL{did_you_mean(similar)}"
 
-    def incomplete(self) -> "MemberSchema":
+    def incomplete(self) -> MemberSchema:
         """Describes these values together with unknown ones."""
         return replace(self, is_complete=False)
 
-    def merged(self, other: "MemberSchema") -> "MemberSchema":
+    def merged(self, other: MemberSchema) -> MemberSchema:
         """Describes the values of both."""
         is_complete = self.is_complete and other.is_complete
         numeric = self.typed_lists_are_numeric and other.typed_lists_are_numeric
@@ -205,5 +205,5 @@ class MemberSchema:
     def _is_closed(self) -> bool:
         return self.tags() is not None and not any(one.is_open for one in self._entries().values())
 
-    def _below(self, sources: Iterable[StringPath]) -> "MemberSchema":
+    def _below(self, sources: Iterable[StringPath]) -> MemberSchema:
         return replace(self, sources=frozenset(sources), is_complete=self._is_closed())

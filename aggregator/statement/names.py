@@ -73,7 +73,7 @@ class Field:
     types: tuple[str, ...] = ()
     overflow: bool = False
     others: tuple[str, ...] = ()
-    members: tuple[tuple[str, "Field"], ...] = ()
+    members: tuple[tuple[str, Field], ...] = ()
     is_as_sent: bool = False
     is_narrowed: bool = False
 
@@ -96,7 +96,7 @@ class Field:
             return sql_types.UNKNOWN
         return sql_types.decimal(sql_types.DIGITS_MAX, max(one.scale for one in own))
 
-    def unrounded(self, widths: Spellings | None) -> "Field":
+    def unrounded(self, widths: Spellings | None) -> Field:
         """A field that :attr:`may_round`, in a type that keeps the digits of these integers."""
         if self.sql == sql_types.VARIANT:
             return Field(self.path, "JSON") if widths and widths >= LONG else self
@@ -108,10 +108,10 @@ class _Key:
     """A node of the tree: the types of the values at this path, and the keys below it."""
 
     types: frozenset[str] = frozenset()
-    inside: dict[str, "_Key"] = field(default_factory=dict)
+    inside: dict[str, _Key] = field(default_factory=dict)
     folded: dict[str, list[str]] = field(default_factory=dict)
 
-    def child(self, name: str) -> "_Key":
+    def child(self, name: str) -> _Key:
         if name not in self.inside:
             self.inside[name] = _Key()
             self.folded.setdefault(name.lower(), []).append(name)
@@ -184,7 +184,7 @@ class Names:
         """Returns every path of the collection as a tuple of keys, in order of first appearance."""
         return [tuple(_tree_keys(path)) for path in self._paths]
 
-    def restricted(self, bound: BoundTable) -> "Names":
+    def restricted(self, bound: BoundTable) -> Names:
         """Returns the fields that a view or saved query sees, given its stored name bindings.
 
         The fields that existed at publication keep their order and come first. A newer field is
@@ -221,7 +221,7 @@ class Names:
             self._restricted[bound] = names
         return self._restricted[bound]
 
-    def renamed(self, table: str, aliases: Sequence[str]) -> "Names":
+    def renamed(self, table: str, aliases: Sequence[str]) -> Names:
         """Returns the table's fields with column aliases applied, as in ``FROM t AS x(a, b)``.
 
         The aliases replace the names of the first fields. Raises AlderError(WRONG_TYPE) if there

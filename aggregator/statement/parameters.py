@@ -6,7 +6,7 @@ Values are never inserted as SQL text, so no part of a value can be parsed as SQ
 import datetime
 import re
 from collections.abc import Collection, Mapping, Sequence, Set
-from typing import Final, TypeVar
+from typing import Final
 
 from aggregator.statement import memberships
 from alder.common_errors import invalid, over_limit
@@ -24,7 +24,6 @@ _JSON_KINDS: Final = {
     "bool_value": "boolean",
     "json_value": "object",
 }
-N = TypeVar("N", bound=Node)
 
 
 def literals(
@@ -76,7 +75,7 @@ def as_instant(timestamp: Expression) -> Expression:
     return tree.cast(tree.string(f"{literal.text}+00"), "TIMESTAMPTZ")
 
 
-def fill_parameters(root: N, values: Mapping[str, Expression]) -> N:
+def fill_parameters[N: Node](root: N, values: Mapping[str, Expression]) -> N:
     """Replaces the parameters in a tree with these literals.
 
     A membership test on a list parameter, such as ``x = ANY($1)``, becomes an IN list.

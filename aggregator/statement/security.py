@@ -64,7 +64,7 @@ class Catalog:
 
     @classmethod
     @cache
-    def of_engine(cls) -> "Catalog":
+    def of_engine(cls) -> Catalog:
         """The catalog of DuckDB's functions, without the refused ones."""
         known = {(one.name, one.kind) for one in engine_functions()}
         allowed = [(name, kind) for name, kind in known if not is_refused(name)]

@@ -69,7 +69,7 @@ class TableName:
 
     @classmethod
     @lru_cache(64)
-    def decode(cls, text: str) -> "TableName":
+    def decode(cls, text: str) -> TableName:
         """Decodes the output of :meth:`encode`. Any other string is taken as a plain name."""
         found = _ENCODED.fullmatch(text)
         if found is None:

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 import xxhash
@@ -34,7 +34,6 @@ from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
 from alder.errors import AlderError, Reason
 from alder.rpc.plan_classes import PlanClass
 
-T = TypeVar("T")
 RESULT_BYTES_MAX: Final = 64 << 20
 PARTIALS_BYTES_MAX: Final = 16 << 20
 """Merging more partials for each batch would cost as much as computing the result again."""
@@ -226,7 +225,7 @@ class Evaluation:
         return (await self._queries.run_plan(self._run, prepared)).result
 
 
-async def off_loop(work: Callable[[], T], *inputs: pa.Table) -> T:
+async def off_loop[T](work: Callable[[], T], *inputs: pa.Table) -> T:
     """Runs ``work`` on a thread, unless its inputs are so small that switching costs more."""
     is_large = sum(one.get_total_buffer_size() for one in inputs) > SMALL_BYTES
     return await asyncio.to_thread(work) if is_large else work()

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 
@@ -28,7 +28,6 @@ from alder_common.interfaces.tiers import NodeDirectory
 from alder_common.rpc.caller import IDENTITY
 from alder_common.tasks.watchdog import WATCHDOG, Owner
 
-T = TypeVar("T")
 TURN_S: Final = 0.05
 """How long an evaluation makes the next one wait."""
 _CLIENT: Final = "subscriptions"
@@ -156,7 +155,7 @@ class Evaluator:
         work = partial(changes.difference, *results, (before.keys, state.keys))
         return await off_loop(work, *results)
 
-    async def _at(self, state: State, step: Callable[[Evaluation], Awaitable[T]]) -> T:
+    async def _at[T](self, state: State, step: Callable[[Evaluation], Awaitable[T]]) -> T:
         async def checked(evaluation: Evaluation) -> T:
             if evaluation.basis != state.basis:
                 raise Outdated
@@ -164,7 +163,7 @@ class Evaluator:
 
         return await self._evaluate(checked, state.position, True)
 
-    async def _evaluate(
+    async def _evaluate[T](
         self, step: Callable[[Evaluation], Awaitable[T]], at: Position | None, incremental: bool
     ) -> T:
         resources, first = self._resources, self._first

@@ -72,7 +72,7 @@ class Feed:
     """
 
     def __init__(
-        self, resources: Resources, evaluator: Evaluator, check_memory: Callable[["Feed"], None]
+        self, resources: Resources, evaluator: Evaluator, check_memory: Callable[[Feed], None]
     ) -> None:
         self.evaluator = evaluator
         self.changed = Signal()

@@ -41,7 +41,7 @@ class Position:
     now_us: int | None = None
 
     @classmethod
-    def from_text(cls, text: str) -> "Position":
+    def from_text(cls, text: str) -> Position:
         """Parses a position or a plain cut. Raises AlderError(INVALID_ARGUMENT)."""
         _, has_checks, checks = text.partition("#")
         if not has_checks:
@@ -55,7 +55,7 @@ class Position:
         clock = "" if self.now_us is None else f".{self.now_us}"
         return f"{vectors_text(self.cut)}#{self.origin}.{self.content}{clock}"
 
-    def reaches(self, other: "Position") -> bool:
+    def reaches(self, other: Position) -> bool:
         """True if no partition is behind the other position."""
         default = other.cut.get(EVERY_COLLECTION, PositionVector())
         return all(own.reaches(other.cut.get(name, default)) for name, own in self.cut.items())
@@ -85,7 +85,7 @@ class PositionCipher:
             data = base64.urlsafe_b64decode(text.removeprefix(OPAQUE))
             salt, sealed = data[:_SALT_BYTES], data[_SALT_BYTES:]
             return self._key(salt).decrypt(_NONCE, sealed, self.user.encode()).decode()
-        except (ValueError, InvalidTag):
+        except ValueError, InvalidTag:
             raise invalid(
                 "the position is not from one of your subscriptions on this server; subscribe "
                 "without a position"

@@ -47,7 +47,7 @@ class Subscriptions:
 
     async def batches(
         self, request: query_pb2.SubscribeRequest, for_alert: bool = False
-    ) -> AsyncGenerator[Batch, None]:
+    ) -> AsyncGenerator[Batch]:
         """Yields the batches of a subscription, with the caller's privileges. Raises AlderError."""
         check_size(request.sql)
         check_size(request.position)

@@ -53,7 +53,7 @@ class Call:
     labels: Sequence[str] = ()
     distinct: bool = False
 
-    def having(self, *first: Value) -> "Call":
+    def having(self, *first: Value) -> Call:
         """The call in which the first arguments are replaced."""
         return replace(self, arguments=[*first, *self.arguments[len(first) :]])
 

@@ -442,7 +442,7 @@ def _has_typed_times(context: Context, value: Value) -> bool:
 def _is_json(text: str) -> bool:
     try:
         json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

@@ -37,7 +37,7 @@ class Argument(NamedTuple):
     is_date: bool | None = None
 
     @classmethod
-    def of(cls, value: Value) -> "Argument":
+    def of(cls, value: Value) -> Argument:
         """Describes a value."""
         known = value.type
         if value.literal is not None:

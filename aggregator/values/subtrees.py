@@ -22,7 +22,7 @@ class Extent(NamedTuple):
     tags: frozenset[str] = frozenset()
     is_mixed: bool = False
 
-    def plus(self, other: "Extent") -> "Extent":
+    def plus(self, other: Extent) -> Extent:
         """The extent of two subtrees together."""
         columns, tags = self.columns + other.columns, self.tags | other.tags
         return Extent(columns, tags, self.is_mixed or other.is_mixed)
@@ -42,13 +42,13 @@ class Subtree:
     path: str
     has_members: bool
     extent: Callable[[], Extent]
-    derive: "Callable[[DerivedColumn], Value]"
-    others: "Callable[[], Value | None]" = lambda: None
+    derive: Callable[[DerivedColumn], Value]
+    others: Callable[[], Value | None] = lambda: None
 
-    def moved(self, move: Callable[[Expression], Expression], node: Expression) -> "Subtree":
+    def moved(self, move: Callable[[Expression], Expression], node: Expression) -> Subtree:
         """The same subtree for ``node``, by which another scope reads the column."""
 
-        def others() -> "Value | None":
+        def others() -> Value | None:
             found = self.others()
             return found and found.moved(move)
 

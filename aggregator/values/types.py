@@ -48,7 +48,7 @@ Origin = tuple[str, str] | Spellings
 UNKNOWN_ORIGIN: Final[frozenset[Origin]] = frozenset({ANY})
 
 
-def _no_fields() -> Mapping[str, "Type"]:
+def _no_fields() -> Mapping[str, Type]:
     return {}
 
 
@@ -87,8 +87,8 @@ class Type:
 
     kind: Kind
     sql: SqlType = sql_types.UNKNOWN
-    element: "Type | None" = None
-    fields: Callable[[], Mapping[str, "Type"]] = _no_fields
+    element: Type | None = None
+    fields: Callable[[], Mapping[str, Type]] = _no_fields
     origins: frozenset[Origin] = frozenset()
     stored: frozenset[SqlType] = frozenset()
     has_integers: bool = False
@@ -99,7 +99,7 @@ class Type:
     schema: MemberSchema | None = None
     scalar: SqlType = sql_types.UNKNOWN
     wide: bool = False
-    alternatives: tuple["Type", ...] = ()
+    alternatives: tuple[Type, ...] = ()
     integers: frozenset[tuple[str, str]] | None = None
     numeric: bool = False
     decimals: bool = False
@@ -134,7 +134,7 @@ class Type:
         return self.innermost.is_dynamic and self.has_members
 
     @property
-    def innermost(self) -> "Type":
+    def innermost(self) -> Type:
         """The type of the values inside all levels of lists."""
         return self.element.innermost if self.kind is Kind.LIST and self.element else self
 
@@ -169,7 +169,7 @@ class Type:
         return self.origins or UNKNOWN_ORIGIN
 
     @property
-    def typed(self) -> "Type":
+    def typed(self) -> Type:
         """The type that ``scalar`` names, or else this type."""
         if self.scalar == sql_types.VARCHAR:
             return TEXT.with_origins(self.origins)
@@ -178,7 +178,7 @@ class Type:
         return named_type(self.scalar) if self.scalar else self
 
     @property
-    def ordered(self) -> "Type":
+    def ordered(self) -> Type:
         """Like ``typed``, except that a member whose strings are all numerals sorts as numbers."""
         schema = self.schema if self.scalar == sql_types.VARCHAR and not self.is_absent else None
         return self if schema and not schema.has(members.WORDS) else self.typed
@@ -202,7 +202,7 @@ class Type:
         return self.schema is not None and self.schema.tags() == frozenset()
 
     @property
-    def extracted(self) -> "Type":
+    def extracted(self) -> Type:
         """The type of the elements of the lists among these values."""
         if self.alternatives:
             return common_json(one.extracted for one in self.alternatives)
@@ -210,7 +210,7 @@ class Type:
             return self.element or self._unknown_inside()
         return member_type(self.schema.elements()) if self.schema else self.element or JSON
 
-    def member(self, key: str) -> "Type":
+    def member(self, key: str) -> Type:
         """The type of a member that is extracted from the JSON of these values."""
         if self.alternatives:
             return common_json(one.member(key) for one in self.alternatives)
@@ -220,10 +220,10 @@ class Type:
             return self.fields().get(key, NULL)
         return self._unknown_inside()
 
-    def _unknown_inside(self) -> "Type":
+    def _unknown_inside(self) -> Type:
         return NULL if self.kind in {Kind.NUMBER, Kind.TEXT, Kind.BOOLEAN, Kind.NULL} else JSON
 
-    def made_from(self, arguments: Iterable["Type"]) -> "Type":
+    def made_from(self, arguments: Iterable[Type]) -> Type:
         """The type of a function's result, whose strings may be those of its arguments."""
         given = list(arguments)
         found = self._as_stored() if any(one._has_stored() for one in given) else self
@@ -234,27 +234,27 @@ class Type:
     def _has_stored(self) -> bool:
         return not self.made if self.is_dynamic else any(one._has_stored() for one in self._inner())
 
-    def _as_stored(self) -> "Type":
+    def _as_stored(self) -> Type:
         if self.is_dynamic and (self.schema or self.scalar or self.alternatives):
             return replace(JSON, sql=self.sql, schema=self.schema and self.schema.incomplete())
         return replace(self, made=False) if self.is_dynamic else self._mapped(Type._as_stored)
 
-    def _mapped(self, change: Callable[["Type"], "Type"]) -> "Type":
+    def _mapped(self, change: Callable[[Type], Type]) -> Type:
         fields = {name: change(one) for name, one in self.fields().items()}
         return replace(self, element=self.element and change(self.element), fields=lambda: fields)
 
-    def _inner(self) -> Iterable["Type"]:
+    def _inner(self) -> Iterable[Type]:
         if self.is_dynamic:
             return ()
         return self.fields().values() if self.element is None else (self.element,)
 
-    def holding(self, integers: frozenset[tuple[str, str]] | None) -> "Type":
+    def holding(self, integers: frozenset[tuple[str, str]] | None) -> Type:
         """The type in which the integers, also those in lists, are those under these keys."""
         if self.kind is Kind.LIST and self.element:
             return replace(self, element=self.element.holding(integers))
         return self if integers == self.integers else replace(self, integers=integers)
 
-    def with_origins(self, origins: frozenset[Origin]) -> "Type":
+    def with_origins(self, origins: frozenset[Origin]) -> Type:
         """The type in which all strings have these origins."""
         if self.kind is Kind.TEXT:
             return replace(self, origins=origins)

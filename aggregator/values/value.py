@@ -37,18 +37,18 @@ class Value:
     node: Expression
     type: Type
     parts: Mapping[SqlType, Expression] = field(default_factory=dict)
-    member: "Callable[[str], Value | None] | None" = None
+    member: Callable[[str], Value | None] | None = None
     literal: str | None = None
     as_interval: Expression | None = None
     as_days: Expression | None = None
     typed: Expression | None = None
-    elements: "Callable[[], Elements | None] | None" = None
+    elements: Callable[[], Elements | None] | None = None
     present: Expression | None = None
-    ratio: "tuple[Value, int] | None" = None
-    source: "Value | None" = None
+    ratio: tuple[Value, int] | None = None
+    source: Value | None = None
     stored: Subtree | None = None
-    exact: "Exact | None" = None
-    sent: "Value | None" = None
+    exact: Exact | None = None
+    sent: Value | None = None
     narrowed: Callable[[Kind], Expression | None] | None = None
 
     @property
@@ -68,7 +68,7 @@ class Value:
             isinstance(self.node, Placeholder) and self.node.is_string
         )
 
-    def moved(self, move: Callable[[Expression], Expression]) -> "Value":
+    def moved(self, move: Callable[[Expression], Expression]) -> Value:
         """The same value in another scope. ``move`` returns how that scope reads an expression."""
         inner = self.member
 
@@ -114,7 +114,7 @@ class Exact:
     has_decimals: bool = False
     is_wide: bool = False
 
-    def moved(self, move: Callable[[Expression], Expression]) -> "Exact":
+    def moved(self, move: Callable[[Expression], Expression]) -> Exact:
         """The same forms in another scope."""
         return replace(self, read=cache(lambda: [one.moved(move) for one in self.read()]))
 
@@ -131,11 +131,11 @@ class Elements:
     read: Callable[[Expression], Value]
 
     @classmethod
-    def of(cls, listed: Value, stored: bool = True) -> "Elements":
+    def of(cls, listed: Value, stored: bool = True) -> Elements:
         """From member columns if there are any and ``stored`` allows it, else from the list."""
         found = listed.elements() if stored and listed.elements else None
         return found or cls(listed, lambda node: Value(node, listed.type.element or NULL))
 
-    def over(self, node: Expression) -> "Elements":
+    def over(self, node: Expression) -> Elements:
         """The elements of a list that has some of the elements of ``source``."""
         return Elements(Value(node, self.source.type), self.read)

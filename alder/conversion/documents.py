@@ -61,7 +61,8 @@ class Texts(Sequence[bytes]):
         return len(self.values)
 
     def __iter__(self) -> Iterator[bytes]:
-        return iter(self.values.to_pylist())
+        documents: list[bytes] = self.values.to_pylist()
+        return iter(documents)
 
     def __getitem__(self, index: Any) -> Any:
         return Texts(self.values[index]) if isinstance(index, slice) else self.values[index].as_py()

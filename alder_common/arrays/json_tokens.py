@@ -36,11 +36,11 @@ class Values(NamedTuple):
     ends: Numbers
     tokens: Numbers
 
-    def at(self, places: Numbers) -> "Values":
+    def at(self, places: Numbers) -> Values:
         """The values with these indexes."""
         return Values(*(one.take(places) for one in self))
 
-    def where(self, mask: Mask) -> "Values":
+    def where(self, mask: Mask) -> Values:
         """The values that the mask marks."""
         return self if mask.all() else self.at(np.flatnonzero(mask))
 
@@ -82,7 +82,7 @@ class Tokens:
         begins, ends = self._trimmed(positions.take(entries) + 1, positions[1:].take(entries))
         return lengths, Values(np.arange(len(begins)), begins, ends, self._sorted.take(entries) + 1)
 
-    def members(self, objects: Values) -> "ObjectMembers":
+    def members(self, objects: Values) -> ObjectMembers:
         """The members of objects. Each has the row of its object."""
         counts, entries = self._entries(objects)
         colons = self._sorted.take(entries) + 1

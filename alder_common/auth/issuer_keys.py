@@ -130,7 +130,7 @@ def keys_in(data: bytes) -> tuple[Key, ...]:
     """Parses the keys of a JWK Set or PEM file. Skips symmetric keys and unknown key types."""
     try:
         entries = [(one["kty"], one) for one in orjson.loads(data)["keys"]]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         entries = [(kind, data) for kind in _KINDS]
     keys = []
     for kind, entry in entries:

@@ -100,7 +100,7 @@ class Checkpoints:
 
     async def hold(
         self, request: HoldCheckpointRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[HoldCheckpointResponse, None]:
+    ) -> AsyncGenerator[HoldCheckpointResponse]:
         """Takes a checkpoint, streams its description, and keeps the checkpoint until the RPC ends.
 
         Raises AlderError: OVERLOADED if too many checkpoints are in use, UNAVAILABLE for a disk
@@ -221,7 +221,7 @@ class CheckpointRouter:
 
     def hold(
         self, request: HoldCheckpointRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[HoldCheckpointResponse, None]:
+    ) -> AsyncGenerator[HoldCheckpointResponse]:
         return self._named(request.node_id).hold(request, timeout_s)
 
     async def read_chunk(

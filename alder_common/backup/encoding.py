@@ -1,6 +1,6 @@
 """The format of owner records and restore points: a checksum, a version and a protobuf message."""
 
-from typing import Final, TypeVar
+from typing import Final
 
 import xxhash
 import zstandard
@@ -10,7 +10,6 @@ from alder.common_errors import corrupt, unsupported
 
 POINT_FORMAT: Final = 1
 _CHECKSUM_BYTES: Final = 8
-_Message = TypeVar("_Message", bound=Message)
 
 
 def encode(message: Message) -> bytes:
@@ -19,7 +18,7 @@ def encode(message: Message) -> bytes:
     return xxhash.xxh3_64_digest(body) + body
 
 
-def decode(kind: type[_Message], data: bytes, where: str) -> _Message:
+def decode[M: Message](kind: type[M], data: bytes, where: str) -> M:
     """The inverse of :func:`encode`. Raises AlderError(CORRUPT, UNSUPPORTED)."""
     checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
     if not body or checksum != xxhash.xxh3_64_digest(body):

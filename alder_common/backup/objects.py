@@ -314,7 +314,7 @@ class S3Objects:
             return True
         return False
 
-    def _put(self, key: str, data: bytes | memoryview, mode: "PutMode") -> None:
+    def _put(self, key: str, data: bytes | memoryview, mode: PutMode) -> None:
         # An upload shows no progress until it ends, so it gets the time for a very slow link.
         # A time limit belongs to a client, so uploads of similar sizes share one.
         extra_s = 4 ** ((len(data) // UPLOAD_BYTES_PER_S_MIN).bit_length() // 2 + 1)

@@ -51,7 +51,7 @@ class Note(NamedTuple):
     sequence: int = 0
 
     @classmethod
-    def read(cls, directory: Path) -> "Note":
+    def read(cls, directory: Path) -> Note:
         """Raises OSError, and AlderError if the file is damaged."""
         try:
             stored = orjson.loads((directory / NOTE_FILE).read_bytes())

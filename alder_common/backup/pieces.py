@@ -27,7 +27,7 @@ UNWRITTEN_MAX: Final = 8
 """How many pieces may be queued for the disk, so that a slow write does not stall the network."""
 
 
-def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
+def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse]:
     """Yields the content of all files in a directory, in pieces that fit in one message.
 
     Each iteration blocks on the disk, and may raise OSError.
@@ -40,7 +40,7 @@ def pieces_of(directory: Path) -> Generator[HoldCheckpointResponse, None, None]:
     yield piece_response("", b"", 0)
 
 
-async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse, None]:
+async def read_ahead(directory: Path) -> AsyncGenerator[HoldCheckpointResponse]:
     """Like :func:`pieces_of`, but a thread reads the next piece while the current one is sent.
 
     Raises OSError.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
@@ -31,7 +31,6 @@ from alder_common.tasks.daemon_threads import DaemonThreads
 SHARDS: Final = "shards"
 SAMPLED_CHUNKS: Final = 32
 """How many unchanged chunks each upload looks up, to notice chunks that the store has lost."""
-T = TypeVar("T")
 
 
 class ShardName(NamedTuple):
@@ -50,17 +49,17 @@ class ShardName(NamedTuple):
     slot_end: int
 
     @classmethod
-    def of(cls, snapshot: Snapshot, collection: Collection, one: Shard | Replica) -> "ShardName":
+    def of(cls, snapshot: Snapshot, collection: Collection, one: Shard | Replica) -> ShardName:
         """Builds the name for a shard or replica of a collection."""
         number, slots = collection.collection_id, (one.slot_begin, one.slot_end)
         return cls(snapshot.origins.of(number), number, collection.restore_id, one.shard, *slots)
 
     @classmethod
-    def parse(cls, folder: str) -> "ShardName | None":
+    def parse(cls, folder: str) -> ShardName | None:
         """Parses a name in the format of :attr:`folder`. Returns None for any other text."""
         try:
             name = cls(*map(int, folder.removeprefix(f"{SHARDS}/").split("_")))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return None
         return name if name.folder == folder else None
 
@@ -89,7 +88,7 @@ class ShardCheckpoints:
     def close(self) -> None:
         self._threads.shutdown()
 
-    async def run(self, call: Callable[[], T]) -> T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         """Runs a blocking call to the store on one of this client's threads."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)

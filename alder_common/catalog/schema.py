@@ -59,7 +59,7 @@ class Schema:
         return (self.only_declared or not self.fields) and not self.overflow
 
     @classmethod
-    def from_proto(cls, message: common_pb2.Schema) -> "Schema":
+    def from_proto(cls, message: common_pb2.Schema) -> Schema:
         """Converts a protobuf message to a schema."""
         fields = {entry.path: frozenset(entry.types) for entry in message.fields}
         return cls(message.version, fields, message.overflow, first_seen_of(message.fields))
@@ -87,7 +87,7 @@ class Schema:
         tag, path = split_column_name(column)
         return tag in self.fields.get(path, ())
 
-    def with_columns(self, columns: Iterable[str], overflow: bool = False) -> "Schema":
+    def with_columns(self, columns: Iterable[str], overflow: bool = False) -> Schema:
         """Returns the schema with these stored columns added, or ``self`` if no column is new."""
         fields = dict(self.fields)
         for column in columns:
@@ -99,7 +99,7 @@ class Schema:
             return self
         return Schema(self.version + 1, fields, self.overflow or overflow, self.first_seen)
 
-    def with_first_seen(self, found: Mapping[str, FirstSeen]) -> "Schema":
+    def with_first_seen(self, found: Mapping[str, FirstSeen]) -> Schema:
         """Returns a schema that also stores the first occurrence in the log of each given field.
 
         An unknown field is added without types. For a known field, the earlier of the two
@@ -115,7 +115,7 @@ class Schema:
         fields = {**self.fields, **{path: self.fields.get(path, frozenset()) for path in new}}
         return Schema(self.version + 1, fields, self.overflow, {**self.first_seen, **new})
 
-    def with_declared(self, columns: Mapping[str, str]) -> "Schema":
+    def with_declared(self, columns: Mapping[str, str]) -> Schema:
         """Returns the schema as queries see it, given the names and SQL types of CREATE TABLE.
 
         Declared columns come first, in their order. One that documents have only in another letter
@@ -145,13 +145,13 @@ class Schema:
             column_types=column_types,
         )
 
-    def with_followed(self, columns: Sequence[TableColumn]) -> "Schema":
+    def with_followed(self, columns: Sequence[TableColumn]) -> Schema:
         """Returns the schema as queries see it, given the columns of a database table."""
         found = self.with_declared({one.name: one.sql_type for one in columns})
         followed = {paths.join([one.name]): one for one in columns}
         return replace(found, followed=followed, column_types={})
 
-    def merged(self, other: "Schema") -> "Schema":
+    def merged(self, other: Schema) -> Schema:
         """Returns the union of two schemas.
 
         The union's version is the sum of the two versions, so it increases whenever one of the two

@@ -100,7 +100,7 @@ class Sharding:
     key_form: KeyForm = KeyForm.NORMAL
 
     @classmethod
-    def of(cls, collection: Collection) -> "Sharding":
+    def of(cls, collection: Collection) -> Sharding:
         """The sharding of a collection."""
         return cls(collection.key_path, collection.shard_by_path, collection.key_form)
 

@@ -10,7 +10,7 @@ import logging
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc.aio
 
@@ -30,7 +30,6 @@ from alder_common.tasks.signal import Signal
 from alder_common.tasks.supervisor import Supervisor
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 OpenChannel = Callable[[str, Sequence[tuple[str, int | str]]], grpc.aio.Channel]
 RECONNECT_DELAY_S: Final = 0.2
 OBSERVATIONS_PER_LEASE: Final = 10
@@ -259,11 +258,11 @@ class Directory:
         for channel in self._channels.values():
             await channel.close()
 
-    def _find(self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
+    def _find[T](self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
         local: T | None = self._local.get((node_id, client))
         return local if local is not None else self._remote(node_id, client)
 
-    def _remote(self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
+    def _remote[T](self, node_id: str, client: Callable[[grpc.aio.Channel], T]) -> T:
         node = self._follower.snapshot.nodes.get(node_id)
         if node is None or not node.address:
             raise unavailable(f"node {node_id} is not known here yet; check that it is running")

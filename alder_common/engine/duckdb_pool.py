@@ -55,10 +55,10 @@ class Pool:
     has_top_n: bool = True
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _idle: list[Database] = field(default_factory=list, init=False)
-    _limited: dict[int, "Pool"] = field(default_factory=dict, init=False)
-    _wide: dict[int, "Pool"] = field(default_factory=dict, init=False)
+    _limited: dict[int, Pool] = field(default_factory=dict, init=False)
+    _wide: dict[int, Pool] = field(default_factory=dict, init=False)
 
-    def limited_to(self, memory_bytes: int) -> "Pool":
+    def limited_to(self, memory_bytes: int) -> Pool:
         """The pool for queries under a memory quota; 0 is no quota.
 
         Each quota needs its own databases, because their settings are locked.
@@ -69,7 +69,7 @@ class Pool:
         pool = replace(self, memory_bytes=memory_bytes, threads=threads, is_quota=True)
         return self._limited.setdefault(memory_bytes, pool)
 
-    def for_wide_rows(self, size: StatementSize) -> "Pool | None":
+    def for_wide_rows(self, size: StatementSize) -> Pool | None:
         """The pool in which to retry a statement that ran out of memory; None if none would help.
 
         DuckDB reserves memory for each column, and counts it against the limit even if it stays

@@ -33,7 +33,7 @@ class RowStream(Protocol):
     def rows_max(self) -> int:
         """An upper bound for the number of rows."""
 
-    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def batches(self) -> Generator[pa.RecordBatch]:
         """Reads the rows. An empty batch may lack the columns. Raises AlderError."""
 
     def interrupt(self) -> None:
@@ -53,11 +53,11 @@ class StreamSource:
         """The number of rows that DuckDB should plan for."""
         self._stream = stream
         self._lock = threading.Lock()
-        self._readers: list[Generator[pa.RecordBatch, None, None]] = []
+        self._readers: list[Generator[pa.RecordBatch]] = []
         self._stopped = self._closed = False
         self._error: Exception | None = None
 
-    def __enter__(self) -> "StreamSource":
+    def __enter__(self) -> StreamSource:
         return self
 
     def __exit__(self, *_: object) -> None:

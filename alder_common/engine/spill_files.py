@@ -220,9 +220,7 @@ def note_read(size_bytes: int) -> None:
         _MAPPINGS.note_read(size_bytes)
 
 
-def batches_of(
-    table: pa.Table, rows_max: int | None = None
-) -> Generator[pa.RecordBatch, None, None]:
+def batches_of(table: pa.Table, rows_max: int | None = None) -> Generator[pa.RecordBatch]:
     """Yields the batches of a table, so that few pages of its file are resident at a time."""
     return _released(table.to_batches(rows_max))
 
@@ -242,7 +240,7 @@ class TableStream:
         self.rows_max: Final = table.num_rows
         self._table = table
 
-    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def batches(self) -> Generator[pa.RecordBatch]:
         """Reads the rows."""
         return batches_of(self._table)
 
@@ -250,7 +248,7 @@ class TableStream:
         """Does nothing, because no batch takes long to read."""
 
 
-def _released(batches: Iterable[pa.RecordBatch]) -> Generator[pa.RecordBatch, None, None]:
+def _released(batches: Iterable[pa.RecordBatch]) -> Generator[pa.RecordBatch]:
     for batch in batches:
         yield batch
         if _MAPPINGS:

@@ -66,11 +66,11 @@ class FragmentAnswer:
     size_bytes: int
     projection: str = ""
     fixed: tuple[FixedRows, ...] = ()
-    stream: "RowStream | None" = None
+    stream: RowStream | None = None
     release: Callable[[], None] | None = None
     stepped: pa.Table | None = None
 
-    def in_files(self, directory: Path) -> "FragmentAnswer":
+    def in_files(self, directory: Path) -> FragmentAnswer:
         """The same result with its tables on disk. Blocks, and raises AlderError(LIMIT)."""
         stepped = None if self.stepped is None else move_to_file(self.stepped, directory)
         return replace(self, rows=move_to_file(self.rows, directory), stepped=stepped, fixed=())

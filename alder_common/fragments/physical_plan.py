@@ -71,7 +71,7 @@ class FragmentMode:
     @classmethod
     def of(
         cls, request: leaf_pb2.FragmentRequest | query_pb2.ExecuteRequest, hands_over: bool
-    ) -> "FragmentMode":
+    ) -> FragmentMode:
         """The mode for a user's query."""
         is_for_few = isinstance(request, leaf_pb2.FragmentRequest) and request.hands_over_only_few
         return cls(

@@ -17,7 +17,7 @@ class CheckpointClient(Protocol):
 
     def hold(
         self, request: backup_pb2.HoldCheckpointRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[backup_pb2.HoldCheckpointResponse, None]:
+    ) -> AsyncGenerator[backup_pb2.HoldCheckpointResponse]:
         """Takes a checkpoint and yields its description.
 
         The checkpoint is kept until the generator is closed.

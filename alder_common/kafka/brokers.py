@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from typing import Final, TypeVar, TypeVarTuple
+from typing import Final
 
 from confluent_kafka import (
     Consumer,
@@ -38,8 +38,6 @@ from alder_common.kafka.shared_call import SharedCall
 logger = logging.getLogger(__name__)
 FETCH_BYTES_MIN: Final = 64 << 10
 Property = str | int | float | bool
-T = TypeVar("T")
-Arguments = TypeVarTuple("Arguments")
 _CALLS_MAX: Final = 128
 _NEVER_MS: Final = 86_400_000
 _LOG_LEVEL: Final = 2
@@ -74,7 +72,9 @@ class Brokers:
         self._descriptions: dict[tuple[str, str], SharedCall[Topic]] = {}
         self._threads = ThreadPoolExecutor(_CALLS_MAX, "kafka-admin")
 
-    async def in_thread(self, ask: Callable[[*Arguments], T], *arguments: *Arguments) -> T:
+    async def in_thread[T, *Arguments](
+        self, ask: Callable[[*Arguments], T], *arguments: *Arguments
+    ) -> T:
         """Runs a blocking Kafka call on a dedicated pool, so that an outage blocks no
         other work.
         """
@@ -251,7 +251,7 @@ class Brokers:
         with self._lock:
             self._admins.pop(url.brokers, None)
 
-    def _client(
+    def _client[T](
         self, kind: Callable[..., T], url: TopicUrl, login: Login, properties: dict[str, Property]
     ) -> T:
         settings = with_iam_login(properties, url.brokers)

@@ -3,14 +3,11 @@
 import threading
 from collections.abc import Callable
 from copy import copy
-from typing import Generic, TypeVar
 
 from alder.errors import AlderError
 
-T = TypeVar("T")
 
-
-class SharedCall(Generic[T]):
+class SharedCall[T]:
     """Runs one call at a time, and shares its outcome with the threads that are waiting.
 
     A thread accepts a successful result only if the call began after the thread started waiting, so

@@ -42,7 +42,7 @@ class Repeats(logging.Filter):
             return True
         try:
             message = message_of(record)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return True  # The handler reports a wrong format without failing the caller.
         key = record.name, record.levelno, _NUMBERS.sub("0", message)
         line = message, getattr(record, "query_id", "")

@@ -157,7 +157,7 @@ def _check_wanted(cancelled: threading.Event) -> None:
 def _peak_bytes(process_id: int) -> int:
     try:
         found = re.search(rb"VmHWM:\s*(\d+)", Path(f"/proc/{process_id}/status").read_bytes())
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
     except OSError as error:
         raise unavailable(f"the memory of a worker process can't be measured: {error}") from error

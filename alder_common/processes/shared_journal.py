@@ -8,13 +8,12 @@ import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from io import BytesIO
-from typing import Final, Generic, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 COMPACT_BYTES: Final = 1 << 20
 
 
-class SharedJournal(Generic[T]):
+class SharedJournal[T]:
     """The values are in a file without a name. Create it before forking, and use it on one thread.
 
     A reader that is up to date makes no system call. Once the journal is long, a summary replaces

@@ -38,7 +38,7 @@ class RecordSet:
     offsets: Mapping[PartitionKey, Offsets] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, parts: Iterable[tuple[PartitionKey, Offsets]]) -> "RecordSet":
+    def of(cls, parts: Iterable[tuple[PartitionKey, Offsets]]) -> RecordSet:
         """Collects offsets, which may be repeated and in any order."""
         found = defaultdict(list)
         for key, offsets in parts:
@@ -47,7 +47,7 @@ class RecordSet:
         return cls({key: sorted_union(*found[key]) for key in sorted(found)})
 
     @classmethod
-    def union(cls, sets: Iterable["RecordSet"]) -> "RecordSet":
+    def union(cls, sets: Iterable[RecordSet]) -> RecordSet:
         """The records that are in any of the sets."""
         return cls.of(part for one in sets for part in one.offsets.items())
 
@@ -57,13 +57,13 @@ class RecordSet:
     def __getitem__(self, key: PartitionKey) -> Offsets:
         return self.offsets.get(key, np.empty(0, np.int64))
 
-    def __sub__(self, other: "RecordSet") -> "RecordSet":
+    def __sub__(self, other: RecordSet) -> RecordSet:
         return self.of(
             (key, np.setdiff1d(own, other[key], assume_unique=True))
             for key, own in self.offsets.items()
         )
 
-    def before(self, cut: PositionVector) -> "RecordSet":
+    def before(self, cut: PositionVector) -> RecordSet:
         """The records that a cut includes."""
         return self.of((key, own[own < cut[key]]) for key, own in self.offsets.items())
 
@@ -78,12 +78,12 @@ class RecordSet:
         return {key[1]: own for key, own in self.offsets.items() if key[0] == LOG_SOURCE}
 
     @property
-    def outside_log(self) -> "RecordSet":
+    def outside_log(self) -> RecordSet:
         """The records of files and topics."""
         return RecordSet({key: own for key, own in self.offsets.items() if key[0] != LOG_SOURCE})
 
     @classmethod
-    def from_proto(cls, message: erasure_pb2.RecordSet) -> "RecordSet":
+    def from_proto(cls, message: erasure_pb2.RecordSet) -> RecordSet:
         """Converts a protobuf message. Raises AlderError(INVALID_ARGUMENT)."""
         found = cls.of(
             ((one.source, one.partition), np.fromiter(one.steps, np.int64).cumsum())
@@ -102,7 +102,7 @@ class RecordSet:
         return message
 
     @classmethod
-    def decode(cls, data: bytes) -> "RecordSet":
+    def decode(cls, data: bytes) -> RecordSet:
         """Parses a serialized message."""
         return cls.from_proto(erasure_pb2.RecordSet.FromString(data))
 
@@ -132,7 +132,7 @@ def erased_by(value: bytes) -> RecordSet | None:
     """Parses the value of a log record; None unless it is a valid erasure record."""
     try:
         return RecordSet.decode(value[len(ERASURE) :]) if value.startswith(ERASURE) else None
-    except (DecodeError, AlderError):
+    except DecodeError, AlderError:
         return None
 
 

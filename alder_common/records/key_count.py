@@ -1,8 +1,6 @@
 """Counts a document's keys for the limit that tailers and leaves both enforce."""
 
-from typing import TypeAlias
-
-_Paths: TypeAlias = "dict[str | None, _Paths]"
+type _Paths = dict[str | None, _Paths]
 """A tree of the paths seen so far. None is the step into a list."""
 
 

@@ -43,13 +43,13 @@ class Commits:
     differs_at: int = 0
     is_cut: bool = False
 
-    def appended_at(self, end: int) -> "Commits":
+    def appended_at(self, end: int) -> Commits:
         """Makes ``open_from`` an offset, given the end of the append that stored it."""
         if self.open_from is None or self.open_from >= 0:
             return self
         return replace(self, open_from=end + self.open_from)
 
-    def closed(self, end: int) -> "Commits":
+    def closed(self, end: int) -> Commits:
         """Completes the open commit, if any, whose rows and deletions are before ``end``."""
         spans = self.spans if self.open_from is None else (*self.spans, (self.open_from, end))
         known_from = spans[0][1] if len(spans) > _SPANS_MAX else self.known_from

@@ -31,14 +31,14 @@ class RowDeletion:
         return MARKER + orjson.dumps([*self.key, self.offsets], option=orjson.OPT_SERIALIZE_NUMPY)
 
     @classmethod
-    def decode(cls, value: bytes) -> "RowDeletion | None":
+    def decode(cls, value: bytes) -> RowDeletion | None:
         """Parses the value of a log record; None unless it is a valid deletion."""
         try:
             source, partition, listed = orjson.loads(value[len(MARKER) :])
             if not 0 < len(listed) <= OFFSETS_MAX or set(map(type, listed)) != {int}:
                 return None
             offsets = np.asarray(listed, np.int64)
-        except (ValueError, TypeError, OverflowError):
+        except ValueError, TypeError, OverflowError:
             return None
         is_ascending = offsets[0] >= 0 and (offsets[1:] > offsets[:-1]).all()
         is_valid = value.startswith(MARKER) and type(source) is str and type(partition) is int

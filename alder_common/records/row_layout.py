@@ -33,7 +33,7 @@ class Entry:
     key: str
     column: str = ""
     utc: bool = False
-    entries: tuple["Entry", ...] = ()
+    entries: tuple[Entry, ...] = ()
 
 
 Layout = tuple[Entry, ...]

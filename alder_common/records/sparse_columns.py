@@ -40,7 +40,7 @@ class Entries(NamedTuple):
     rows: Rows
     values: pa.Array
 
-    def at(self, places: Rows) -> "Entries":
+    def at(self, places: Rows) -> Entries:
         """The entries with these indexes."""
         return Entries(*(one.take(places) for one in self))
 

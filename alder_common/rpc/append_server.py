@@ -54,7 +54,7 @@ class AppendServer:
 
     async def stream(
         self, messages: AsyncIterator[log_pb2.AppendEntries], timeout_s: float | None = None
-    ) -> AsyncGenerator[log_pb2.AppendResults, None]:
+    ) -> AsyncGenerator[log_pb2.AppendResults]:
         """Yields the results of the entries, all that are ready in one message."""
         if self._is_closed:
             return

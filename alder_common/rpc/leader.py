@@ -14,7 +14,7 @@ from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import aclosing
 from functools import lru_cache, partial
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import grpc.aio
 from google.protobuf.descriptor import ServiceDescriptor
@@ -38,7 +38,6 @@ _REFUSED: Final = (
     "it does not accept this process as a node; give all nodes the same --secret-file, or use "
     "--tls-mutual with a certificate that matches its node_certificate"
 )
-_Client = TypeVar("_Client")
 _Method = Callable[[str], Callable[..., Any]]
 """Returns a method of the controller at the given address."""
 _READY: Final = grpc.ChannelConnectivity.READY
@@ -131,12 +130,12 @@ class Controllers:
         self._waits: set[asyncio.Timeout] = set()
         self._channels: dict[tuple[str, bool], grpc.aio.Channel] = {}
 
-    def client(
+    def client[Client](
         self,
         service: ServiceDescriptor,
-        make: Callable[[grpc.aio.Channel], _Client],
+        make: Callable[[grpc.aio.Channel], Client],
         bulk: bool = False,
-    ) -> _Client:
+    ) -> Client:
         """Creates a client whose calls go to the leader.
 
         ``make`` creates the client for a single controller. If ``bulk`` is True, the client gets
@@ -153,7 +152,7 @@ class Controllers:
             )
             for one in methods(service)
         }
-        return cast(_Client, SimpleNamespace(**calls))
+        return cast(Client, SimpleNamespace(**calls))
 
     async def resolve(self) -> dict[str, str]:
         """Returns the current address of each controller, with the configured name behind it."""
@@ -315,7 +314,7 @@ async def _addresses(name: str) -> set[str]:
             found = await asyncio.get_running_loop().getaddrinfo(
                 host.strip("[]"), None, type=socket.SOCK_STREAM
             )
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return {name}
     hosts = {f"[{to[0]}]" if family == socket.AF_INET6 else to[0] for family, *_, to in found}
     return {f"{one}:{port}" for one in hosts} if len(hosts) > 1 else {name}

@@ -61,7 +61,7 @@ class ReusedStreams:
 
     def __init__(
         self,
-        single: Callable[[Any, float | None], AsyncGenerator[Any, None]],
+        single: Callable[[Any, float | None], AsyncGenerator[Any]],
         open_stream: Callable[[], Any],
         convert: Callable[[grpc.aio.AioRpcError], AlderError],
         timed_out: str,

@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
 from operator import methodcaller
-from typing import Any, Final, TypeAlias, cast
+from typing import Any, Final, cast
 
 import grpc
 import grpc.aio
@@ -38,7 +38,7 @@ from alder_common.rpc.reused_streams import REUSABLE, repeated, split_request
 
 logger = logging.getLogger(__name__)
 Context = grpc.aio.ServicerContext[Any, Any]
-Handler: TypeAlias = "grpc.RpcMethodHandler[Any, Any]"
+type Handler = grpc.RpcMethodHandler[Any, Any]
 Authenticate = Callable[[str], Awaitable[object]]
 """Authenticates a call to a method path. Raises AlderError if ``CREDENTIALS`` are not valid."""
 
@@ -202,7 +202,7 @@ class Server:
         }
         self._server.add_registered_method_handlers(service.full_name, handlers)
 
-    def _route(self, requested_path: str) -> "Handler | None":
+    def _route(self, requested_path: str) -> Handler | None:
         """Finds the handler of a call by its method and the caller's protocol."""
         if handler := self._handlers.get(requested_path):
             return handler
@@ -332,10 +332,10 @@ class Server:
 
 
 class _Router(grpc.GenericRpcHandler):
-    def __init__(self, route: Callable[[str], "Handler | None"]) -> None:
+    def __init__(self, route: Callable[[str], Handler | None]) -> None:
         self._route = route
 
-    def service(self, details: grpc.HandlerCallDetails) -> "Handler | None":
+    def service(self, details: grpc.HandlerCallDetails) -> Handler | None:
         return self._route(details.method)
 
 

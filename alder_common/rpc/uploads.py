@@ -7,11 +7,10 @@ after each request and after the end, and on a busy loop each of these steps wai
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Self, TypeVar
+from typing import Any, Final, Self
 
 from alder.errors import AlderError
 
-T = TypeVar("T")
 READ_AHEAD_S: Final = 0.02
 """How long the first request is held back, to see whether the stream ends after it."""
 Call = Callable[[Any, float | None], Awaitable[Any]]
@@ -56,7 +55,7 @@ class Upload:
             if has_ended and first.result() is not None:
                 return await self.unary(first.result(), timeout_s)
             return await self.streaming(everything(), timeout_s)
-        except (AlderError, asyncio.CancelledError):
+        except AlderError, asyncio.CancelledError:
             task = asyncio.current_task()
             if failures and not (task and task.cancelling()):
                 raise failures[0] from None
@@ -67,7 +66,7 @@ class Upload:
             second.cancel()
 
 
-class Single(Generic[T]):
+class Single[T]:
     """A stream of one request. Its receiver can tell that without waiting for the stream's end."""
 
     def __init__(self, request: T) -> None:
@@ -84,6 +83,6 @@ class Single(Generic[T]):
         return self.request
 
 
-def as_stream(request: T) -> AsyncIterator[T]:
+def as_stream[T](request: T) -> AsyncIterator[T]:
     """A stream of one request, for a call such as the log's ``append``."""
     return Single(request)

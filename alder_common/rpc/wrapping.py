@@ -3,13 +3,12 @@
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from inspect import iscoroutinefunction
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
-T = TypeVar("T")
 Around = Callable[[], AbstractContextManager[None]]
 
 
-def wrapped(service: T, around: Around) -> T:
+def wrapped[T](service: T, around: Around) -> T:
     """Returns a proxy that runs each non-streaming call inside the context manager ``around()``."""
     return cast(T, _Wrapped(service, around))
 

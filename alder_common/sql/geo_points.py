@@ -35,7 +35,7 @@ class Box:
         return lats and all(abs(lon) <= LONGITUDE_MAX for lon in (self.west, self.east))
 
     @property
-    def halves(self) -> "tuple[Box, ...]":
+    def halves(self) -> tuple[Box, ...]:
         """The same area as one or two boxes that do not cross the antimeridian."""
         if self.west <= self.east:
             return (self,)

@@ -124,7 +124,7 @@ def add_order_columns(query: Query, lists_max: int) -> Query:
         ]
         ordinals += [tree.integer(0)] * (lists_max - len(ordinals))
         own = [tree.column(ROW), tree.named(tree.integer(next(numbers)), BRANCH)]
-        own += map(tree.named, ordinals, PLACES)
+        own += map(tree.named, ordinals, PLACES, strict=False)
         source = tree.replace_outermost(
             branch.source, nodes.TableFunction, lambda table: table.replace(with_ordinality=True)
         )

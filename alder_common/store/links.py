@@ -35,7 +35,7 @@ class _Version(NamedTuple):
     inode: int
     size_bytes: int
 
-    def continues(self, earlier: "_Version") -> bool:
+    def continues(self, earlier: _Version) -> bool:
         """True if this is the same manifest file as ``earlier``, possibly with more records."""
         return self.size_bytes >= earlier.size_bytes and earlier == self._replace(
             size_bytes=earlier.size_bytes

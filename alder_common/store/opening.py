@@ -82,5 +82,5 @@ def _named(path: Path, files: frozenset[str]) -> tuple[bytes, int] | None:
     first = (path / FIRST_FILE).read_bytes()
     try:
         return first, (path / os.fsdecode(first).strip()).stat().st_size
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return first, 0

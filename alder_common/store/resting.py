@@ -92,7 +92,7 @@ class RestingStore(Store):
 
     def scan(
         self, family: str, begin: bytes = b"", end: bytes | None = None
-    ) -> Generator[tuple[bytes, bytes], None, None]:
+    ) -> Generator[tuple[bytes, bytes]]:
         """Like :meth:`Store.scan`."""
         if (known := self._summary) and (family, begin, end) in known.scans:
             return (entry for entry in known.scans[family, begin, end])

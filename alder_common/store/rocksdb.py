@@ -53,7 +53,7 @@ _BLOB_GC: Final = "enable_blob_garbage_collection"
 class Batch:
     """A group of changes that are committed atomically. A batch can be written only once."""
 
-    def __init__(self, store: "Store") -> None:
+    def __init__(self, store: Store) -> None:
         self._store = store
         self.raw = WriteBatch(raw_mode=True)
 
@@ -331,7 +331,7 @@ class Store:
 
     def scan(
         self, family: str, begin: bytes = b"", end: bytes | None = None
-    ) -> Generator[tuple[bytes, bytes], None, None]:
+    ) -> Generator[tuple[bytes, bytes]]:
         """Keys and values in ``[begin, end)``, ascending.
 
         Close this generator, or read it to its end, before you close the store.

@@ -8,12 +8,11 @@ and a new rewrite needs no limit of its own.
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.common_errors import over_limit
 from alder.errors import AlderError
 
-T = TypeVar("T")
 STEPS_MAX: Final = 30_000_000
 """A step is the visit of one node."""
 COPY_STEPS: Final = 16
@@ -37,7 +36,7 @@ class Budget:
         self.spent = 0
         self.steps_max = STEPS_MAX
 
-    def run(self, work: Callable[[], T]) -> T:
+    def run[T](self, work: Callable[[], T]) -> T:
         """Calls ``work``. Raises AlderError(LIMIT) if it exceeds the budget or is stopped."""
         mark = _CURRENT.set(self)
         try:

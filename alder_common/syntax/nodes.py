@@ -23,7 +23,7 @@ class Node(Struct, frozen=True, cache_hash=True, repr_omit_defaults=True):
         """A copy with other values in some fields."""
         return structs.replace(self, **changes)
 
-    def lower(self) -> "Node":
+    def lower(self) -> Node:
         """What is printed in place of a node that SQL does not have."""
         raise NotImplementedError(f"{type(self).__name__} has no SQL")
 
@@ -73,7 +73,7 @@ class Query(Node, frozen=True, kw_only=True):
     that a statement changes. ``is_stored``: a statement writes the values of its columns.
     """
 
-    ctes: "tuple[Cte, ...]" = ()
+    ctes: tuple[Cte, ...] = ()
     distinct: tuple[Expression, ...] | None = None
     orders: tuple[Order, ...] = ()
     limit: Limit | None = None

@@ -6,7 +6,7 @@ count their work (:mod:`alder_common.syntax.budget`).
 
 from collections.abc import Callable, Container, Iterable, Sequence
 from operator import attrgetter, is_
-from typing import Any, Final, TypeVar, get_args
+from typing import Any, Final, get_args
 from typing import cast as assume
 
 from msgspec import structs
@@ -39,9 +39,6 @@ from alder_common.syntax.nodes import (
     When,
 )
 
-N = TypeVar("N", bound=Node)
-K = TypeVar("K", bound=Node)
-E = TypeVar("E", bound=Expression)
 NULL: Final[Expression] = Constant("NULL", "")
 TRUE: Final[Expression] = Constant("BOOLEAN", "true")
 FALSE: Final[Expression] = Constant("BOOLEAN", "false")
@@ -98,7 +95,7 @@ def walk(*roots: Node) -> list[Node]:
     return found
 
 
-def find_all(kind: type[K], *roots: Node) -> list[K]:
+def find_all[K: Node](kind: type[K], *roots: Node) -> list[K]:
     """The nodes of one class in these trees."""
     return [node for node in walk(*roots) if isinstance(node, kind)]
 
@@ -108,7 +105,7 @@ def contains(root: Node, *kinds: type[Node]) -> bool:
     return any(issubclass(kind, kinds) for kind in set(map(type, walk(root))))
 
 
-def map_children(node: N, change: Callable[[Node], Node]) -> N:
+def map_children[N: Node](node: N, change: Callable[[Node], Node]) -> N:
     """Replaces each direct child by ``change(child)``. Returns ``node`` itself if none changes.
 
     Here and below, an expression must be replaced by an expression, a table by a table, and so on.
@@ -121,7 +118,7 @@ def map_children(node: N, change: Callable[[Node], Node]) -> N:
             continue
         if type(old) is tuple or type(old) is list:
             steps += len(old)
-            if not all(map(is_, several := type(old)(map(change, old)), old)):
+            if not all(map(is_, several := type(old)(map(change, old)), old, strict=True)):
                 changes[name] = several
         else:
             steps += 1
@@ -132,7 +129,7 @@ def map_children(node: N, change: Callable[[Node], Node]) -> N:
     return structs.replace(node, **changes) if changes else node
 
 
-def replace_outermost(root: N, kind: type[K], change: Callable[[K], Node]) -> N:
+def replace_outermost[N: Node, K: Node](root: N, kind: type[K], change: Callable[[K], Node]) -> N:
     """Replaces each outermost node of a class, which may be the root, by ``change(node)``."""
 
     def visit(node: Node) -> Node:
@@ -141,7 +138,7 @@ def replace_outermost(root: N, kind: type[K], change: Callable[[K], Node]) -> N:
     return assume(N, visit(root))
 
 
-def replace_all(root: N, kind: type[K], change: Callable[[K], Node]) -> N:
+def replace_all[N: Node, K: Node](root: N, kind: type[K], change: Callable[[K], Node]) -> N:
     """Replaces each node of a class by ``change(node)``, the innermost first."""
 
     def visit(node: Node) -> Node:
@@ -151,7 +148,7 @@ def replace_all(root: N, kind: type[K], change: Callable[[K], Node]) -> N:
     return assume(N, visit(root))
 
 
-def map_operands(node: N, change: Callable[[Expression], Expression]) -> N:
+def map_operands[N: Node](node: N, change: Callable[[Expression], Expression]) -> N:
     """Replaces the outermost expressions below a node, including those of its subqueries."""
 
     def visit(child: Node) -> Node:
@@ -243,7 +240,7 @@ def orders_by_all(query: Query) -> bool:
     return False
 
 
-def named(node: E, alias: str) -> E:
+def named[E: Expression](node: E, alias: str) -> E:
     """The expression with this alias."""
     return node if node.alias == alias else structs.replace(node, alias=alias)
 

@@ -5,10 +5,8 @@ from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Executor, Future
 from functools import partial
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
 _IDLE_S: Final = 60.0
 
 
@@ -22,8 +20,8 @@ class DaemonThreads(Executor):
         self._count = self._idle = 0
         self._is_closed = False
 
-    def submit(self, fn: Callable[_P, _T], /, *args: _P.args, **kwargs: _P.kwargs) -> Future[_T]:
-        future = Future[_T]()
+    def submit[**P, T](self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
+        future = Future[T]()
         with self._changed:
             if self._is_closed:
                 raise RuntimeError(f"the threads {self._name} were shut down")

@@ -14,12 +14,11 @@ from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from alder.common_errors import over_limit
 from alder_common.tasks.watchdog import OUT_OF_MEMORY, WATCHDOG, ShortOfMemory
 
-T = TypeVar("T")
 PATIENCE_S: Final = 0.25
 """How long work is queued before its first trial run. Behind short work, its turn comes sooner."""
 TRIAL_S: Final = 1.0
@@ -44,7 +43,7 @@ class ExpressLane:
         self._waiting: dict[asyncio.Future[None], int] = {}
         """The callers that wait for the lane or hold it, each with its number of earlier trials."""
 
-    async def run(self, turn: asyncio.Future[Any], work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, turn: asyncio.Future[Any], work: Callable[[], Awaitable[T]]) -> T:
         """Runs ``work`` and returns its result.
 
         The future ``turn`` completes when the work reaches the front of the normal queue. The work
@@ -87,7 +86,7 @@ class _TooLong(Exception):
     """A trial run exceeded its time limit."""
 
 
-async def _trial(work: Callable[[], Awaitable[T]]) -> T:
+async def _trial[T](work: Callable[[], Awaitable[T]]) -> T:
     mark = _ON_TRIAL.set(True)
     try:
         async with asyncio.timeout(TRIAL_S) as limit:
@@ -113,7 +112,7 @@ class Workers:
         self._free = asyncio.Semaphore(count)
         self._express = ExpressLane()
 
-    async def run(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs ``work`` when a thread is free.
 
         ``work`` must use only one thread, and must release that thread if it is cancelled. If it
@@ -124,7 +123,7 @@ class Workers:
         await WATCHDOG.wait_for_memory()
         return await self._run_in_turn(work)
 
-    async def _run_in_turn(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def _run_in_turn[T](self, work: Callable[[], Awaitable[T]]) -> T:
         if not self._free.locked():
             async with self._free:
                 return await work()
@@ -138,7 +137,7 @@ class Workers:
                 self._free.release()
 
 
-async def watched(threads: Executor, call: Callable[[], T], interrupt: Callable[[], None]) -> T:
+async def watched[T](threads: Executor, call: Callable[[], T], interrupt: Callable[[], None]) -> T:
     """Runs a call that evaluates a user's expressions on a thread, under the watchdog.
 
     If the caller is cancelled, the call is interrupted; see :func:`stopped`. Raises the errors of

@@ -23,14 +23,13 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.errors import AlderError, Reason
 from alder_common.logs.repeats import ALWAYS
 from alder_common.tasks.supervisor import keep_running
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 CHECK_EVERY_S: Final = 0.025
 IDLE_CHECKS: Final = 40
 """After this many checks without a job, the watchdog sleeps until the next job."""
@@ -124,7 +123,7 @@ class Job:
     _thread: int = 0
     _instruction: tuple[int, int] | None = None
 
-    def run(self, call: Callable[[], T]) -> T:
+    def run[T](self, call: Callable[[], T]) -> T:
         """Does the job's work. Call it on the job's thread."""
         self._thread = threading.get_ident()
         return call()

@@ -46,7 +46,7 @@ class Timed(IntEnum):
     SEGMENT_MERGE = 16
 
 
-def shared_cells(count: int) -> "memoryview[float]":
+def shared_cells(count: int) -> memoryview[float]:
     """Allocates zeroed floats that are shared with processes forked later.
 
     A memoryview is used because updating one element is faster than with numpy.

@@ -13,13 +13,13 @@ from typing import Final, NamedTuple
 from alder.errors import Reason
 from alder_common.telemetry.latency import LATENCIES, PROCESSES_MAX, shared_cells
 
-DECLARED: Final[list["Metric"]] = []
+DECLARED: Final[list[Metric]] = []
 
 
 class Sample(NamedTuple):
     """The present value of one series."""
 
-    metric: "Metric"
+    metric: Metric
     labels: tuple[str, ...]
     value: float
 

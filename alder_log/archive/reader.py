@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from itertools import takewhile
 from operator import attrgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.common_errors import corrupt, unavailable
 from alder.errors import AlderError, Reason
@@ -29,7 +29,6 @@ _WINDOW_BYTES: Final = 4 << 20
 _CACHE_BYTES: Final = 64 << 20
 _THREADS: Final = 64
 _ADVICE: Final = "copy it back from a backup, or go on without it by `alder storage give-up`"
-_T = TypeVar("_T")
 
 
 class ArchiveReader:
@@ -44,7 +43,7 @@ class ArchiveReader:
         """Drops the calls that have not begun."""
         self._threads.shutdown()
 
-    async def run(self, call: Callable[[], _T]) -> _T:
+    async def run[T](self, call: Callable[[], T]) -> T:
         """Runs a call on threads of its own, so that a hanging store holds up no local read."""
         try:
             return await asyncio.get_running_loop().run_in_executor(self._threads, call)

@@ -13,7 +13,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder.common_errors import ignoring, unavailable
@@ -37,7 +37,6 @@ SETTLED_US: Final = 300_000_000
 """The age after which a record's write has certainly either been committed or failed."""
 _READS_MAX: Final = 16_384
 """The maximum number of reader threads. Each partition that is being tailed occupies a thread."""
-_Result = TypeVar("_Result")
 
 
 class KafkaLogClient:
@@ -116,9 +115,9 @@ class KafkaLogClient:
         url = self._url.topic(topic)
         return [KafkaPartition(url, topic, number) for number in range(topic.partitions)]
 
-    async def _ask(
-        self, call: Callable[[float], Awaitable[_Result]], timeout_s: float | None
-    ) -> _Result | None:
+    async def _ask[Result](
+        self, call: Callable[[float], Awaitable[Result]], timeout_s: float | None
+    ) -> Result | None:
         """Calls the controller with a short timeout. Returns None if it is unavailable."""
         if time.monotonic() < self._silent_until_s:
             return None
@@ -133,7 +132,7 @@ class KafkaLogClient:
         self._silent_until_s = time.monotonic() + CONTROLLER_PAUSE_S
         return None
 
-    async def _look(self, work: Callable[[], _Result], timeout_s: float | None) -> _Result:
+    async def _look[Result](self, work: Callable[[], Result], timeout_s: float | None) -> Result:
         try:
             async with asyncio.timeout(timeout_s):
                 return await asyncio.get_running_loop().run_in_executor(self._threads, work)

@@ -45,7 +45,7 @@ class KafkaPlace:
         self._leads = leads
         self._largest_bytes = max(settings.record_bytes_max, settings.block_bytes_max)
 
-    def open(self) -> "KafkaStorage":
+    def open(self) -> KafkaStorage:
         """Creates the Kafka clients, with the current credentials."""
         return KafkaStorage(self._url, self._largest_bytes + _SLACK_BYTES, self._leads)
 

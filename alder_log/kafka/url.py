@@ -38,7 +38,7 @@ class LogUrl:
     managed: bool = False
 
     @classmethod
-    def parse(cls, url: str) -> "LogUrl":
+    def parse(cls, url: str) -> LogUrl:
         """Parses the URL of a log in Kafka.
 
         Raises AlderError(INVALID_ARGUMENT); the message describes the mistake and shows a valid

@@ -180,7 +180,7 @@ def _append_all(
     uploads: Uploads,
     name: str,
     inputs: Sequence[DocumentInput],
-    display: "_Display",
+    display: _Display,
     times: TimeCheck | None,
 ) -> tuple[Token, list[SentFile], list[str]]:
     """Appends the documents of all files to the collection.
@@ -228,7 +228,7 @@ def _reporting_progress(uploads: Uploads) -> Iterator[None]:
         handler = signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
     try:
         yield
-    except (KeyboardInterrupt, SystemExit):
+    except KeyboardInterrupt, SystemExit:
         click.echo(f"alder: interrupted ({uploads.describe_progress()})", err=True)
         raise
     except (AlderError, OSError) as error:
@@ -241,7 +241,7 @@ def _reporting_progress(uploads: Uploads) -> Iterator[None]:
 
 
 def _wait_until_visible(
-    connection: Connection, name: str, token: Token, timeout_s: float, display: "_Display"
+    connection: Connection, name: str, token: Token, timeout_s: float, display: _Display
 ) -> None:
     """Waits until queries see all appended documents. Raises CommandError on timeout.
 
@@ -269,7 +269,7 @@ def _wait_until_visible(
 
 
 @contextmanager
-def _showing_lag(connection: Connection, name: str, display: "_Display") -> Iterator[None]:
+def _showing_lag(connection: Connection, name: str, display: _Display) -> Iterator[None]:
     """Updates the lag in the progress bar while the ``with`` block runs."""
     ended = threading.Event()
 

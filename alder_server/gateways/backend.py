@@ -4,7 +4,7 @@ import asyncio
 import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, ParamSpec, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.auth.model import Identity, ScramVerifier
 from alder_common.cluster.membership import CatalogFollower
@@ -13,8 +13,6 @@ from alder_common.interfaces.tiers import CatalogClient, LogClient, QueryService
 from alder_server.gateways.shared_batches import SharedBatches
 from alder_server.index_rules import IndexRules
 
-P = ParamSpec("P")
-T = TypeVar("T")
 TIMEOUT_S: Final = 30.0
 """The timeout for all service calls other than queries."""
 CROWDED_CONNECTIONS: Final = 3
@@ -83,7 +81,9 @@ def common_name(transport: asyncio.BaseTransport) -> str:
     return next((value for part in subject for key, value in part if key == "commonName"), "")
 
 
-async def sized_work(size_bytes: int, work: Callable[P, T], *args: P.args, **named: P.kwargs) -> T:
+async def sized_work[**P, T](
+    size_bytes: int, work: Callable[P, T], *args: P.args, **named: P.kwargs
+) -> T:
     """Runs ``work`` on a thread, unless its input is so small that switching would cost more."""
     if size_bytes <= _INLINE_BYTES_MAX:
         return work(*args, **named)

@@ -38,7 +38,7 @@ def request_from(given: Mapping[str, Any]) -> tuple[query_pb2.ExecuteRequest, fl
             as_of=given.get("as_of"),
             min_lsn=given.get("min_lsn"),
         )
-    except (RecursionError, DecodeError):
+    except RecursionError, DecodeError:
         raise invalid("the parameters are nested too deeply") from None
     request.sql, request.query_id = script.rest, given.get("query_id", "")
     request.time_zone = given.get("time_zone", request.time_zone)

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
-from typing import Any, Final, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 import pyarrow as pa
 
@@ -23,9 +23,6 @@ class Encoded(Protocol):
     def size_bytes(self) -> int: ...
 
 
-T = TypeVar("T", bound=Encoded)
-
-
 class SharedBatches:
     """Caches encoded batches by their content, so a hit reveals nothing that its reader lacks."""
 
@@ -34,15 +31,15 @@ class SharedBatches:
             CACHE_BYTES_MAX, Cache.BATCHES
         )
 
-    async def encoded(
+    async def encoded[T: Encoded](
         self, responses: AsyncIterator[SubscribeResponse], encode: Callable[[pa.Table], T]
-    ) -> AsyncGenerator[tuple[T, SubscribeResponse], None]:
+    ) -> AsyncGenerator[tuple[T, SubscribeResponse]]:
         """Yields each part of a batch with its message, and closes ``responses`` at the end.
 
         Subscribers share the work if their ``encode`` is equal. Raises AlderError.
         """
         pieces = None
-        async with aclosing(cast("AsyncGenerator[SubscribeResponse, None]", responses)):
+        async with aclosing(cast("AsyncGenerator[SubscribeResponse]", responses)):
             async for response in responses:
                 is_last = bool(response.position)
                 if is_last and pieces is None:
@@ -56,7 +53,7 @@ class SharedBatches:
                 del table  # The next batch may be long in coming.
         raise AlderError(Reason.UNAVAILABLE, "the subscription ended; resume it from its position")
 
-    async def _shared(self, arrow: bytes, encode: Callable[[pa.Table], T]) -> T:
+    async def _shared[T: Encoded](self, arrow: bytes, encode: Callable[[pa.Table], T]) -> T:
         key = encode, arrow
         future: asyncio.Future[T] | None = self._cache.get(key)
         if future is None or (future.done() and future.exception()):

@@ -6,9 +6,8 @@ Pooled sessions and streamed uploads may be silent for hours, so silence alone c
 import time
 from collections import Counter
 from collections.abc import Mapping
-from typing import Final, TypeVar
+from typing import Final
 
-T = TypeVar("T")
 SILENT_S_MIN: Final = 60.0
 """A client is never closed before it has been silent for this long."""
 
@@ -26,7 +25,7 @@ class Silence:
         self.since_s = None
 
 
-def to_evict(clients: Mapping[T, tuple[str, Silence]], new_user: str) -> T | None:
+def to_evict[T](clients: Mapping[T, tuple[str, Silence]], new_user: str) -> T | None:
     """The client to close, if any. ``clients`` has the user and the silence of each.
 
     The user with the most connections loses the one that has been silent longest. Nobody can evict

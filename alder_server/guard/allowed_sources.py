@@ -34,7 +34,7 @@ class AllowedSources:
     entries: tuple[str, ...] = ()
 
     @classmethod
-    def parse(cls, setting: str) -> "AllowedSources":
+    def parse(cls, setting: str) -> AllowedSources:
         """Parses entries with commas between them. Raises AlderError(INVALID_ARGUMENT)."""
         return cls(tuple(_entry(one.strip()) for one in setting.split(",") if one.strip()))
 

@@ -77,7 +77,7 @@ def from_header(header: bytes) -> tuple[Principal, str]:
     return Principal(user, proof, tuple(roles), expires_s or math.inf), client
 
 
-def _jwts(settings: JwtSettings) -> "Jwts":
+def _jwts(settings: JwtSettings) -> Jwts:
     from alder_common.auth.issuer_keys import IssuerKeys
     from alder_common.auth.jwts import Jwts
 

@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable
 from copy import deepcopy
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from google.protobuf import text_format
 
@@ -23,7 +23,6 @@ from alder_server.guard.audit import REFUSALS, TEXT_CHARACTERS_MAX, Event
 from alder_server.guard.authenticator import header_of
 from alder_server.guard.rules import Rule
 
-T = TypeVar("T")
 _REQUEST_BYTES_MAX: Final = 4_096
 """The content of a larger request is not written to the audit log."""
 
@@ -118,7 +117,7 @@ class Call:
             by = access_pb2.Publisher(user=self.identity.user, claimed_roles=self._claimed_roles())
             request.definition.publisher.CopyFrom(by)
 
-    async def step(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def step[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Awaits the service's next response, ``work()``, with the caller's identity in effect.
 
         The context variables with the caller's identity are set only while ``work`` runs.
@@ -139,7 +138,7 @@ class Call:
             if self._ended is not None and task is not None and not task.uncancel():
                 self._raise_if_ended()
 
-    def trimmed(self, answer: T) -> T:
+    def trimmed[T](self, answer: T) -> T:
         """Returns the response, after removing data that the caller is not allowed to see."""
         if (trim := self.rpc.rule.trim) is not None and not self.identity.node:
             self.review()

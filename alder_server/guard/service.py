@@ -11,7 +11,7 @@ from contextlib import aclosing
 from contextvars import Context
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from google.protobuf.descriptor import ServiceDescriptor
 
@@ -34,7 +34,6 @@ from alder_server.guard.call import Call, Rpc
 from alder_server.guard.rules import NODES_ONLY, RULES
 from alder_server.guard.storage_quotas import StorageQuotas
 
-T = TypeVar("T")
 Serve = Callable[..., Any]
 OthersHave = Callable[[int], bool]
 """Returns true if all other user-facing processes have reached the given catalog revision."""
@@ -83,7 +82,7 @@ class Guard:
         """
         self._follower, self._others_have = follower, others_have
 
-    def service(self, service: ServiceDescriptor, implementation: T) -> T:
+    def service[T](self, service: ServiceDescriptor, implementation: T) -> T:
         """Wraps a service so that every call is checked against the access rule of its RPC.
 
         The wrapper exposes only the service's RPC methods. The Cluster service is also where the

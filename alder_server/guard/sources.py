@@ -7,7 +7,7 @@ operator has allowed the source, or that the caller is the server's own user.
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from google.protobuf.descriptor import ServiceDescriptor
 
@@ -20,7 +20,6 @@ from alder.v1 import catalog_pb2, tailer_pb2
 from alder_common.cluster.membership import CatalogFollower
 from alder_server.guard.allowed_sources import AllowedSources
 
-T = TypeVar("T")
 _CATALOG_WAIT_S: Final = 5.0
 """How long a node waits for a source that the controller may know before it does."""
 _METHODS: Final = (
@@ -40,7 +39,7 @@ class SourceGuard:
         """Sets the catalog follower that knows the existing sources."""
         self._follower = follower
 
-    def service(self, service: ServiceDescriptor, implementation: T) -> T:
+    def service[T](self, service: ServiceDescriptor, implementation: T) -> T:
         """Returns a proxy that checks requests, or the service itself if it needs none."""
         if service.name not in ("Catalog", "Tailer"):
             return implementation

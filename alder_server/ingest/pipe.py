@@ -49,7 +49,7 @@ class Pipe:
         """Returns a constant, because a pipe has no versions."""
         return self.name
 
-    def open(self) -> "Pipe":
+    def open(self) -> Pipe:
         """Returns this object, because the pipe is already open."""
         return self
 

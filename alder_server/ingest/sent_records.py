@@ -90,7 +90,7 @@ class Before:
     quarantined: int
 
     @classmethod
-    def of(cls, connection: Connection, collection: str, wait_s: float) -> "Before":
+    def of(cls, connection: Connection, collection: str, wait_s: float) -> Before:
         """Fetches the current end positions of the log and the number of quarantined records.
 
         It first waits briefly for the records that are already in the log. If they went to

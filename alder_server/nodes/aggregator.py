@@ -148,7 +148,7 @@ class _Node:
     served: ServedJournal | None
 
     @classmethod
-    def of(cls, config: NodeConfig, listeners: Listeners, processes: int) -> "_Node":
+    def of(cls, config: NodeConfig, listeners: Listeners, processes: int) -> _Node:
         settings = settings_from(AggregatorSettings, config.settings, "settings")
         reserve_bytes = PROCESS_RESERVE_BYTES * processes
         budget = memory_budget(config.memory_bytes, reserve_bytes, AGGREGATOR_WEIGHT)

@@ -8,12 +8,11 @@ This module imports no tier, because a node loads only its own.
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from alder.common_errors import invalid
 from alder.system.resources import engine_threads, usable_cores, usable_memory_bytes
 
-T = TypeVar("T")
 Table = Mapping[str, Any]
 
 MIB: Final = 1 << 20
@@ -174,7 +173,7 @@ def _queries(pool_bytes: int, cores: int, given: Table, processes: int) -> tuple
     return threads, max(pool_bytes // running, _QUERY_BYTES_MIN)
 
 
-def with_defaults(settings: T, given: Table, defaults: Table) -> T:
+def with_defaults[T](settings: T, given: Table, defaults: Table) -> T:
     """Returns the dataclass ``settings``, with ``defaults`` for the fields that ``given`` lacks."""
     changes = {}
     for name, default in defaults.items():

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from google.protobuf.descriptor import ServiceDescriptor
 
@@ -21,7 +21,6 @@ from alder_server.guard.allowed_sources import AllowedSources
 from alder_server.guard.service import Guard, OthersHave
 from alder_server.guard.sources import SourceGuard
 
-T = TypeVar("T")
 Services = Mapping[ServiceDescriptor, object]
 UNPROTECTED: Final = (
     "anyone who can reach {} may read, change and drop all data; start it with --auth required, "
@@ -52,7 +51,7 @@ class Security:
             self.guard.follow(follower, others_have)
         self.sources.follow(follower)
 
-    def service(self, service: ServiceDescriptor, implementation: T) -> T:
+    def service[T](self, service: ServiceDescriptor, implementation: T) -> T:
         """Wraps a service so that each call's privileges are checked."""
         return (self.guard or self.sources).service(service, implementation)
 
@@ -68,7 +67,7 @@ class Security:
         authenticate = self.guard.authenticate if self.guard else None
         return Server(shared_port, authenticate, self.channels.tls, reconnect_ms)
 
-    def without_tls(self) -> "Security":
+    def without_tls(self) -> Security:
         """Returns a copy without TLS, for the Unix sockets between the processes of one server."""
         return replace(self, channels=ChannelSecurity(self.channels.token))
 

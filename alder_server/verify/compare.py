@@ -14,7 +14,7 @@ import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -32,7 +32,6 @@ from alder_server.verify.model import Coverage, Finding, Kind, Range, ShardResul
 from leaf.calls.proof import VerifyCalls
 from leaf.verify.predicate_digests import Condition
 
-T = TypeVar("T")
 FIRST_PARTS: Final = 64
 """The number of parts into which each range is divided at the beginning."""
 FIRST_OFFSETS_MIN: Final = 4096
@@ -54,7 +53,7 @@ class Limits:
     timeout_s: float
 
 
-async def with_retries(call: Callable[[], Awaitable[T]]) -> T:
+async def with_retries[T](call: Callable[[], Awaitable[T]]) -> T:
     """Retries a call while a shard is unavailable. Raises the last error after ``PATIENCE_S``."""
     end_s = time.monotonic() + PATIENCE_S
     while True:

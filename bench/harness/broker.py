@@ -51,7 +51,7 @@ def broker(folder: Path) -> Iterator[str]:
             process.kill()
 
 
-def _ready(process: "subprocess.Popen[str]", log: Path) -> str:
+def _ready(process: subprocess.Popen[str], log: Path) -> str:
     if process.stdout is None:
         raise AssertionError("the broker's stdout must be a pipe")
     watchdog = threading.Timer(READY_S_MAX, process.kill)

@@ -76,7 +76,7 @@ class Calls:
 class Running:
     """Client processes that are connected, and wait for :meth:`begin`."""
 
-    def __init__(self, processes: Sequence["subprocess.Popen[bytes]"]) -> None:
+    def __init__(self, processes: Sequence[subprocess.Popen[bytes]]) -> None:
         self._processes = processes
 
     def begin(self, seconds: float) -> None:
@@ -106,13 +106,13 @@ def started(callers: Sequence[Caller]) -> Iterator[Running]:
         yield Running(processes)
 
 
-def _send(process: "subprocess.Popen[bytes]", value: object) -> None:
+def _send(process: subprocess.Popen[bytes], value: object) -> None:
     assert process.stdin is not None
     process.stdin.write(orjson.dumps(value) + b"\n")
     process.stdin.flush()
 
 
-def _receive(process: "subprocess.Popen[bytes]") -> bytes:
+def _receive(process: subprocess.Popen[bytes]) -> bytes:
     assert process.stdout is not None
     if not (line := process.stdout.readline()):
         raise RuntimeError(f"a client process failed with the exit code {process.wait()}")

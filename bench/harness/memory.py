@@ -25,7 +25,7 @@ class Peak:
         self._thread = threading.Thread(target=self._sample, daemon=True)
         self.rss_bytes = self.pss_bytes = 0
 
-    def __enter__(self) -> "Peak":
+    def __enter__(self) -> Peak:
         self._thread.start()
         return self
 

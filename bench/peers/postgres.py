@@ -93,7 +93,7 @@ class Postgres:
             autocommit=True,
         )
 
-    def pgbench(self, *arguments: str) -> "subprocess.Popen[bytes]":
+    def pgbench(self, *arguments: str) -> subprocess.Popen[bytes]:
         """Starts pgbench. The server must have a port."""
         place = f"host={self._folder} port={self._port} user=bench dbname=postgres"
         line = [str(self._programs / "pgbench"), *arguments, place]

@@ -182,7 +182,7 @@ def same(got: object, expected: object) -> bool:
         return isinstance(members, dict) and same(sorted(members.items()), sorted(expected.items()))
     if isinstance(expected, list | tuple):
         sized = isinstance(got, list | tuple) and len(got) == len(expected)
-        return sized and all(map(same, got, expected))
+        return sized and all(map(same, got, expected, strict=True))
     if isinstance(expected, float | Decimal) and isinstance(got, int | float | Decimal):
         return math.isclose(got, expected, rel_tol=1e-9, abs_tol=1e-9)
     if isinstance(expected, date) and isinstance(got, str):

@@ -229,7 +229,7 @@ def _bodies(batch: list[dict]) -> tuple[bytes, bytes, bytes, bytes]:
     return (
         b"".join(lines),
         b"".join(b'{"index":{}}\n' + one for one in lines),
-        b"".join(map(bytes.__add__, ids, lines)),
+        b"".join(map(bytes.__add__, ids, lines, strict=False)),
         LOGS.request(
             resource_logs=[{"scope_logs": [{"log_records": records}]}]
         ).SerializeToString(),

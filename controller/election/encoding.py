@@ -4,7 +4,7 @@ A value consists of a checksum, a format version and a compressed protobuf messa
 """
 
 from collections.abc import Callable
-from typing import Final, TypeVar
+from typing import Final
 
 import xxhash
 import zstandard
@@ -25,7 +25,6 @@ SHARED_FORMAT: Final = 6
 A release refuses later versions, because it would silently drop those fields.
 """
 _CHECKSUM_BYTES: Final = 8
-_Message = TypeVar("_Message", bound=Message)
 ReadCollection = Callable[[catalog_pb2.Collection], Collection]
 """Converts an entry that any release has stored; see :func:`upgrade.catalog.read_collection`."""
 
@@ -36,7 +35,7 @@ def encode(message: Message) -> bytes:
     return xxhash.xxh3_64_digest(body) + body
 
 
-def decode(kind: type[_Message], data: bytes, url: str) -> _Message:
+def decode[M: Message](kind: type[M], data: bytes, url: str) -> M:
     """Decodes a value that was read from ``url``. Raises AlderError(CORRUPT, UNSUPPORTED)."""
     checksum, body = data[:_CHECKSUM_BYTES], data[_CHECKSUM_BYTES:]
     if not body or checksum != xxhash.xxh3_64_digest(body):

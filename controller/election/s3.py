@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from obstore.exceptions import AlreadyExistsError, BaseError, PreconditionError
 
@@ -28,7 +28,6 @@ _PACED_URLS: Final[set[str]] = set()
 """Shared by all instances, so that the leader knows what the check at startup has found."""
 _UNQUOTES: Final[dict[str, bool]] = {}
 """Whether a store needs If-Match without quotes, by URL, once a write has shown it."""
-_Result = TypeVar("_Result")
 
 
 class S3SharedStore:
@@ -92,7 +91,7 @@ class S3SharedStore:
     async def close(self) -> None:
         """Does nothing: obstore closes its connections by itself."""
 
-    async def _put(self, key: str, value: bytes, mode: "PutMode") -> "PutResult":
+    async def _put(self, key: str, value: bytes, mode: PutMode) -> PutResult:
         try:
             return await self._store.put_async(key, value, mode=mode)
         except BaseError as error:
@@ -101,7 +100,7 @@ class S3SharedStore:
         self._store = self._open(checksums=True)
         return await self._store.put_async(key, value, mode=mode)
 
-    async def _write(self, key: str, send: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _write[Result](self, key: str, send: Callable[[], Awaitable[Result]]) -> Result:
         await self.wait_until_writable(key)
         was_paced = self.url in _PACED_URLS
         self._postpone(key)  # Concurrent writes of the key wait for this one.
@@ -120,7 +119,7 @@ class S3SharedStore:
         self._writable_s = {one: at_s for one, at_s in self._writable_s.items() if at_s > now_s}
         self._writable_s[key] = now_s + WRITE_INTERVAL_S
 
-    async def _in_time(self, call: Awaitable[_Result]) -> _Result:
+    async def _in_time[Result](self, call: Awaitable[Result]) -> Result:
         # Passing a timeout option would make obstore ignore AWS_ALLOW_HTTP and similar variables.
         try:
             async with asyncio.timeout(self._timeout_s):

@@ -7,7 +7,7 @@ import asyncio
 import secrets
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.common_errors import ignoring, unsupported
 from alder.errors import Reason
@@ -17,7 +17,6 @@ VALUE_BYTES_MAX: Final = 512 << 10
 RETRY_S: Final = 0.1
 _RETRIES: Final = 5
 _RACERS: Final = 4
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +82,7 @@ async def check_conditions(store: SharedStore) -> None:
     await store.delete(key)
 
 
-async def retried(call: Callable[[], Awaitable[_Result]]) -> _Result:
+async def retried[Result](call: Callable[[], Awaitable[Result]]) -> Result:
     """Runs ``call``, and retries a few times while the store is unavailable."""
     for _ in range(_RETRIES):
         with ignoring(Reason.UNAVAILABLE):

@@ -40,7 +40,7 @@ class Placed:
     busy: set[str]
     resharded: bool = False
     own_bytes: int = 0
-    together: list["Placed"] = field(default_factory=list)
+    together: list[Placed] = field(default_factory=list)
 
     @property
     def name(self) -> str:

@@ -9,7 +9,7 @@ long work there, it starts again on a thread.
 import time
 from collections.abc import Callable, Hashable, Iterable
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.v1 import leaf_pb2
 from alder_common.fragments.request_kinds import kind_of
@@ -17,8 +17,6 @@ from alder_common.tasks.lanes import Workers
 from leaf.engine.duckdb_pool import Cancellation, NeedsThread
 from leaf.node.threads import in_turn
 from leaf.snapshot.view import ShardView
-
-T = TypeVar("T")
 
 BRIEF_S: Final = 0.01
 _KINDS_MAX: Final = 1 << 10
@@ -32,7 +30,7 @@ class BriefRuns:
         self._workers, self._limit_s = workers, limit_s
         self._brief: set[Hashable] = set()
 
-    async def run(
+    async def run[T](
         self,
         call: Callable[[Cancellation], T],
         request: leaf_pb2.FragmentRequest,
@@ -47,11 +45,11 @@ class BriefRuns:
         if kind in self._brief:
             try:
                 return self._timed(kind, call, Cancellation(brief=True))
-            except (NeedsThread, MemoryError):
+            except NeedsThread, MemoryError:
                 pass
         return await in_turn(self._workers, partial(self._timed, kind, call), timeout_s)
 
-    def _timed(
+    def _timed[T](
         self, kind: Hashable, call: Callable[[Cancellation], T], cancellation: Cancellation
     ) -> T:
         self._brief.discard(kind)

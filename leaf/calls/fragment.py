@@ -16,7 +16,7 @@ from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -55,7 +55,6 @@ from leaf.snapshot.spellings import StoredSpellings
 from leaf.snapshot.view import ShardView
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 _AS_IS: Final = nullcontext()
 _TABLES_SHARE: Final = 8
 """Cached tables share memory with the page cache, and keep at most 1/N of its size alive."""
@@ -179,7 +178,7 @@ class FragmentCalls:
             held.callback(answer.release)
             return replace(answer, release=held.pop_all().close)
 
-    async def run(
+    async def run[T](
         self,
         request: leaf_pb2.FragmentRequest,
         timeout_s: float | None,
@@ -215,7 +214,7 @@ class FragmentCalls:
             LATENCIES.observe(Timed.FRAGMENT_TOTAL, time.monotonic() - started_s)
             return found
 
-    async def _run_when_ready(
+    async def _run_when_ready[T](
         self,
         request: leaf_pb2.FragmentRequest,
         timeout_s: float | None,
@@ -278,7 +277,7 @@ class FragmentCalls:
             await readiness.wait_for_cut(keys, both, timeout_s)
         return _CollectionRead(collection, keys, cut, requested.all_stored)
 
-    async def _run(
+    async def _run[T](
         self,
         request: leaf_pb2.FragmentRequest,
         parts: Sequence[_CollectionRead],

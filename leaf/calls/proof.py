@@ -10,7 +10,7 @@ from concurrent.futures import Executor, ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 
@@ -45,7 +45,6 @@ from leaf.verify.range_digests import (
     quarantined_hashes,
 )
 
-T = TypeVar("T")
 DOCUMENT_CHARACTERS_MAX: Final = 16_384
 """Documents in a response are truncated to this many characters."""
 DAMAGES_MAX: Final = 100
@@ -169,7 +168,7 @@ class VerifyCalls:
 
         return await self._on_shard(collection, key, PositionVector(), answer, None)
 
-    async def _on_shard(
+    async def _on_shard[T](
         self,
         collection: str,
         key: ShardKey,
@@ -246,8 +245,8 @@ def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredR
     def at(row_id: int) -> proof_pb2.StoredRow:
         if row_id not in found:
             source, partition = view.streams[row_id >> PLACE_BITS]
-            (offset,) = view.streams.offsets_of(np.asarray([row_id])).tolist()
-            (ordinal,) = view.streams.ordinals_of(np.asarray([row_id])).to_pylist()
+            (offset,) = view.streams.offsets_of(np.asarray([row_id], np.int64)).tolist()
+            (ordinal,) = view.streams.ordinals_of(np.asarray([row_id], np.int64)).to_pylist()
             found[row_id] = proof_pb2.StoredRow(
                 source=source, partition=partition, offset=offset, ordinal=ordinal
             )
@@ -259,7 +258,7 @@ def _stored_rows(view: ShardView, report: RangeReport) -> list[proof_pb2.StoredR
         message.document = row.document[:DOCUMENT_CHARACTERS_MAX]
         message.document_bytes = len(row.document.encode())
     for victim, killer in sorted(report.deaths):
-        at(victim).killers.extend(view.streams.format_ids(np.asarray([killer])))
+        at(victim).killers.extend(view.streams.format_ids(np.asarray([killer], np.int64)))
     rows = [*found.values(), *map(_quarantined, report.quarantined)]
     if len(rows) > ROWS_MAX:
         raise over_limit(

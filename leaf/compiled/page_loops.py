@@ -25,12 +25,12 @@ def are_loaded() -> bool:
     return bool(LIBRARY.functions)
 
 
-def integers(values: Iterable[int] | bytes) -> "array[int]":
+def integers(values: Iterable[int] | bytes) -> array[int]:
     """An array of int64, which is much cheaper to make and to pass than one of numpy."""
     return array("q", values)
 
 
-def zeros(count: int) -> "array[int]":
+def zeros(count: int) -> array[int]:
     """An array of int64 for a loop's results."""
     return _ZERO * count
 
@@ -45,7 +45,11 @@ def run(loop: Callable[..., int], *arguments: Any) -> int:
     passed: list[object] = []
     for one in arguments:
         if type(one) is list:
-            kept.append(both := array("q", [*map(add, map(id, one), _OFFSETS), *map(_SIZE, one)]))
+            kept.append(
+                both := array(
+                    "q", [*map(add, map(id, one), _OFFSETS, strict=False), *map(_SIZE, one)]
+                )
+            )
             passed += both.buffer_info()[0], both.buffer_info()[0] + 8 * len(one)
         elif type(one) is array:
             passed.append(one.buffer_info()[0])

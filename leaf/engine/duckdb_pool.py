@@ -149,7 +149,7 @@ class Engine:
         self._for_tables = Pool(memory_bytes)
         self._for_streams = Pool(memory_bytes, threads, directory, spill_bytes_max)
 
-    def limited_to(self, memory_bytes: int) -> "Engine":
+    def limited_to(self, memory_bytes: int) -> Engine:
         """The engine for fragments under a memory quota. Does not block."""
         engine = copy(self)
         engine._for_tables = self._for_tables.limited_to(memory_bytes)

@@ -137,7 +137,7 @@ class LinkedSegments:
         try:
             files.link(path, {**starts, keyspace.PARTIALS: b""})
             store = Store(path, _FAMILIES, memory=self._memory, read_only=True)
-        except (AlderError, OSError):
+        except AlderError, OSError:
             shutil.rmtree(path, ignore_errors=True)
             raise
         weakref.finalize(store, shutil.rmtree, path, ignore_errors=True)

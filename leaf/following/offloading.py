@@ -28,7 +28,7 @@ CORE_SHARE_MIN: Final = 0.6
 """A busy leaf also uses this share of a core. Otherwise its interpreter is not the limit."""
 WINDOW_S: Final = 1.0
 _RUN_AGAIN: Final = Reason.NOT_OWNER, Reason.CORRUPT, Reason.UNAVAILABLE
-_Responses = AsyncGenerator[leaf_pb2.FragmentResponse, None]
+_Responses = AsyncGenerator[leaf_pb2.FragmentResponse]
 
 
 @dataclass(eq=False, repr=False)

@@ -54,7 +54,7 @@ class Publisher:
     @classmethod
     def of(
         cls, address: Path, leaves: Sequence[Shards], catalog: Callable[[], Snapshot]
-    ) -> "Publisher":
+    ) -> Publisher:
         """Creates the publisher for the shards of some leaves."""
 
         def readable(keys: Iterable[ShardKey], leaf: Shards) -> Iterable[tuple[ShardKey, Shard]]:

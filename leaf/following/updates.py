@@ -42,13 +42,13 @@ class Published(NamedTuple):
     store: StoreFacts
 
     @classmethod
-    def of(cls, shard: Shard) -> "Published":
+    def of(cls, shard: Shard) -> Published:
         """Captures the current state of a shard."""
         view = shard.view  # Read first, so that `retired` is not older.
         changes = shard.files_version, shard.purging.rounds, shard.retired
         return cls(view, StoreFacts(shard.path, shard.keyed, shard.opening, *changes))
 
-    def same_as(self, other: "Published | None") -> bool:
+    def same_as(self, other: Published | None) -> bool:
         """True if ``other`` has the same shard snapshot and the same files."""
         return other is not None and self.view is other.view and self.store == other.store
 

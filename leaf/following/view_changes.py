@@ -13,7 +13,7 @@ from itertools import pairwise
 from math import inf
 from operator import is_
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 import pyarrow as pa
 from pyroaring import FrozenBitMap
@@ -33,7 +33,7 @@ _SMALL: Final = {one.name for one in fields(ShardView)} - {
 """The fields of a view that are sent in full when they change."""
 
 
-NewRows: TypeAlias = pa.Table | EncodedRows | Path | None
+type NewRows = pa.Table | EncodedRows | Path | None
 Stored = Segment | StoredRun
 """What has a segment number, and blocks that a query process reads through hard links."""
 
@@ -49,7 +49,7 @@ class StoredName(NamedTuple):
     is_run: bool
 
     @classmethod
-    def of(cls, stored: Stored) -> "StoredName":
+    def of(cls, stored: Stored) -> StoredName:
         """The identity of an opened segment or run."""
         return cls(stored.number, stored.checksum, isinstance(stored, StoredRun))
 
@@ -61,11 +61,11 @@ class ListChange(NamedTuple):
     rest: tuple[StoredName, ...]
 
     @classmethod
-    def between(cls, before: Sequence[Any], after: Sequence[Any]) -> "ListChange | None":
+    def between(cls, before: Sequence[Any], after: Sequence[Any]) -> ListChange | None:
         """The difference between two lists; None if they are equal."""
         if before is after or before == after:
             return None
-        same = list(map(is_, before, after))
+        same = list(map(is_, before, after, strict=False))
         kept = same.index(False) if False in same else len(same)
         return cls(kept, tuple(map(StoredName.of, after[kept:])))
 
@@ -119,7 +119,7 @@ def change_between(before: ShardView | None, after: ShardView) -> ViewChange:
         else:
             tail[chunk.first_block] = chunk.file.path if chunk.file else chunk.table.slice(known)
     old, new = Tombstones() if before is None else before.tombstones, after.tombstones
-    segments, runs = map(ListChange.between, _stored(before), _stored(after))
+    segments, runs = map(ListChange.between, _stored(before), _stored(after), strict=True)
     return ViewChange(
         small,
         segments,
@@ -149,7 +149,7 @@ def changed(
     return replace(
         before,
         segments=segments,
-        tail=tuple(map(_chunk, change.tail, earlier, change.tail.values())),
+        tail=tuple(map(_chunk, change.tail, earlier, change.tail.values(), strict=True)),
         tombstones=Tombstones(
             tuple(recent[one] if isinstance(one, int) else one for one in change.tombstones),
             archive,

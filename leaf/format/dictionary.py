@@ -15,7 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise, starmap
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -26,8 +26,6 @@ from leaf.compiled.page_loops import Malformed, are_loaded
 from leaf.format.frame import Frames, all_unframed, framed, unframed
 from leaf.format.pages import decode_values, encode_values
 from leaf.format.string_runs import Strings, copied
-
-T = TypeVar("T")
 
 TERMS_MAX: Final = 1 << 18
 _ROWS_PER_TERM: Final = 4
@@ -128,7 +126,7 @@ class DictionaryBlocks(Protocol):
         """Reads blocks that must exist."""
         ...
 
-    def cached(self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
+    def cached[T](self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value that is cached under a number; on a miss, the result of ``load``."""
         ...
 
@@ -156,7 +154,7 @@ class BlocksInMemory:
         """Reads blocks that must exist."""
         return list(map(self.block, numbers))
 
-    def cached(self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
+    def cached[T](self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The result of ``load``."""
         return load()
 

@@ -106,7 +106,7 @@ class Template:
         return orjson.dumps(parts).decode()
 
     @classmethod
-    def decode(cls, text: str, what: str) -> "Template":
+    def decode(cls, text: str, what: str) -> Template:
         """Parses a stored template. Raises AlderError(CORRUPT) if the text is malformed."""
         try:
             parts = [
@@ -145,7 +145,7 @@ def template_of(document: str, columns: Mapping[str, Sequence[str]]) -> Template
     """
     try:
         parts = _Reader(document, columns).parts()
-    except (ValueError, IndexError, RecursionError):
+    except ValueError, IndexError, RecursionError:
         return None
     return Template(tuple(parts))
 

@@ -83,7 +83,7 @@ class Frames:
             return np.frombuffer(_ZSTD.decompress(self._data, self.size_bytes), np.uint8)
         except MemoryError:
             raise  # It may be an ArrowException too, but is no sign of damage.
-        except (pa.ArrowException, OSError):
+        except pa.ArrowException, OSError:
             raise Malformed from None
 
 

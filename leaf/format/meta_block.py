@@ -69,12 +69,13 @@ class ColumnLines(Mapping[str, ColumnMeta]):
     def __iter__(self) -> Iterator[str]:
         names = (line.partition(b"\t")[0] for line in self._lines.split(b"\n")[1:-1])
         with _interpreting(self._what):
-            return iter(orjson.loads(b"[%b]" % b",".join(names)))
+            decoded: list[str] = orjson.loads(b"[%b]" % b",".join(names))
+        return iter(decoded)
 
     def __len__(self) -> int:
         return self._lines.count(b"\n") - 1
 
-    def json_and_texts(self) -> "ColumnLines":
+    def json_and_texts(self) -> ColumnLines:
         """At least the columns of JSON, and those with a text index."""
         if b'["text",' in self._lines:
             return self

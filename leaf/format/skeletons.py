@@ -58,7 +58,7 @@ class Cuts(NamedTuple):
     ends: NDArray[np.int32]
     exact: Mask
 
-    def skipping(self) -> "Cuts":
+    def skipping(self) -> Cuts:
         """Cuts that leave all values in the text."""
         return Cuts(self.begins, self.begins, np.zeros_like(self.exact))
 
@@ -179,7 +179,7 @@ def _filled(texts: Sequence[bytes], written: Mapping[str, Sequence[bytes]]) -> l
     parts = _PLACEHOLDER.split(_DIVIDER.join(texts))
     try:
         parts[1::2] = map(next, map(following.__getitem__, parts[1::2]))
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         raise ValueError(_MISMATCH) from None
     filled = b"".join(parts).split(_DIVIDER) if texts else []
     if len(filled) != len(texts) or next(chain(*unused), None) is not None:

@@ -29,7 +29,7 @@ class Strings(NamedTuple):
     valid: NDArray[np.bool_]
 
     @classmethod
-    def of_array(cls, values: pa.Array) -> "Strings":
+    def of_array(cls, values: pa.Array) -> Strings:
         """The strings of a string or binary array that is not empty."""
         _, offsets_data, data = values.buffers()
         offsets = np.frombuffer(offsets_data, np.int32, len(values) + 1, 4 * values.offset)
@@ -38,8 +38,8 @@ class Strings(NamedTuple):
 
     @classmethod
     def of_pages(
-        cls, data: NDArray[np.uint8], page_ends: "array[int]", rows: Sequence[int], head: int = 0
-    ) -> "Strings":
+        cls, data: NDArray[np.uint8], page_ends: array[int], rows: Sequence[int], head: int = 0
+    ) -> Strings:
         """The strings of decompressed pages with these row counts. Raises Malformed.
 
         Each page begins after ``head`` bytes.
@@ -51,7 +51,7 @@ class Strings(NamedTuple):
         run(locate_strings, begins, ends, valid, data, page_ends, integers(rows), len(rows), head)
         return cls(data, begins, ends, valid)
 
-    def taken(self, rows: NDArray[np.int64]) -> "Strings":
+    def taken(self, rows: NDArray[np.int64]) -> Strings:
         """The strings in some ascending rows."""
         return Strings(self.data, self.begins[rows], self.ends[rows], self.valid[rows])
 

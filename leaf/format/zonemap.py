@@ -59,12 +59,12 @@ class Zones:
     highs: NDArray[Any]
 
     @classmethod
-    def of(cls, zones: Sequence[Zone]) -> "Zones":
+    def of(cls, zones: Sequence[Zone]) -> Zones:
         """Converts single entries to arrays."""
         return _zones([zone.rows for zone in zones], *_as_lists(zones))
 
     @classmethod
-    def unknown(cls, sizes: NDArray[np.int64]) -> "Zones":
+    def unknown(cls, sizes: NDArray[np.int64]) -> Zones:
         """Entries without nulls and without bounds."""
         zeros = np.zeros_like(sizes)
         return cls(sizes, zeros, zeros.astype(np.bool_), zeros, zeros)

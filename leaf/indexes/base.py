@@ -7,7 +7,7 @@ the rows for a condition, and reads its blocks through :class:`ColumnBlocks`.
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -20,7 +20,6 @@ from leaf.format.segment_meta import Block, ColumnMeta, Index, IndexMeta
 from leaf.indexes.entries import Checked, Entries, entries_of
 from leaf.indexes.row_sets import RowSet
 
-T = TypeVar("T")
 Scalar = str | int | float
 Part = tuple[NDArray[np.generic], ...]
 """Intermediate index data for one range of a column's rows. The arrays depend on the kind."""
@@ -115,7 +114,7 @@ class ColumnBlocks(Protocol):
         """Reads a block of the column's index, undecoded; None if the block does not exist."""
         ...
 
-    def decoded(
+    def decoded[T](
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
         """Returns a decoded index block, from the cache if possible. The block must exist.

@@ -200,7 +200,7 @@ def _touches(bound: tuple[int, int, int, int], square: Square) -> bool:
 
 def _range(square: Square) -> tuple[int, int]:
     column, line, bits = square
-    first = int(cells_of(np.asarray([column]), np.asarray([line]))[0])
+    first = int(cells_of(np.asarray([column], np.int64), np.asarray([line], np.int64))[0])
     return first, first + (1 << 2 * bits) - 1
 
 

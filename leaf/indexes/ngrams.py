@@ -82,7 +82,7 @@ class Ngrams:
 
     def joined(self, number: int, parts: Sequence[Part]) -> Built:
         """Builds a column's index from the filters of each of its row ranges, in their order."""
-        block_rows = _block_rows(*np.sum([sizes for _, sizes in parts], axis=0).tolist())
+        block_rows = _block_rows(*np.stack([sizes for _, sizes in parts]).sum(axis=0).tolist())
         filters = np.concatenate([_resized(part, block_rows) for part in parts])
         pages = 1
         while pages < _FILTER_BYTES and filters.nbytes > pages * PAGE_BYTES_MAX:

@@ -99,7 +99,7 @@ class RowSet:
         found: NDArray[np.bool_] = self.numbers[places] == rows
         return found
 
-    def intersected(self, other: "RowSet") -> "RowSet":
+    def intersected(self, other: RowSet) -> RowSet:
         """The intersection of the two sets."""
         if self._ranged and not other._ranged:
             return other.intersected(self)
@@ -131,7 +131,7 @@ class RowSet:
             return of_bits(self.bits & other.bits)
         return _by_steps(self, other, np.logical_and)
 
-    def united(self, other: "RowSet") -> "RowSet":
+    def united(self, other: RowSet) -> RowSet:
         """The union of the two sets."""
         if self._ranged and other._ranged:
             return _by_steps(self, other, np.logical_or)

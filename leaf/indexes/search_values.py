@@ -21,13 +21,13 @@ class SearchValues(tuple[Scalar, ...]):
     """A tuple of values. The properties require that it has only strings or only numbers."""
 
     @classmethod
-    def of(cls, values: Sequence[Scalar]) -> "SearchValues":
+    def of(cls, values: Sequence[Scalar]) -> SearchValues:
         """Wraps the values, unless they are wrapped already."""
         return values if isinstance(values, SearchValues) else cls(values)
 
     def converted(
         self, key: Hashable, convert: Callable[[], Sequence[Scalar] | None]
-    ) -> "SearchValues | None":
+    ) -> SearchValues | None:
         """Returns the result of ``convert``, which is called only once for each ``key``."""
         known: dict[Hashable, SearchValues | None] = vars(self).setdefault("_converted", {})
         if key not in known:

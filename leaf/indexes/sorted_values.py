@@ -103,7 +103,7 @@ class SortedPairs:
 
     def rows(self, begin: int, end: int) -> NDArray[np.uint32]:
         """Reads the row numbers of the sorted (key, row) pairs at positions ``[begin, end)``."""
-        return self.rows_in(np.asarray([begin]), np.asarray([end]))
+        return self.rows_in(np.asarray([begin], np.int64), np.asarray([end], np.int64))
 
     def rows_in(self, begins: Bounds, ends: Bounds) -> NDArray[np.uint32]:
         """Like :meth:`rows`, for several ascending, disjoint ranges."""
@@ -114,7 +114,8 @@ class SortedPairs:
         firsts = self._firsts()
         none = np.empty(0, dtype=np.int64), np.empty(0, dtype=np.uint32)
         pages = [none, *(self._page(page) for page in range(self._pages))]
-        keys, rows = (np.concatenate([page[part] for page in pages]) for part in (0, 1))
+        keys = np.concatenate([page[0] for page in pages])
+        rows = np.concatenate([page[1] for page in pages])
         if (keys[1:] < keys[:-1]).any() or (keys[::PAIRS_PER_PAGE] != firsts).any():
             return None
         return keys, rows
@@ -175,10 +176,10 @@ class _SortedIndex:
             if bounds is None:
                 return None
             begin, end = self._pairs.between(*bounds)
-            begins, ends = np.asarray([begin]), np.asarray([end])
+            begins, ends = np.asarray([begin], np.int64), np.asarray([end], np.int64)
             if operator == "<>":
                 _, total = self._pairs.between(_KEY_MIN, _KEY_MAX)
-                begins, ends = np.asarray([0, end]), np.asarray([begin, total])
+                begins, ends = np.asarray([0, end], np.int64), np.asarray([begin, total], np.int64)
         count = int((ends - begins).sum())
         return Candidates(PATH, count, True, count, lambda: self._rows(begins, ends))
 

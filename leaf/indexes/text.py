@@ -16,7 +16,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Final
+from typing import Any, Final
 
 import duckdb
 import numpy as np
@@ -88,7 +88,7 @@ class Text:
         own = [_as_strings(part[0], part[1]) for part in parts]
         distinct = pc.unique(pa.concat_arrays(own))
         distinct = distinct.take(pc.array_sort_indices(distinct))
-        ranks = [np.asarray(pc.index_in(one, value_set=distinct)) for one in own]
+        ranks: list[Any] = [np.asarray(pc.index_in(one, value_set=distinct)) for one in own]
         codes = np.concatenate([rank[part[2]] for rank, part in zip(ranks, parts, strict=True)])
         rows = np.concatenate([part[3] for part in parts]).astype(np.uint32)
         rows = rows[np.argsort(codes, kind="stable")]

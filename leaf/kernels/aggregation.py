@@ -13,7 +13,7 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 from functools import reduce
 from operator import attrgetter
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -41,7 +41,6 @@ from leaf.kernels.unique_keys import first_groups, grouping_name
 from leaf.scan.tasks import ScanTask
 from leaf.scan.unsupported import Unsupported
 
-T = TypeVar("T")
 FLAGS_MAX: Final = 1 << 26
 """The limit on one query's flags for a distinct count, which take a byte each."""
 _RANKED_MIN: Final = 1 << 10
@@ -222,7 +221,7 @@ class Aggregation:
         )
         return shared_groups(own, combined_codes(other.keys, sizes))
 
-    def _derived(
+    def _derived[T](
         self,
         cache: Derived,
         key: Hashable,

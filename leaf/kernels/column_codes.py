@@ -12,7 +12,7 @@ from collections.abc import Callable, Hashable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from operator import attrgetter, call
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 from weakref import WeakKeyDictionary
 
 import numpy as np
@@ -36,7 +36,6 @@ from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 
-T = TypeVar("T")
 _FEW_ROWS_SHARE: Final = 4
 """If a query needs at most 1/N of a part's rows, only their values are read."""
 _PARTLY_READ_MAX: Final = 4096
@@ -221,7 +220,9 @@ class ColumnCodes:
 
         return self._cached(part, value, (_COUNTS, dictionary.scope), load)
 
-    def _cached(self, part: ShardPart, value: RowValue, form: Hashable, load: Callable[[], T]) -> T:
+    def _cached[T](
+        self, part: ShardPart, value: RowValue, form: Hashable, load: Callable[[], T]
+    ) -> T:
         key = self._key(part, value, form)
         size: Callable[[T], int] = attrgetter("nbytes")
         return self._cache(part, value).get_or_load(key, load, size, part.data)

@@ -57,7 +57,7 @@ class Slot:
     valid: NDArray[np.bool_] | None = None
     each: int = 1
 
-    def part(self, rows: slice | Places) -> "Slot":
+    def part(self, rows: slice | Places) -> Slot:
         """The input for some of the rows."""
         values = None if self.values is None else self.values[rows]
         return Slot(

@@ -12,7 +12,7 @@ import itertools
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 import xxhash
@@ -29,7 +29,6 @@ from leaf.snapshot.partial_cache import PartialCache, hidden_rows
 from leaf.snapshot.selection import SelectedRows
 from leaf.windows.window import Piece, Window
 
-T = TypeVar("T")
 _PIECE_KEY_BYTES: Final = 128
 """About what each piece adds to a merged partial."""
 _CHANGED_SHARE: Final = 8
@@ -79,7 +78,7 @@ class Derived:
         """Caches or replaces a value."""
         self.cache.put((self.kept.number, key), value, size_bytes, owner=self.kept)
 
-    def get_or_load(self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
+    def get_or_load[T](self, key: Hashable, load: Callable[[], T], size: Callable[[T], int]) -> T:
         """Returns the cached value; on a miss, caches the result of ``load``."""
         return self.cache.get_or_load((self.kept.number, key), load, size, self.kept)
 

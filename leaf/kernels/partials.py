@@ -55,7 +55,7 @@ class PartialBuilder:
         if any(one.may_block for one in self.dictionaries):
             self.reader.cancellation.may_take_long()
 
-    def with_plan(self, plan: KernelPlan) -> "PartialBuilder":
+    def with_plan(self, plan: KernelPlan) -> PartialBuilder:
         """A builder for other aggregates of the same groups, with the same dictionaries."""
         other = copy.copy(self)
         other.plan = plan

@@ -34,13 +34,13 @@ class Values:
     numbers: Numbers
     valid: NDArray[np.bool_] | None
 
-    def taken(self, rows: NDArray[np.intp]) -> "Values":
+    def taken(self, rows: NDArray[np.intp]) -> Values:
         """The values of some rows."""
         return Values(
             self.numbers.take(rows), None if self.valid is None else self.valid.take(rows)
         )
 
-    def narrowed(self) -> "Values":
+    def narrowed(self) -> Values:
         """The same numbers, integers in the narrowest width."""
         if self.numbers.dtype != np.int64:
             return self

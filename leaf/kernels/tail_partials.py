@@ -31,7 +31,7 @@ class TailPartial:
     origin: Hashable = None
 
     @classmethod
-    def of(cls, tasks: Sequence[ScanTask], partial: CodePartial, origin: Hashable) -> "TailPartial":
+    def of(cls, tasks: Sequence[ScanTask], partial: CodePartial, origin: Hashable) -> TailPartial:
         """For the partial of the selected rows of these chunks. It ends with the last of them."""
         begin = rows = 0
         for task in tasks:

@@ -50,7 +50,7 @@ class RequestedGroups:
     known: frozenset[bytes] = frozenset()
 
     @classmethod
-    def from_proto(cls, message: leaf_pb2.WantedGroups) -> "RequestedGroups":
+    def from_proto(cls, message: leaf_pb2.WantedGroups) -> RequestedGroups:
         """Raises AlderError(CORRUPT) if the keys are not an Arrow stream."""
         threshold = message.threshold if message.HasField("threshold") else None
         keys = from_bytes(message.keys) if message.keys else None

@@ -178,7 +178,7 @@ def _of_partition(
     counts = list(map(len, rows))
     columns: list[NDArray[np.integer] | Mask | None] = []
     for own in zip(*(one.keys for one in parts), strict=True):
-        taken = [*map(Values.taken, own, rows)]
+        taken = [*map(Values.taken, own, rows, strict=True)]
         columns.append(np.concatenate([one.numbers for one in taken], dtype=np.int64))
         columns.append(joined_flags([one.valid for one in taken], counts))
     known = [one for one in columns if one is not None]
@@ -192,7 +192,7 @@ def _of_partition(
             if (key.take(places) != column).any():
                 raise Unsupported("two keys have the same hash")
     every = zip(*(one.slots for one in parts), strict=True)
-    slots = [joined_slots([*map(Slot.part, own, rows)], counts) for own in every]
+    slots = [joined_slots([*map(Slot.part, own, rows, strict=True)], counts) for own in every]
     reduced = replace(grouped([codes], [max(size, 1)], slots, len(codes)), keys=tuple(keys))
     return _first(builder, reduced, requested)
 

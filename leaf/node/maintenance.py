@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import Executor, ThreadPoolExecutor
 from functools import partial
 from itertools import chain, islice
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -27,7 +27,6 @@ from leaf.settings import LeafSettings
 from leaf.shard.seal_plan import SealPlan
 from leaf.shard.shard import Shard
 
-T = TypeVar("T")
 logger = logging.getLogger(__name__)
 GIVE_BACK_S: Final = 2.0
 """The minimum interval at which free memory is returned to the operating system after seals."""
@@ -390,7 +389,7 @@ class Maintenance:
                 await asyncio.wait(earlier)
 
 
-def _result(what: str, task: asyncio.Task[T], of: str = "") -> T | None:
+def _result[T](what: str, task: asyncio.Task[T], of: str = "") -> T | None:
     """The result of a finished task; None if it was cancelled or failed, which is reported."""
     if task.cancelled():
         return None

@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.catalog.model import Collection, Snapshot
 from alder.common_errors import corrupt
@@ -44,7 +44,6 @@ from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 ACTIVE_S: Final = 15.0
 """How long after its last use a shard counts as active."""
 IDLE_SHARDS_PER_ROUND: Final = 16
@@ -412,5 +411,5 @@ class Shards:
         except AlderError as error:
             logger.error("%s did not close cleanly: %s", entry.shard.path, error)
 
-    async def _on_thread(self, call: Callable[[], T]) -> T:
+    async def _on_thread[T](self, call: Callable[[], T]) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._executor, call)

@@ -23,7 +23,7 @@ class Placement:
     """The ascending numbers of the serving replicas, by collection id."""
 
     @classmethod
-    def of(cls, snapshot: Snapshot, node_id: str) -> "Placement":
+    def of(cls, snapshot: Snapshot, node_id: str) -> Placement:
         """Extracts the placement of one leaf from a catalog snapshot."""
         replicas, peers, serving = {}, {}, {}
         fed: dict[ShardKey, Collection] = {}

@@ -8,17 +8,14 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from functools import partial
-from typing import TypeVar
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_common.tasks.lanes import Workers, stopped, watched
 from leaf.engine.duckdb_pool import Cancellation
 
-T = TypeVar("T")
 
-
-async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
+async def uninterrupted[T](threads: Executor, call: Callable[[], T]) -> T:
     """Runs a call on a thread, and waits for it to finish even if the caller is cancelled."""
     future = asyncio.get_running_loop().run_in_executor(threads, call)
     try:
@@ -31,7 +28,7 @@ async def uninterrupted(threads: Executor, call: Callable[[], T]) -> T:
         raise unavailable("the leaf is short of memory; try again") from error
 
 
-async def interruptible(
+async def interruptible[T](
     threads: Executor, call: Callable[[], T], cancellation: Cancellation, timeout_s: float | None
 ) -> T:
     """Runs a call on a thread, and stops it if the caller times out or is cancelled.
@@ -50,7 +47,7 @@ async def interruptible(
         await stopped(job, cancellation.cancel)
 
 
-async def in_turn(
+async def in_turn[T](
     workers: Workers, call: Callable[[Cancellation], T], timeout_s: float | None
 ) -> T:
     """Runs a read-only call on one of the query threads.

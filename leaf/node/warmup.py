@@ -43,7 +43,7 @@ class _NoRows:
     schema: Final = pa.schema([("p0", pa.int64())])
     rows_max: Final = 0
 
-    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def batches(self) -> Generator[pa.RecordBatch]:
         yield from ()
 
     def interrupt(self) -> None:

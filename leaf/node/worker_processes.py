@@ -22,7 +22,6 @@ from concurrent.futures import BrokenExecutor, Executor, ProcessPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from alder.catalog.index_settings import IndexSetting
 from alder.common_errors import unavailable
@@ -33,9 +32,6 @@ from leaf.segment.builder import SealedSegment, seal
 from leaf.segment.merge_columns import Compute
 from leaf.snapshot.mapped_rows import MappedRows, mapped_tables
 from leaf.snapshot.memtable import MemtableChunk
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class WorkerProcesses:
@@ -120,7 +116,7 @@ class WorkerProcesses:
             self._merge_pool.shutdown(wait)
             self._merge_pool = None
 
-    async def run_in_background(self, call: Callable[[], T], threads: Executor) -> T:
+    async def run_in_background[T](self, call: Callable[[], T], threads: Executor) -> T:
         """Runs long work in its own process, which is killed if the caller is cancelled.
 
         Raises the errors of the call, and AlderError(UNAVAILABLE) if the process died.
@@ -172,7 +168,7 @@ class _ProcessCompute:
     stopping: threading.Event
     wanted: Callable[[], bool]
 
-    def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def __call__[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         if self.stopping.is_set():
             raise unavailable("the leaf is stopping; the merge will be repeated after a restart")
         if not self.wanted():

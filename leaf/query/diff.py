@@ -40,7 +40,7 @@ class Changes:
     """``deleted`` without repeats. It may include rows that were deleted at ``at`` already."""
 
     @classmethod
-    def of(cls, at: Visibility, except_at: Visibility) -> "Changes":
+    def of(cls, at: Visibility, except_at: Visibility) -> Changes:
         """The changes of a shard between two cuts. Raises AlderError(CORRUPT)."""
         found = TombstoneBlock.merged(at.tombstones.between(at.ends, except_at.ends))
         order = np.lexsort((found.deleted_by, found.deleted))

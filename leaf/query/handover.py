@@ -106,7 +106,7 @@ class _HandedOver:
         self._scan = scan
         self._cancellation = cancellation
 
-    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def batches(self) -> Generator[pa.RecordBatch]:
         self._cancellation.resume()
         return self._scan.batches()
 

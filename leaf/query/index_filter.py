@@ -78,7 +78,7 @@ class IndexScope:
     _row_ids: dict[Condition, NDArray[np.int64] | None] = field(default_factory=dict, compare=False)
 
     @cached_property
-    def zones_only(self) -> "IndexScope":
+    def zones_only(self) -> IndexScope:
         """This scope without the indexes that would have to be read."""
         excluded = {kind for kind in ACCESS_KINDS if kind in self.excluded_indexes}
         return replace(self, excluded_indexes=excluded | _STORED_INDEXES)

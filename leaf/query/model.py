@@ -53,7 +53,7 @@ class FragmentTools:
         memory_bytes = min(self.scan_bytes_max, _RESULT_MEMORY_BYTES)
         return collect(schema, batches, memory_bytes, self.result_bytes_max, self.engine.directory)
 
-    def limited_to(self, memory_bytes: int) -> "FragmentTools":
+    def limited_to(self, memory_bytes: int) -> FragmentTools:
         """The tools for a fragment under a memory quota; 0 is no quota.
 
         The kernels keep their own limits, because they fill caches that all users share. A quota

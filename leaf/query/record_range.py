@@ -26,7 +26,7 @@ class RowsInRange:
     ends: RowIds
 
     @classmethod
-    def of(cls, at: Visibility, records: leaf_pb2.RecordRange) -> "RowsInRange":
+    def of(cls, at: Visibility, records: leaf_pb2.RecordRange) -> RowsInRange:
         """Converts a range of records to the row ids of a shard."""
         ends = _ends_before(records.end, at.streams) if records.HasField("end") else at.ends
         return cls(at, _ends_before(records.begin, at.streams), ends)

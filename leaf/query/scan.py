@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from functools import cached_property, partial
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 
@@ -29,7 +29,6 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.snapshot.selection import SelectedRows
 
-T = TypeVar("T")
 INLINE_ROWS_MAX: Final = 1 << 16
 """Up to this many rows are read by the caller, because other threads would take longer to wake."""
 _MEMBER_BYTES: Final = 4
@@ -84,7 +83,7 @@ class Scan:
         with reading_for(*self._reading or CONTEXT.get()):
             return engine_schema(needs, engine_names(len(needs.schema())), parts)
 
-    def batches(self) -> Generator[pa.RecordBatch, None, None]:
+    def batches(self) -> Generator[pa.RecordBatch]:
         """Reads the rows, in the order of the parts. An empty batch may lack the columns."""
         stored = self._plan.needs.stored
         nothing = pa.RecordBatch.from_arrays([pa.nulls(0)], ["none"])
@@ -115,9 +114,7 @@ class Scan:
     def interrupt(self) -> None:
         """Does nothing, because whoever owns the fragment's cancellation interrupts the scan."""
 
-    def each(
-        self, call: Callable[[ScanPart, Batch], T]
-    ) -> Generator[tuple[ScanPart, T], None, None]:
+    def each[T](self, call: Callable[[ScanPart, Batch], T]) -> Generator[tuple[ScanPart, T]]:
         """Calls a function for every batch, and yields the results in order."""
         evicts = self.rows_max <= INLINE_ROWS_MAX or self._fits_into_cache()
 

@@ -61,7 +61,7 @@ def is_equality(check: ValueCheck) -> TypeGuard[Comparison]:
     return is_listed and check.column.startswith(("string:", "int:", "bool:", "_key"))
 
 
-def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> "Search | None":
+def search_of(shard: ShardAtCut, prepared: PreparedFragment, rows_max: int) -> Search | None:
     """The search for a fragment's rows in a shard; None if there can't be one."""
     if not (shard.places and prepared.terms) or shard.subset or shard.filter.scope.excluded_indexes:
         return None
@@ -116,7 +116,7 @@ class Search:
                 wanted = inf if enough is None else enough - len(found)
                 more, done = self._wave(places[:size], wanted, counts)
                 found, places, size = found + more, places[done:], min(2 * size, _WAVE_MAX)
-        except (_GivenUp, Malformed):
+        except _GivenUp, Malformed:
             return None
         return found if enough is None or len(found) <= enough else found.taken(slice(enough))
 
@@ -147,7 +147,7 @@ class Search:
                     keys = np.concatenate([keys, own]) if len(keys) else own
                     order = _first(keys, descending, limit, alone)
                     found, keys = (found + more).taken(order), keys[order]
-        except (_GivenUp, Malformed):
+        except _GivenUp, Malformed:
             return None
         return found
 

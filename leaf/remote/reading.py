@@ -53,7 +53,7 @@ class Waiter(Protocol):
 class Plan(Protocol):
     """What the current thread is going to read."""
 
-    def reached(self, reading: "Reading", wanted: "Wanted", lacking: Sequence[int]) -> None:
+    def reached(self, reading: Reading, wanted: Wanted, lacking: Sequence[int]) -> None:
         """Called before a read that memory and the disk cache can't serve yet."""
         ...
 
@@ -63,7 +63,7 @@ class WouldWait(Exception):
 
 
 class _NoWaiting:
-    def reached(self, reading: "Reading", wanted: "Wanted", lacking: Sequence[int]) -> None:
+    def reached(self, reading: Reading, wanted: Wanted, lacking: Sequence[int]) -> None:
         raise WouldWait
 
 
@@ -81,7 +81,7 @@ class ObjectStorage:
         """Threads for index searches, which mostly wait for the store."""
 
     @classmethod
-    def at(cls, location: str, leaf: Path, timeout_s: float) -> "ObjectStorage":
+    def at(cls, location: str, leaf: Path, timeout_s: float) -> ObjectStorage:
         """Opens a store, and the cache in a leaf's directory. Raises AlderError and OSError."""
         objects, cache = objects_at(location, 0, timeout_s), RangeCache(leaf / CACHE)
         return cls(Requests(objects, location.rstrip("/"), cache, timeout_s), cache)

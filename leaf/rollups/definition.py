@@ -42,7 +42,7 @@ class Call:
     filter: Expression | None = None
 
     @classmethod
-    def from_node(cls, node: Function) -> "Call":
+    def from_node(cls, node: Function) -> Call:
         """Describes a call, ignoring DISTINCT. All quantiles of a value have the same state."""
         values = node.arguments[:1] if node.name == "approx_quantile" else node.arguments
         is_never_null = all(

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 import pyarrow as pa
 
@@ -16,7 +16,6 @@ from leaf.rollups.syntax import TypeResolver, parse_grouping
 from leaf.scan.unsupported import Unsupported
 from leaf.segment.page_cache import PageCache
 
-T = TypeVar("T")
 _EXPANSION: Final = 128
 """A syntax tree takes about this many times the memory of its text."""
 
@@ -79,7 +78,7 @@ class RollupMatcher:
 
         return self._cached(name, query, rewrite)
 
-    def _cached(self, key: Hashable, source: leaf_pb2.Fragment, compute: Callable[[], T]) -> T:
+    def _cached[T](self, key: Hashable, source: leaf_pb2.Fragment, compute: Callable[[], T]) -> T:
         def outcome() -> T | str:
             try:
                 return compute()

@@ -47,7 +47,7 @@ def digest_rows(seeds: Hashes, rows: pa.Table) -> int:
     for begin in range(0, len(seeds), _BLOCK_ROWS):
         block = texts.slice(begin, _BLOCK_ROWS).to_numpy()
         some = seeds[begin : begin + _BLOCK_ROWS].tolist()
-        total += sum(map(xxhash.xxh3_128_intdigest, block, some))
+        total += sum(map(xxhash.xxh3_128_intdigest, block, some, strict=True))
     return total % MODULUS
 
 
@@ -81,7 +81,7 @@ def row_hashes(
         between()
         block = values.slice(begin, _BLOCK_ROWS).to_pylist()
         some = seeds[begin : begin + _BLOCK_ROWS].tolist()
-        parts.append(b"".join(map(xxhash.xxh3_128_digest, block, some)))
+        parts.append(b"".join(map(xxhash.xxh3_128_digest, block, some, strict=True)))
     return np.frombuffer(b"".join(parts), dtype=">u8").astype(np.uint64).reshape(-1, 2)
 
 

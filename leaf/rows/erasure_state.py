@@ -34,7 +34,7 @@ class ErasureState:
         return self.purged_until < self.applied_until
 
     @classmethod
-    def inherited(cls, parents: Sequence["ErasureState"]) -> "ErasureState":
+    def inherited(cls, parents: Sequence[ErasureState]) -> ErasureState:
         """The state of the new shard of a split or merge, which gets no hidden rows."""
         return cls(
             min(one.applied_until for one in parents),
@@ -43,7 +43,7 @@ class ErasureState:
         )
 
     @classmethod
-    def decode(cls, data: bytes) -> "ErasureState":
+    def decode(cls, data: bytes) -> ErasureState:
         """The inverse of :meth:`encode`. Raises AlderError(CORRUPT)."""
         try:
             stored = erasure_pb2.ShardErasures.FromString(data)

@@ -92,7 +92,7 @@ class KeyHistory:
         self._streams = streams
 
     @classmethod
-    def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> "KeyHistory":
+    def of(cls, lasts: dict[int, Version], tombstones: Tombstones) -> KeyHistory:
         """Finds all rows and deletions of a key by following tombstones backwards."""
         streams = {}
         for stream, last in lasts.items():
@@ -111,7 +111,7 @@ class KeyHistory:
         """The ids of all versions."""
         return [one.row_id for mine in self._streams.values() for one in mine]
 
-    def without(self, row_ids: Container[int]) -> "KeyHistory":
+    def without(self, row_ids: Container[int]) -> KeyHistory:
         """The history that the key would have without these versions."""
         kept = (
             (n, [one for one in mine if one.row_id not in row_ids])

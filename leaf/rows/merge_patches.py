@@ -22,7 +22,7 @@ import struct
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import compress, islice
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 import orjson
@@ -55,8 +55,8 @@ _NUMBER: Final = struct.Struct(">q")
 _STREAM: Final = struct.Struct(">I")
 _FIELD: Final = b'":'
 _TOO_LARGE: Final = "with the patch its document has"
-Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
-Read: TypeAlias = Callable[[Sequence[bytes]], list[bytes | None]]
+type Json = bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None
+type Read = Callable[[Sequence[bytes]], list[bytes | None]]
 _DECODER: Final = json.JSONDecoder(parse_int=orjson.Fragment, parse_float=orjson.Fragment)
 
 
@@ -141,7 +141,7 @@ class Patches:
         rows: PushedRows,
         chosen: NDArray[np.int64],
         owners: NDArray[np.int64],
-        states: "KeyDocuments",
+        states: KeyDocuments,
     ) -> tuple[pa.Array, pa.Array, dict[int, str], int]:
         """Applies the chosen rows to ``states``, as far as the limit allows.
 
@@ -253,7 +253,7 @@ class KeyDocument:
         self._document: Json = None
 
     @classmethod
-    def stored(cls, value: bytes | None) -> "KeyDocument":
+    def stored(cls, value: bytes | None) -> KeyDocument:
         """Decodes a key's stored document and version number; None means that the key is new.
 
         Raises AlderError(CORRUPT) if the value is truncated.

@@ -72,7 +72,7 @@ class AcceptanceState:
     leader_epochs: Mapping[PartitionKey, int] = field(default_factory=dict)
     assignment: int = 0
 
-    def informed(self, epoch: int, assignment: int, push: PushHeader) -> "AcceptanceState":
+    def informed(self, epoch: int, assignment: int, push: PushHeader) -> AcceptanceState:
         """Returns a copy of this state with the given epoch and the newest assignment counter.
 
         The counter increases when partitions are reassigned among tailers. This state, the catalog

@@ -109,7 +109,7 @@ class PushedRows:
         """True for the first document of a source record."""
         return row == 0 or bool((self.places[row - 1] ^ self.places[row]) >> self.ordinal_bits)
 
-    def taken(self, rows: NDArray[np.int64]) -> "PushedRows":
+    def taken(self, rows: NDArray[np.int64]) -> PushedRows:
         """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))
         changes, types = (

@@ -58,7 +58,7 @@ class LogTime:
     streams: tuple[tuple[StepStart, ...], ...] = ()
 
     @classmethod
-    def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> "LogTime":
+    def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> LogTime:
         """Builds a shard's retention clock from the collection's settings and its stored state."""
         history_us = settings.effective_history_us
         step_us = max(STEP_US_MIN, history_us // STEPS) if history_us else 0
@@ -74,7 +74,7 @@ class LogTime:
         starts = self._starts(stream)
         return np.maximum(steps, starts[-1].step) if starts else steps
 
-    def passed(self, stream: int, places: Integers, steps: Integers) -> "LogTime":
+    def passed(self, stream: int, places: Integers, steps: Integers) -> LogTime:
         """Advances the retention clock for new rows of one source partition, and returns a copy.
 
         ``places`` are the rows' ascending positions in the partition, and ``steps`` is the result
@@ -85,10 +85,10 @@ class LogTime:
         begins = np.flatnonzero(np.diff(steps, prepend=steps[0] - 1 if before is None else before))
         if not len(begins):
             return self
-        more = map(StepStart, places[begins].tolist(), steps[begins].tolist())
+        more = map(StepStart, places[begins].tolist(), steps[begins].tolist(), strict=True)
         return self._with_starts(stream, (*starts, *more))
 
-    def inserted(self, stream: int, place: int, step: int) -> tuple["LogTime", int]:
+    def inserted(self, stream: int, place: int, step: int) -> tuple[LogTime, int]:
         """Updates the retention clock for a redriven row, which arrives after later rows.
 
         Returns the updated clock, and the clock's value at that row in units of ``step_us``.
@@ -163,7 +163,7 @@ class LogTime:
         lacking = np.flatnonzero(ends[: len(floor)] < floor)
         return int(lacking[0]) if len(lacking) else None
 
-    def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> "LogTime":
+    def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> LogTime:
         """Returns a copy of the retention clock with a new list ``starts`` for one partition.
 
         Each entry of the list is a row at which the clock advanced. Entries from before the

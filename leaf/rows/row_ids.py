@@ -43,12 +43,12 @@ class Streams(tuple[PartitionKey, ...]):
 
     ordinal_bits: int
 
-    def __new__(cls, keys: Iterable[PartitionKey] = (), ordinal_bits: int = 0) -> "Streams":
+    def __new__(cls, keys: Iterable[PartitionKey] = (), ordinal_bits: int = 0) -> Streams:
         made = super().__new__(cls, keys)
         made.ordinal_bits = ordinal_bits
         return made
 
-    def with_key(self, key: PartitionKey) -> "Streams":
+    def with_key(self, key: PartitionKey) -> Streams:
         """Returns a copy of the list with one more source partition appended."""
         return Streams((*self, key), self.ordinal_bits)
 
@@ -166,4 +166,5 @@ def cut_ends(streams: Streams, cut: PositionVector) -> RowIds:
     """Converts a cut to row ids: for each source partition, the first row id after the cut."""
     offsets = np.asarray([cut[key] for key in streams], dtype=np.int64)
     numbers = np.arange(len(streams), dtype=np.int64) << PLACE_BITS
-    return numbers | np.maximum(streams.first_places(offsets), 0)
+    ends: RowIds = numbers | np.maximum(streams.first_places(offsets), 0)
+    return ends

@@ -43,7 +43,7 @@ class DeletedRows:
     digest: int
 
     @classmethod
-    def of(cls, ascending: RowIds) -> "DeletedRows":
+    def of(cls, ascending: RowIds) -> DeletedRows:
         """Removes the duplicates of sorted row ids."""
         row_ids = ascending[np.diff(ascending, prepend=-1) != 0]
         return cls(row_ids, xxhash.xxh3_128_intdigest(row_ids.data))
@@ -74,7 +74,7 @@ class TombstoneBlock:
         return len(self.deleted)
 
     @classmethod
-    def of_rows(cls, rows: Sequence[tuple[int, ...]]) -> "TombstoneBlock":
+    def of_rows(cls, rows: Sequence[tuple[int, ...]]) -> TombstoneBlock:
         """Builds a block from (deleted, deleted by, time, version number) tuples."""
         return cls(*np.asarray(rows, dtype=np.int64).reshape(-1, 4).T)
 
@@ -105,16 +105,16 @@ class TombstoneBlock:
         return last_row_ids(self.deleted_by)
 
     @cached_property
-    def deleted_rows(self) -> "DeletedRows":
+    def deleted_rows(self) -> DeletedRows:
         """The rows that are deleted at a cut that includes the whole block."""
         return DeletedRows.of(self.deleted)
 
-    def chosen(self, places: NDArray[np.int64] | Mask) -> "TombstoneBlock":
+    def chosen(self, places: NDArray[np.int64] | Mask) -> TombstoneBlock:
         """Returns a block with only the tombstones that an index array or a mask selects."""
         return TombstoneBlock(*(column[places] for column in self.columns))
 
     @staticmethod
-    def merged(blocks: Iterable["TombstoneBlock"]) -> "TombstoneBlock":
+    def merged(blocks: Iterable[TombstoneBlock]) -> TombstoneBlock:
         """Combines blocks of tombstones into a single block."""
         columns = zip(np.empty((4, 0), np.int64), *(one.columns for one in blocks), strict=True)
         return TombstoneBlock(*map(np.concatenate, columns))
@@ -170,7 +170,7 @@ class Archive:
         """Tells this object from any other, in cache keys."""
         return secrets.token_bytes(16)
 
-    def with_dead(self, changed: Mapping[int, FrozenBitMap | None]) -> "Archive":
+    def with_dead(self, changed: Mapping[int, FrozenBitMap | None]) -> Archive:
         """A copy with other bitmaps for some segments. None stands for an empty one."""
         if not any(rows or number in self.dead for number, rows in changed.items()):
             return self
@@ -178,7 +178,7 @@ class Archive:
             self, dead={at: rows for at, rows in {**self.dead, **changed}.items() if rows}
         )
 
-    def changes_from(self, earlier: "Archive") -> dict[int, FrozenBitMap | None]:
+    def changes_from(self, earlier: Archive) -> dict[int, FrozenBitMap | None]:
         """The argument for :meth:`with_dead` that turns the bitmaps of ``earlier`` into these."""
         changed = {at: rows for at, rows in self.dead.items() if earlier.dead.get(at) is not rows}
         return dict.fromkeys(earlier.dead.keys() - self.dead.keys()) | changed
@@ -258,11 +258,11 @@ class Tombstones:
             found[wanted.searchsorted(deleted[is_member(deleted, wanted)])] = True
         return found[wanted.searchsorted(row_ids)]
 
-    def with_dead(self, changed: Mapping[int, FrozenBitMap | None]) -> "Tombstones":
+    def with_dead(self, changed: Mapping[int, FrozenBitMap | None]) -> Tombstones:
         """A copy whose archive has other bitmaps for some segments."""
         return replace(self, archive=self.archive.with_dead(changed))
 
-    def added(self, block: TombstoneBlock) -> "Tombstones":
+    def added(self, block: TombstoneBlock) -> Tombstones:
         """Returns a copy with ``block`` appended. Small blocks at the end are merged with it."""
         if not len(block):
             return self

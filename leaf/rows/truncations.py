@@ -40,7 +40,7 @@ def split_truncations(rows: PushedRows | None) -> tuple[PushedRows | None, tuple
     if not mask.any():
         return rows, ()
     columns = (rows.places, rows.numbers, times_of(rows.table)[1])
-    found = tuple(map(Truncation, *(column[mask].tolist() for column in columns)))
+    found = tuple(map(Truncation, *(column[mask].tolist() for column in columns), strict=True))
     return None if mask.all() else rows.taken(np.flatnonzero(~mask)), found
 
 

@@ -284,7 +284,7 @@ def _sent_before(change: str | None) -> dict[str, Json]:
     try:
         before = _members(change or "{}").get("before")
         orjson.dumps(before)
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         # Unlike the document, this row was not checked against the limit on nesting.
         return {}
     return {

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from functools import partial
 from itertools import chain
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -50,7 +50,6 @@ from leaf.snapshot.selection import (
     stored_column,
 )
 
-T = TypeVar("T")
 BATCH_BYTES_MAX: Final = 16 << 20
 """A batch of wide rows has fewer rows, so that it stays below this size."""
 _ESTIMATE_BYTES_MAX: Final = PAGE_BYTES_TARGET // PAGE_ROWS_MIN
@@ -82,7 +81,7 @@ class Part:
         self._lock = threading.RLock()
         self._shared: dict[Hashable, object] = {}
 
-    def once(self, key: Hashable, compute: Callable[[], T]) -> T:
+    def once[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """The result of ``compute``, which only the first batch that needs it calls."""
         if key not in self._shared:
             with self._lock:
@@ -90,7 +89,7 @@ class Part:
                     self._shared[key] = compute()
         return cast(T, self._shared[key])
 
-    def derived(self, key: Hashable, compute: Callable[[], T], size_bytes: int) -> T:
+    def derived[T](self, key: Hashable, compute: Callable[[], T], size_bytes: int) -> T:
         """Like :meth:`once`, but the result outlives the scan if the part has a cache."""
         data = self.data
         if self.cache is None or not isinstance(data, Segment):
@@ -127,7 +126,7 @@ class Part:
 
     def batches(
         self, rows: Rows | None, row_bytes: int, columns: Sequence[str] = ()
-    ) -> Iterator["Batch"]:
+    ) -> Iterator[Batch]:
         """Divides ascending rows (None: all) into batches within one span each, unless few."""
         size = SPAN_ROWS_MAX
         if isinstance(self.data, Segment):
@@ -168,7 +167,7 @@ class Batch:
         rows = self.rows
         return np.arange(rows.start, rows.stop) if isinstance(rows, range) else rows
 
-    def narrowed(self, mask: NDArray[np.bool_]) -> "Batch":
+    def narrowed(self, mask: NDArray[np.bool_]) -> Batch:
         """The batch of the rows that the mask marks, of which there must be at least one."""
         places, rows = np.flatnonzero(mask), self.rows
         batch = Batch(self.part, places + rows.start if isinstance(rows, range) else rows[places])
@@ -181,7 +180,7 @@ class Batch:
         batches = self.part.batches(rows, row_bytes(columns, self.part.data), columns)
         return [one.rows for one in batches]
 
-    def elements(self, path: str) -> tuple["Batch", Rows]:
+    def elements(self, path: str) -> tuple[Batch, Rows]:
         """The elements of the rows' lists at a path, perhaps none, and how many each row has."""
         offsets, rows = self.part.offsets(path), self.rows
         if isinstance(rows, range):
@@ -243,7 +242,7 @@ class Batch:
         causes: Callable[[Rows], pa.Array] | None = None,
     ) -> list[pa.Array]:
         """The needed columns other than members, in the given types."""
-        columns = list(map(self.column, needs.stored, types))
+        columns = list(map(self.column, needs.stored, types, strict=False))
         if needs.row_ids:
             row_ids = numbers_of(self.column("_birth", pa.int64()))
             columns += row_id_columns(row_ids, self.part.streams, needs, causes)
@@ -307,7 +306,7 @@ def engine_schema(
     for place, member in enumerate(needs.members, len(types) - len(needs.members)):
         is_repeated = members.list_path(member.path) != needs.unnested
         types[place] = member.arrow_type(partial(_member_type, segments, member, is_repeated))
-    fields = list(map(pa.field, names, types))
+    fields = list(map(pa.field, names, types, strict=True))
     for place, name in enumerate(needs.stored):
         if name == DOCUMENTS and types[place] == pa.string():
             fields[place] = fields[place].with_metadata(_KNOWN_JSON)

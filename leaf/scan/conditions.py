@@ -62,7 +62,7 @@ class Condition:
     operator: str
     values: tuple[Scalar, ...]
     tags: tuple[str, ...] = ()
-    branches: "tuple[tuple[Condition, ...], ...]" = ()
+    branches: tuple[tuple[Condition, ...], ...] = ()
     skipped: tuple[str, ...] = ()
 
 

@@ -93,7 +93,7 @@ class PatternCheck:
     pattern: Pattern = field(compare=False, repr=False)
 
     @classmethod
-    def of(cls, column: str, operator: str, text: str) -> "PatternCheck":
+    def of(cls, column: str, operator: str, text: str) -> PatternCheck:
         """Raises Unsupported."""
         return cls(column, operator, text, Pattern(text, operator.endswith("ilike")))
 

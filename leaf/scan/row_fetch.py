@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager
 from functools import lru_cache, partial
 from itertools import filterfalse, islice
 from operator import call
-from typing import Final, TypeAlias
+from typing import Final
 
 import pyarrow as pa
 
@@ -19,7 +19,7 @@ from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.selection import SelectedRows, stored_column
 
-Values: TypeAlias = pa.Array | pa.ChunkedArray
+type Values = pa.Array | pa.ChunkedArray
 BRIEF_VALUES: Final = 1 << 12
 """To read more values may take long."""
 

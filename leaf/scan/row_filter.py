@@ -57,7 +57,7 @@ class RowCondition:
         bindings: Mapping[str, leaf_pb2.ColumnBinding],
         zone: str,
         keyed: bool,
-    ) -> "RowCondition":
+    ) -> RowCondition:
         """Prepares a condition of a fragment. Raises AlderError(INVALID_ARGUMENT)."""
         names = message.value.columns
         if not names or not set(names) <= set(bindings):

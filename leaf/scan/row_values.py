@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import cached_property, partial, reduce
 from itertools import chain
 from operator import or_
-from typing import Final, TypeVar
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -34,8 +34,6 @@ from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
 from leaf.snapshot.selection import SelectedRows, selected_table, stored_column
 
-T = TypeVar("T")
-R = TypeVar("R")
 SHARED_BLOCKS_MIN: Final = 24
 """Fewer blocks are read before it pays to wake another thread."""
 _BRIEF_BLOCKS: Final = 1 << 8
@@ -89,7 +87,7 @@ class RowValue:
         return is_string and self.sql == f"strlen({self.bindings[0].name})"
 
     @cached_property
-    def column(self) -> "RowValue":
+    def column(self) -> RowValue:
         """The only column that it is computed from."""
         return RowValue(self.bindings, "") if self.sql else self
 
@@ -115,13 +113,13 @@ class ValueReader:
     unique_keys: set[Hashable] = field(default_factory=set)
     """The groupings for which this query has chosen :mod:`leaf.kernels.unique_keys`."""
 
-    def map(self, call: Callable[[T], R], items: Sequence[T], rows: int) -> list[R]:
+    def map[T, R](self, call: Callable[[T], R], items: Sequence[T], rows: int) -> list[R]:
         """Calls a function for each item, on all cores if the items have many ``rows`` in all."""
         if self.threads is None or self.builds or rows < PARALLEL_ROWS_MIN:
             return list(map(call, items))
         return list(self.threads.in_order(partial(copy_context().run, call, one) for one in items))
 
-    def map_shared(self, call: Callable[[T], R], items: Sequence[T]) -> list[R]:
+    def map_shared[T, R](self, call: Callable[[T], R], items: Sequence[T]) -> list[R]:
         """Like :meth:`map` for at least one costly item. It may be called by a job of that."""
         if self.threads is None or self.builds:
             return list(map(call, items))

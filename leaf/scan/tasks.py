@@ -26,7 +26,7 @@ class ScanTask:
     pruned: bool = False
 
     @classmethod
-    def of_copy(cls, table: pa.Table, origin: ShardPart) -> "ScanTask":
+    def of_copy(cls, table: pa.Table, origin: ShardPart) -> ScanTask:
         """The task for a copy of some rows of a shard, which only one query reads."""
         chunk = MemtableChunk(0, table)
         return cls(replace(origin, data=chunk, temporary=True), SelectedRows(chunk, None))

@@ -5,10 +5,6 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextvars import copy_context
 from itertools import chain, islice
-from typing import TypeVar
-
-T = TypeVar("T")
-U = TypeVar("U")
 
 
 class ScanThreads:
@@ -18,7 +14,7 @@ class ScanThreads:
         self._count = count
         self._threads = ThreadPoolExecutor(count, "leaf-scan")
 
-    def in_order(self, jobs: Iterable[Callable[[], T]]) -> Generator[T, None, None]:
+    def in_order[T](self, jobs: Iterable[Callable[[], T]]) -> Generator[T]:
         """Runs jobs a little ahead of the caller, and yields their results in order.
 
         When the generator ends or is closed, none of its jobs is running any more.
@@ -39,7 +35,9 @@ class ScanThreads:
         finally:
             wait([future for future in running if not future.cancel()])
 
-    def shared(self, call: Callable[[Sequence[U]], T], items: Sequence[U], least: int) -> list[T]:
+    def shared[U, T](
+        self, call: Callable[[Sequence[U]], T], items: Sequence[U], least: int
+    ) -> list[T]:
         """Calls a function for parts of at least ``least`` items, on this thread and idle ones.
 
         It never waits for a part that has not begun, so scans don't delay it, and a job may use it.

@@ -66,7 +66,7 @@ class _Comparison:
 class WordCondition:
     """True for the rows that pass all tests of any branch or, if ``negated``, of no branch."""
 
-    branches: "Sequence[Sequence[WordCondition | _Phrase | _Comparison]]"
+    branches: Sequence[Sequence[WordCondition | _Phrase | _Comparison]]
     negated: bool
 
     def mask(self, batch: Batch, reader: ValueReader | None = None) -> Mask | None:

@@ -11,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, groupby
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import pyarrow as pa
 import xxhash
@@ -44,7 +44,6 @@ from leaf.remote.reading import ObjectStorage, Wanted, read_blocks, request_bloc
 from leaf.segment.page_cache import ENTRY_BYTES, PageCache
 from leaf.segment.read_counts import may_evict, note_cached, note_read
 
-T = TypeVar("T")
 _SCOPE: Final = struct.Struct(">Q")
 _NOTE_BYTES: Final = 400
 _LISTED_BLOCKS_MIN: Final = 8
@@ -89,7 +88,7 @@ class SegmentBlocks:
         """How much the cache can take without evicting anything."""
         return self.cache.size_max - self.cache.size
 
-    def reopened(self, cache: PageCache) -> "SegmentBlocks":
+    def reopened(self, cache: PageCache) -> SegmentBlocks:
         """Creates a second reader of this segment's blocks, which uses the given cache."""
         return SegmentBlocks(self._store, self._name, self.number, cache, self.storage)
 
@@ -249,7 +248,7 @@ class SegmentBlocks:
         """Caches a value in place of any other under ``key``, even during a large scan."""
         self.cache.put(self._names + key, value, size_bytes, owner=self)
 
-    def cached(self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
+    def cached[T](self, key: bytes, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         """The value cached under ``key``; on a miss, calls ``load`` and caches its result."""
         found = self.get_cached(key)
         if found is not None:
@@ -392,7 +391,7 @@ class _DictionaryBlocks:
     def read(self, numbers: Sequence[int]) -> list[bytes]:
         return self.blocks.columns([suffix(self.column, TERMS, number) for number in numbers])
 
-    def cached(self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
+    def cached[T](self, number: int, load: Callable[[], T], size_bytes: Callable[[T], int]) -> T:
         return self.blocks.cached(b"terms %d %d" % (self.column, number), load, size_bytes)
 
     def is_cached(self, number: int) -> bool:
@@ -422,7 +421,7 @@ class IndexBlocks:
         """Reads a block of the index; None if it does not exist."""
         return self._blocks.optional(keyspace.POSTINGS, suffix(self.meta.number, part, page))
 
-    def decoded(
+    def decoded[T](
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
         """Returns a decoded index block; on a cache miss, reads it and decodes it with ``load``."""

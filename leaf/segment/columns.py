@@ -100,7 +100,7 @@ class ColumnPages:
             parts = [range(max(at, rows.start), min(at + size, rows.stop)) for at in begins]
         else:
             parts = np.split(rows, rows.searchsorted(begins[1:]))
-        spans = zip(begins, parts, strict=True)
+        spans: Iterable[tuple[int, Rows | range]] = zip(begins, parts, strict=True)
         return [self._of_span(name, begin, part) for begin, part in spans if len(part)]
 
     def strings(self, name: str, rows: Rows | range) -> Strings | None:

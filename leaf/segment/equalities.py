@@ -60,9 +60,9 @@ class Equality:
         if Index.TERMS in kinds:
             self._search_terms([at for at, one in enumerate(kinds) if one is Index.TERMS], values)
         if Index.HASHES in kinds:
-            counts = integers(map(add, counts, self._search_hashes(values)))
+            counts = integers(map(add, counts, self._search_hashes(values), strict=True))
         if Index.SORTED in kinds:
-            counts = integers(map(add, counts, self._search_sorted(values)))
+            counts = integers(map(add, counts, self._search_sorted(values), strict=True))
         self.counts: Final = (
             counts.tolist()
             if self._width == 1
@@ -96,7 +96,7 @@ class Equality:
                 every[at * width : (at + 1) * width] = own[number * width : (number + 1) * width]
         self.paths.append(terms.PATH)
 
-    def _search_hashes(self, values: Sequence[Any]) -> "array[int]":
+    def _search_hashes(self, values: Sequence[Any]) -> array[int]:
         columns, own = self._columns, [*map(hash_value, values)]
         addresses = [
             at << BLOCK_BITS
@@ -120,7 +120,7 @@ class Equality:
         self.paths.append(hashes.PATH)
         return counts
 
-    def _search_sorted(self, values: Sequence[int]) -> "array[int]":
+    def _search_sorted(self, values: Sequence[int]) -> array[int]:
         """Raises Malformed also for too many rows."""
         columns, counts = self._columns, zeros(len(self._counts))
         places = [at for at, one in enumerate(columns) if one.index is Index.SORTED]
@@ -145,7 +145,7 @@ class Equality:
                 if own := rows[bisect_left(keys, key) : bisect_right(keys, key)]:
                     counts[at * self._width + number] += len(own)
                     self._listed.append(np.add(own, at << ROW_BITS, dtype=np.int64))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise Malformed from None
         self.paths.append(sorted_values.PATH)
         return counts

@@ -7,7 +7,7 @@ rows, each of which is parsed once for all its columns, and then cached.
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, reduce
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -21,7 +21,6 @@ from leaf.format import shredding
 from leaf.format.shredding import Shredded, Sparse, member_type, table_of
 from leaf.indexes.base import ColumnIndex
 
-T = TypeVar("T")
 _FEW_ROWS_MAX: Final = 1024
 _FEW_SHARE: Final = 16
 _STRING_BYTES: Final = 64
@@ -30,7 +29,7 @@ _STRING_BYTES: Final = 64
 class Cached(Protocol):
     """Returns the value that is cached under a key; on a miss, caches the result of ``load``."""
 
-    def __call__(self, key: bytes, load: Callable[[], T], size: Callable[[T], int], /) -> T: ...
+    def __call__[T](self, key: bytes, load: Callable[[], T], size: Callable[[T], int], /) -> T: ...
 
 
 class Piece:
@@ -42,7 +41,7 @@ class Piece:
         self._cached, self._key = cached, key
         self._lock = threading.Lock()
 
-    def once(self, name: str, load: Callable[[], T], size: Callable[[T], int]) -> T:
+    def once[T](self, name: str, load: Callable[[], T], size: Callable[[T], int]) -> T:
         """A cached value. Threads that need it at the same time wait for the first."""
         with self._lock:
             return self._cached(self._key + name.encode(), load, size)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import accumulate, pairwise
-from typing import Final, ParamSpec, Protocol, TypeVar
+from typing import Final, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -41,14 +41,12 @@ from leaf.segment.row_order import row_order
 _RUNS_MAX: Final = 128
 Runs = list[tuple[int, range]]
 """A row order as runs of adjacent rows, each with the number of its input segment."""
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class Compute(Protocol):
     """Runs a function, possibly in another process, and waits for its result."""
 
-    def __call__(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def __call__[**P, T](self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         """Calls ``function`` with the given arguments, and returns its result.
 
         Exceptions from the function propagate. Raises AlderError(UNAVAILABLE) if the function can't
@@ -84,7 +82,7 @@ class Order:
         return len(self.rows)
 
     @cached_property
-    def compact(self) -> "Order | Runs":
+    def compact(self) -> Order | Runs:
         """The order as runs, unless there are many. Runs are far cheaper to send and to apply."""
         breaks = (np.diff(self.rows) != 1) | (self.segments[1:] != self.segments[:-1])
         if not len(self) or np.count_nonzero(breaks) > _RUNS_MAX:
@@ -94,7 +92,7 @@ class Order:
             for begin, end in pairwise([0, *np.flatnonzero(breaks) + 1, len(self)])
         ]
 
-    def part(self, begin: int, end: int) -> "Order":
+    def part(self, begin: int, end: int) -> Order:
         """The slice of the row order that covers the merged rows ``[begin, end)``."""
         return Order(self.segments[begin:end], self.rows[begin:end])
 

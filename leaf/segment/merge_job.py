@@ -85,11 +85,11 @@ class MergePlan:
     cluster_by: tuple[str, ...] = ()
     dropped: tuple[NDArray[np.int64], ...] = ()
     indexes: tuple[IndexSetting, ...] = ()
-    history: "MergePlan | None" = None
+    history: MergePlan | None = None
     plain: bool = False
 
     @property
-    def outputs(self) -> list["MergePlan"]:
+    def outputs(self) -> list[MergePlan]:
         """The plan of each new segment."""
         return [self] if self.history is None else [self.history, self]
 

@@ -6,12 +6,11 @@ never need to be invalidated. They are removed with their segment, after a merge
 
 import itertools
 from collections.abc import Callable, Hashable
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache
 
-T = TypeVar("T")
 ENTRY_BYTES: Final = 2048
 """About what the key and the Python objects of an entry take. Its data is often smaller."""
 
@@ -30,7 +29,7 @@ class PageCache(LruCache[Hashable, object]):
         """A new number that is unique within this cache, for use as a key prefix."""
         return next(self._scopes)
 
-    def get_or_load(
+    def get_or_load[T](
         self, key: Hashable, load: Callable[[], T], size: Callable[[T], int], owner: object = None
     ) -> T:
         """Returns the block cached under ``key``; on a miss, caches the result of ``load``."""

@@ -8,7 +8,7 @@ from array import array
 from collections.abc import Iterable, Sequence, Sized
 from itertools import chain
 from operator import attrgetter
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
@@ -22,7 +22,7 @@ from leaf.segment.raw_blocks import RawColumn, fetch
 Positions = NDArray[np.int64]
 Column = Sequence[RawColumn]
 """One column in each segment."""
-_Located: TypeAlias = "tuple[list[bytes], array[int], array[int], array[int]]"
+type _Located = tuple[list[bytes], array[int], array[int], array[int]]
 """For each run of values its page, address and end, and the index of each value in its page."""
 
 VALUES_MAX: Final = 1 << 19
@@ -158,7 +158,7 @@ def _pick_strings(
     return pa.py_buffer(offsets), pa.py_buffer(text)
 
 
-def _numbers(values: "array[int]", kind: pa.DataType) -> pa.Buffer:
+def _numbers(values: array[int], kind: pa.DataType) -> pa.Buffer:
     if kind == _BOOL:
         return _packed(np.asarray(values))
     return pa.py_buffer(np.asarray(values).astype(np.int32) if kind == _DATE else values)

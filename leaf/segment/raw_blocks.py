@@ -79,7 +79,7 @@ class RawColumn:
         self.facts = bytes(8 * page_source.FACTS) if meta is None else self._facts(meta)
 
     @classmethod
-    def of(cls, blocks: SegmentBlocks, name: str, segment: SegmentMeta) -> "RawColumn":
+    def of(cls, blocks: SegmentBlocks, name: str, segment: SegmentMeta) -> RawColumn:
         """Opens a column together with its members. Templates are read as their codes."""
         meta, (tag, _, path) = segment.columns.get(name), name.partition(":")
         column = cls(blocks, name, meta, as_codes=name == TEMPLATES)

@@ -30,7 +30,7 @@ class ReadCounts:
         self.read: dict[int, int] = defaultdict(int)
         self.cached: dict[int, int] = defaultdict(int)
 
-    def __enter__(self) -> "ReadCounts":
+    def __enter__(self) -> ReadCounts:
         self._token = _current.set(self), self._reading and CONTEXT.set(self._reading)
         return self
 

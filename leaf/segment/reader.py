@@ -80,7 +80,7 @@ class _Lease:
     The cache can't hold the readers themselves, because they would keep the segment's files open.
     """
 
-    def __init__(self, segment: "Segment") -> None:
+    def __init__(self, segment: Segment) -> None:
         self._segment = weakref.ref(segment)
 
     def __del__(self) -> None:
@@ -219,7 +219,7 @@ class Segment(SegmentSummary):
             opened.members[field] = SegmentMembers(field, self.blocks, opened.pages, opened.meta)
         return opened.members[field]
 
-    def reopened(self, cache: PageCache) -> "Segment":
+    def reopened(self, cache: PageCache) -> Segment:
         """Opens the segment again with another cache, rereading its metadata. Raises CORRUPT."""
         return Segment(self.blocks.reopened(cache))
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Hashable, Iterable
 from dataclasses import replace
 from functools import cached_property
 from operator import attrgetter
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 import numpy as np
 from numpy.typing import DTypeLike, NDArray
@@ -20,7 +20,6 @@ from leaf.rows.row_ids import RowIds, streams_of
 from leaf.rows.tombstones import Mask
 from leaf.segment.reader import Segment
 
-T = TypeVar("T")
 Numbers = NDArray[np.int64]
 
 _ENTRIES_MAX: Final = 1 << 20
@@ -38,9 +37,7 @@ class Segments(tuple[Segment, ...]):
     """Arrays, each with the scopes of its segments. They may be those of an earlier list."""
     _derived: LruCache[Hashable, object]
 
-    def __new__(
-        cls, segments: Iterable[Segment] = (), earlier: "Segments | None" = None
-    ) -> "Segments":
+    def __new__(cls, segments: Iterable[Segment] = (), earlier: Segments | None = None) -> Segments:
         """``earlier`` is a list whose arrays are reused for the segments that both have."""
         made = super().__new__(cls, segments)
         limit = max(_ARRAYS_MIN, min(_ENTRIES_MAX // (len(made) or 1), _ARRAYS_MAX))
@@ -63,7 +60,7 @@ class Segments(tuple[Segment, ...]):
         self._arrays.put(key, (self.scopes, found))
         return found
 
-    def derived(self, key: Hashable, compute: Callable[[], T]) -> T:
+    def derived[T](self, key: Hashable, compute: Callable[[], T]) -> T:
         """A value other than None that is computed once for this list. ``key`` names it."""
         found = self._derived.get(key)
         if found is None:

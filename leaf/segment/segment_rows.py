@@ -46,7 +46,7 @@ class Lists(NamedTuple):
     """The lists of some rows: the buffers of an Arrow list array, and the rows of the elements."""
 
     buffers: list[pa.Buffer | None]
-    elements: "SegmentRows"
+    elements: SegmentRows
 
 
 class SegmentRows:
@@ -66,7 +66,7 @@ class SegmentRows:
         self._lists: dict[str, Lists] = {}
 
     @classmethod
-    def of(cls, found: Sequence[tuple[Segment, Positions]]) -> "SegmentRows":
+    def of(cls, found: Sequence[tuple[Segment, Positions]]) -> SegmentRows:
         """Joins the rows of single segments."""
         parts = [rows + (at << ROW_BITS) for at, (_, rows) in enumerate(found)]
         return cls([one for one, _ in found], np.concatenate([np.empty(0, np.int64), *parts]))
@@ -74,7 +74,7 @@ class SegmentRows:
     def __len__(self) -> int:
         return len(self.positions)
 
-    def __add__(self, other: "SegmentRows") -> "SegmentRows":
+    def __add__(self, other: SegmentRows) -> SegmentRows:
         if not (len(self.positions) and len(other.positions)):
             return self if len(self.positions) else other
         moved = other.positions + (len(self.segments) << ROW_BITS)
@@ -82,7 +82,7 @@ class SegmentRows:
             [*self.segments, *other.segments], np.concatenate([self.positions, moved])
         )
 
-    def taken(self, which: Positions | NDArray[np.bool_] | slice) -> "SegmentRows":
+    def taken(self, which: Positions | NDArray[np.bool_] | slice) -> SegmentRows:
         """Some of the rows, by their indexes or by a mask."""
         return SegmentRows(self.segments, np.ascontiguousarray(self.positions[which]))
 

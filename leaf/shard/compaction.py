@@ -228,14 +228,14 @@ class Compaction:
         """Adds a second output for the dead rows, if most of the rows that stay are dead."""
         gone = list(map(bitmap_of, plan.dropped)) or [NO_ROWS] * len(inputs)
         archived_rows = (view.tombstones.archive.dead.get(one, NO_ROWS) for one in plan.inputs)
-        dead = list(map(FrozenBitMap.__sub__, archived_rows, gone))
+        dead = list(map(FrozenBitMap.__sub__, archived_rows, gone, strict=True))
         rows = sum(one.rows for one in inputs) - sum(map(len, gone))
         if not splits(rows, sum(map(len, dead)), self._settings):
             return plan
         not_dead = (rows_of(own.flip(0, one.rows)) for own, one in zip(dead, inputs, strict=True))
         number = self._replica.segments.new_number()
         history = replace(plan, segment=number, dropped=tuple(not_dead))
-        not_current = map(rows_of, map(FrozenBitMap.__or__, dead, gone))
+        not_current = map(rows_of, map(FrozenBitMap.__or__, dead, gone, strict=True))
         return replace(plan, dropped=tuple(not_current), history=history)
 
     def merge(self, plan: MergePlan, compute: Compute, workers: int = 1) -> None:

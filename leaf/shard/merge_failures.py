@@ -28,13 +28,13 @@ class MergeFailures:
 
     limits: Mapping[int, _Limit] = field(default_factory=dict)
 
-    def with_failure(self, inputs: Sequence[int], now_s: float) -> "MergeFailures":
+    def with_failure(self, inputs: Sequence[int], now_s: float) -> MergeFailures:
         """Adds a failed merge of these segments."""
         half = len(inputs) // 2
         added = {one: _Limit(half if one in self.limits else None, now_s) for one in inputs}
         return MergeFailures({**self.limits, **added})
 
-    def recent(self, now_s: float) -> "MergeFailures":
+    def recent(self, now_s: float) -> MergeFailures:
         """Leaves out the failures that are older than FORGET_AFTER_S."""
         since_s = now_s - FORGET_AFTER_S
         return MergeFailures({at: one for at, one in self.limits.items() if one.failed_s > since_s})

@@ -51,12 +51,12 @@ class MergePolicy:
     bytes_max: int
 
     @classmethod
-    def of(cls, settings: LeafSettings) -> "MergePolicy":
+    def of(cls, settings: LeafSettings) -> MergePolicy:
         """The policy for merges by size."""
         return cls(settings.merge_factor, settings.segment_rows_max, settings.segment_bytes_max)
 
     @classmethod
-    def on_disk(cls, settings: LeafSettings) -> "MergePolicy":
+    def on_disk(cls, settings: LeafSettings) -> MergePolicy:
         """The same with segments that are small enough to stay within a disk limit."""
         policy, share_bytes = cls.of(settings), settings.disk_bytes // _DISK_SHARE
         if not settings.disk_bytes:

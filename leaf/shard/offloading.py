@@ -175,7 +175,7 @@ def _batches(
     every, what = directory.keys(), segment.blocks.what("a block")
     batch_of = directory.sizes.cumsum() // _READ_BYTES
     ends = [*(np.flatnonzero(np.diff(batch_of)) + 1).tolist(), len(every)]
-    for places in map(slice, [0, *ends], ends):
+    for places in map(slice, [0, *ends], ends, strict=False):
         keys = every[places]
         blocks = read_stored(segment.blocks, keys)
         if not directory.lists(keys, blocks):

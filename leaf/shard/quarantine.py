@@ -40,7 +40,7 @@ class Page:
     @classmethod
     def of(
         cls, request: quarantine_pb2.QuarantineRequest, records_max: int, value_bytes_max: int
-    ) -> "Page":
+    ) -> Page:
         """Builds the page from a request, capped at the given limits."""
         return cls(
             min(request.records_max or records_max, records_max),

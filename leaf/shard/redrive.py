@@ -274,6 +274,6 @@ def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, 
         parsed.first_places.tolist(), times.tolist(), log_times.tolist(), deletions, strict=True
     ):
         log_time, step = log_time.inserted(stream, place, log_time_us // before.step_us)
-        is_late = log_time.late(np.asarray([time_us]), np.asarray([step]))[0]
+        is_late = log_time.late(np.asarray([time_us], np.int64), np.asarray([step], np.int64))[0]
         late += bool(is_late and not deletion)
     return log_time, late

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 import pyarrow as pa
 
@@ -30,6 +30,7 @@ from leaf.rows.truncations import split_truncations
 from leaf.rows.unsent_values import UnsentValues
 from leaf.segment.files import SegmentFiles
 from leaf.segment.page_cache import PageCache
+from leaf.segment.tombstone_runs import StoredRun
 from leaf.settings import LeafSettings
 from leaf.shard.compaction import Compaction
 from leaf.shard.completeness import Completeness
@@ -139,7 +140,8 @@ class Shard:
             self.digests,
         )
         self.offloading = Offloading(self._replica, self.compaction, self.partial_store)
-        for stored in (*recovered.segments, *recovered.tombstones.archive.runs):
+        runs = cast("Sequence[StoredRun]", recovered.tombstones.archive.runs)
+        for stored in (*recovered.segments, *runs):
             segments.watch(stored, stored.number)
 
     @property

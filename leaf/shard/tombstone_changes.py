@@ -35,7 +35,7 @@ class TombstoneChange:
     recent: TombstoneBlock | None
     archive: Archive
 
-    def adding(self, added: TombstoneBlock) -> "TombstoneChange":
+    def adding(self, added: TombstoneBlock) -> TombstoneChange:
         """The change with further recent tombstones."""
         recent = self.view.tombstones.recent if self.recent is None else [self.recent]
         return replace(self, recent=TombstoneBlock.merged([*recent, added]))

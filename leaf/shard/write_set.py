@@ -88,7 +88,7 @@ class WriteSet:
     pending: Mapping[bytes, bytes | None] = field(default_factory=dict)
     templates: pa.ChunkedArray | None = None
 
-    def with_tombstones(self, blocks: Sequence[TombstoneBlock], before: ShardView) -> "WriteSet":
+    def with_tombstones(self, blocks: Sequence[TombstoneBlock], before: ShardView) -> WriteSet:
         """Adds more tombstones. ``before`` is the shard's snapshot before the push."""
         if not any(blocks):
             return self

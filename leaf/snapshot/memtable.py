@@ -90,7 +90,7 @@ class TailBlock:
         return head[:-4] + checksum.to_bytes(4, "big") + payload
 
     @classmethod
-    def decode(cls, data: bytes) -> "TailBlock":
+    def decode(cls, data: bytes) -> TailBlock:
         """Decodes a stored block of the live tail. Raises AlderError: CORRUPT or UNSUPPORTED."""
         if len(data) < _HEADER.size:
             raise corrupt("a stored block of the live tail is truncated")
@@ -118,7 +118,7 @@ class MemtableChunk:
         self,
         first_block: int,
         table: pa.Table,
-        parts: Sequence["MemtableChunk"] = (),
+        parts: Sequence[MemtableChunk] = (),
         file: MappedRows | None = None,
         newest: EncodedRows | None = None,
     ) -> None:

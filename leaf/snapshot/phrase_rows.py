@@ -8,7 +8,7 @@ one bit per row. Concurrent queries divide the spans among them.
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 import numpy as np
 import pyarrow as pa
@@ -48,9 +48,6 @@ class Lookup:
     def nbytes(self) -> int:
         """The memory of the rows."""
         return self.rows.size_bytes if self.rows else 0
-
-
-T = TypeVar("T", Lookup, Bits)
 
 
 class PhraseRows:
@@ -162,7 +159,7 @@ class PhraseRows:
     def _key(self, part: str) -> bytes:
         return f"phrase:{part}:{self.phrase}:{self.column}".encode()
 
-    def _once(self, key: bytes, load: Callable[[], T], waits: bool) -> T | None:
+    def _once[T: (Lookup, Bits)](self, key: bytes, load: Callable[[], T], waits: bool) -> T | None:
         """The cached result of ``load``; None if another thread is loading, unless ``waits``."""
         blocks = self.segment.blocks
         lock = _LOCKS[hash((blocks.scope, key)) % len(_LOCKS)]

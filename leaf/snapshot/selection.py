@@ -44,7 +44,7 @@ class MemberColumn:
 
     tag: str
     path: str
-    fields: tuple[tuple[str, "MemberColumn"], ...] = ()
+    fields: tuple[tuple[str, MemberColumn], ...] = ()
 
     @property
     def name(self) -> str:
@@ -145,17 +145,17 @@ class SelectedRows:
         """The numbers of the selected rows, ascending."""
         return np.arange(self.part.rows) if self.rows is None else self.rows
 
-    def between(self, begin: int, end: int) -> "SelectedRows":
+    def between(self, begin: int, end: int) -> SelectedRows:
         """The slice ``[begin, end)`` of the selection."""
         if self.rows is None:
             return SelectedRows(self.part, np.arange(begin, min(end, self.part.rows)))
         return SelectedRows(self.part, self.rows[begin:end])
 
-    def taken(self, places: Rows) -> "SelectedRows":
+    def taken(self, places: Rows) -> SelectedRows:
         """Narrows the selection to the entries at the given ascending positions within it."""
         return SelectedRows(self.part, places if self.rows is None else self.rows[places])
 
-    def narrowed(self, rows: Rows | None) -> "SelectedRows":
+    def narrowed(self, rows: Rows | None) -> SelectedRows:
         """Intersects the selection with ``rows``; None stands for all rows."""
         if rows is None:
             return self

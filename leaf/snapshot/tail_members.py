@@ -32,7 +32,7 @@ class TailMembers:
         self._kept: dict[str, dict[int, Piece]] = {}
         """For each field, the large pieces by their first row."""
 
-    def reuse(self, part: "TailMembers", begin: int) -> None:
+    def reuse(self, part: TailMembers, begin: int) -> None:
         """Takes over the parsed lists of a chunk whose rows are now those from ``begin`` on."""
         for field, pieces in part._kept.copy().items():
             moved = {begin + row: piece for row, piece in pieces.items()}
@@ -57,7 +57,7 @@ class TailMembers:
         pieces = dict(self._kept.get(field, {}))
         kept = dict(pieces)
         ends = [0, *(row + piece.rows for row, piece in kept.items())]
-        for gap in list(map(range, ends, [*kept, self._columns.table.num_rows])):
+        for gap in list(map(range, ends, [*kept, self._columns.table.num_rows], strict=False)):
             offsets, _ = string_parts(new := texts(gap))
             for begin, end in pairwise(run_bounds(new)):
                 size = int(offsets[end] - offsets[begin])

@@ -49,7 +49,7 @@ class ShardView:
     derived: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
     """What queries have computed from this snapshot. None of it may refer to the snapshot."""
 
-    def with_all_stored(self) -> "ShardView":
+    def with_all_stored(self) -> ShardView:
         """A snapshot in which no row is deleted, replaced or expired."""
         return replace(self, tombstones=Tombstones(), log_time=LogTime())
 

@@ -81,7 +81,7 @@ class Floor:
     oldest_us: int | None = None
 
     @classmethod
-    def of(cls, view: ShardView) -> "Floor":
+    def of(cls, view: ShardView) -> Floor:
         """Computes where a shard's own retained history starts."""
         ends = view.log_time.floor()
         offsets = view.streams.offsets_of(ends).tolist()

@@ -53,11 +53,11 @@ class Span(NamedTuple):
         """True if it contains no integer."""
         return self.low >= self.high
 
-    def within(self, other: "Span") -> "Span":
+    def within(self, other: Span) -> Span:
         """The intersection."""
         return Span(max(self.low, other.low), min(self.high, other.high))
 
-    def clipped(self, extent: "Span") -> "Span":
+    def clipped(self, extent: Span) -> Span:
         """The same without the bounds that all values in ``extent`` meet."""
         return Span(
             -ENDLESS if self.low <= extent.low else self.low,
@@ -172,7 +172,7 @@ def _range_of(
         return None
     try:
         return _range_of_computed_time(condition.value, reader)
-    except (RecursionError, duckdb.Error):
+    except RecursionError, duckdb.Error:
         return None
     except AlderError as error:
         if error.reason is Reason.DEADLINE:

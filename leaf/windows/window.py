@@ -88,7 +88,7 @@ class Window:
             self.name = self._base, self._moving, *fixed
             self.key = self.name, self.motion.number
 
-    def for_reader(self, reader: ValueReader, tasks: Sequence[ScanTask]) -> "Window":
+    def for_reader(self, reader: ValueReader, tasks: Sequence[ScanTask]) -> Window:
         """The same window over copies of its tasks, for work that outlasts the query."""
         other = copy.copy(self)
         other._values = replace(self._values, reader=reader)

@@ -209,7 +209,7 @@ def _decimal_tag(schema: Schema) -> str:
         return ""
     try:
         scale = _ANY_SCALE if read is _of_any_scale else max(0, read("", schema)[1])
-    except (TypeError, ValueError, LookupError):
+    except TypeError, ValueError, LookupError:
         return ""
     return f"decimal({_DIGITS},{scale})" if scale <= _DIGITS else ""
 
@@ -320,7 +320,7 @@ def _decimals(
         try:
             digits, scale = read(orjson.loads(text), schema)
             return decimal_text(base64.b64decode(digits, validate=True), scale)
-        except (TypeError, ValueError, LookupError, binascii.Error):
+        except TypeError, ValueError, LookupError, binascii.Error:
             return text
 
     texts = pa.array(map(written, encoded.dictionary.to_pylist()), pa.string())

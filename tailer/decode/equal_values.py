@@ -8,7 +8,7 @@ import json
 import re
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import Final, TypeAlias
+from typing import Final
 
 import orjson
 import pyarrow as pa
@@ -28,7 +28,7 @@ A false match inside a string is harmless: it only selects the slower parser.
 _INEXACT: Final = r"[0-9][0-9.]{15}|[0-9][eE]"
 """Matches numbers whose digits DuckDB may have changed by reading them as doubles."""
 _NESTED: Final = r"^\s*(\{\s*[\"}]|\[)"
-Json: TypeAlias = "bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None"
+type Json = bool | orjson.Fragment | str | list[Json] | dict[str, Json] | None
 
 
 def value_at(keys: Sequence[str], documents: pa.Array, engine: Engine) -> pa.Array:
@@ -71,7 +71,7 @@ def equal_text(text: str) -> str:
         if not _DIFFERS.search(data):
             return orjson.dumps(orjson.loads(data), option=orjson.OPT_SORT_KEYS).decode()
         return orjson.dumps(_DECODER.decode(text), option=orjson.OPT_SORT_KEYS).decode()
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return text
 
 

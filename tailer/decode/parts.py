@@ -17,7 +17,7 @@ class Part:
     rows: RowIndices
     columns: dict[str, pa.Array]
 
-    def filter(self, mask: Mask) -> "Part":
+    def filter(self, mask: Mask) -> Part:
         """Keeps the rows where the mask is set, and drops columns that become all null."""
         selection = pa.array(mask)
         columns = {name: column.filter(selection) for name, column in self.columns.items()}

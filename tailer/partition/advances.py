@@ -100,11 +100,11 @@ class _Stream:
         try:
             async with asyncio.timeout(self._settings.slow_leaf_s) as self._silence:
                 call = directory.leaf(leaf).advance(self._requests())
-                responses = cast(AsyncGenerator[leaf_pb2.AdvanceResponse, None], call)
+                responses = cast(AsyncGenerator[leaf_pb2.AdvanceResponse], call)
                 async with aclosing(responses):
                     async for response in responses:
                         self._take(response)
-        except (AlderError, TimeoutError):
+        except AlderError, TimeoutError:
             pass  # Ordinary pushes take over, and report the cause if it lasts.
         except Exception as error:  # noqa: BLE001 - the lanes must still learn of the failure
             report_failure("advances", error, of=leaf)

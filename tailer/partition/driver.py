@@ -174,7 +174,7 @@ class Lane:
         """
         return {leaf: now_s - since_s for leaf, since_s in self._unanswered.items()}
 
-    def change_map(self, shard_map: events.ShardMap, merged: "Lane | None" = None) -> None:
+    def change_map(self, shard_map: events.ShardMap, merged: Lane | None = None) -> None:
         """Switches to a new epoch or set of replicas.
 
         ``merged`` is the lane whose replicas are added.

@@ -30,9 +30,7 @@ class PausedPartition:
     Those polls are the only way in which a paused partition learns the positions.
     """
 
-    def __init__(
-        self, collection: Collection, feed: Feed, before: "PausedPartition | None"
-    ) -> None:
+    def __init__(self, collection: Collection, feed: Feed, before: PausedPartition | None) -> None:
         self.collection = collection
         self._feed = feed
         self._map = grouping.map_of(collection)

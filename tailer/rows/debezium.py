@@ -187,7 +187,7 @@ def _fields(
     if not is_own.false_count:
         return fields, nothing
     others, schemas = _envelope_fields(pc.if_else(is_own, None, records), pointers, engine)
-    return list(map(pc.coalesce, fields, others)), schemas
+    return list(map(pc.coalesce, fields, others, strict=True)), schemas
 
 
 def _with_exact_rows(after: pa.Array, records: pa.Array, copy: int) -> pa.Array:

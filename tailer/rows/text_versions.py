@@ -21,7 +21,9 @@ LSN_MAX: Final = "03ffffff:03ffffff:0fff"
 """The largest value of each part of a log sequence number that can be a version."""
 _PARTS_MAX: Final = [int(part, 16) for part in LSN_MAX.split(":")]
 _FILE, _BLOCK, _SLOT = (f"('0x' || split_part(v, ':', {part}))::BIGINT" for part in (1, 2, 3))
-_FITS: Final = " AND ".join(map("{} <= {}".format, (_FILE, _BLOCK, _SLOT), _PARTS_MAX))
+_FITS: Final = " AND ".join(
+    map("{} <= {}".format, (_FILE, _BLOCK, _SLOT), _PARTS_MAX, strict=False)
+)
 _LSN_NUMBER: Final = f"""IF({_FITS},
     ({_FILE} - (1 << 25)) * (1::BIGINT << 38) + ({_BLOCK} << 12) + {_SLOT}, NULL)"""
 """SQL that packs the 80 bits of a SQL Server log sequence number into 64; null if it doesn't fit.

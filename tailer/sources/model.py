@@ -71,7 +71,7 @@ class RawBatch:
     waited_s: float = 0.0
     is_loss: bool = False
 
-    def where(self, mask: NDArray[np.bool_]) -> "RawBatch":
+    def where(self, mask: NDArray[np.bool_]) -> RawBatch:
         """Keeps the records where the mask is true. The range and ``quarantined`` are unchanged."""
         flags = pa.array(mask)
         return replace(
@@ -85,12 +85,12 @@ class RawBatch:
             types=None if self.types is None else self.types.filter(flags),
         )
 
-    def since(self, begin: int) -> "RawBatch":
+    def since(self, begin: int) -> RawBatch:
         """Removes the records before offset ``begin``."""
         quarantined = tuple(entry for entry in self.quarantined if entry.offset >= begin)
         return replace(self.where(self.offsets >= begin), begin=begin, quarantined=quarantined)
 
-    def before(self, end: int) -> "RawBatch":
+    def before(self, end: int) -> RawBatch:
         """Truncates the batch at offset ``end``. The result has no known leader epoch."""
         quarantined = tuple(entry for entry in self.quarantined if entry.offset < end)
         records = self.where(self.offsets < end)

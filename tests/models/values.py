@@ -116,7 +116,7 @@ def as_time(value: Value) -> datetime | None:
         # Digits after microseconds are cut off, so that a later fraction is never an earlier time.
         local = datetime(*numbers, int((fraction or "")[:6].ljust(6, "0")), tzinfo=zone)
         return local.astimezone(UTC).replace(tzinfo=None)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -45,7 +45,7 @@ class Files:
     rows: tuple[Event, ...] = ()
     clock: LogTime = field(default_factory=lambda: LogTime.of(SETTINGS, ()))
 
-    def pushed(self, partition: int, end: int, rows: list[Event]) -> "Files":
+    def pushed(self, partition: int, end: int, rows: list[Event]) -> Files:
         clock = self.clock
         if rows:
             steps = clock.steps(partition, np.asarray([one.log_time_us for one in rows]))

@@ -81,7 +81,7 @@ def _may_repeat(text: bytes) -> bool:
     quotes = text.count(b'"') + text.count(rb"\u0022")
     try:
         return orjson.dumps(orjson.loads(text)).count(b'"') != quotes
-    except (orjson.JSONDecodeError, orjson.JSONEncodeError):
+    except orjson.JSONDecodeError, orjson.JSONEncodeError:
         return True
 
 

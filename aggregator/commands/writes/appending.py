@@ -69,7 +69,7 @@ class Records:
     @classmethod
     def of_rows(
         cls, collection: Collection, rows: pa.Table, warnings: Sequence[str] = ()
-    ) -> "Records":
+    ) -> Records:
         """A document for each row."""
         documents.check_required(collection, rows)
         target = Target(collection.name, None)
@@ -179,7 +179,7 @@ class Reservation:
         await self._reserve(self.server.queries.left_s(self.run))
 
     @asynccontextmanager
-    async def held(self) -> AsyncIterator["Reservation"]:
+    async def held(self) -> AsyncIterator[Reservation]:
         """Reserves the name, and releases it afterwards."""
         renewing = asyncio.create_task(self._keep_renewing())
         try:

@@ -192,7 +192,7 @@ async def new_collection(
     try:
         await wait_for_revision(server, run, created.revision)
         yield Collection.from_proto(created.collection)
-    except (AlderError, asyncio.CancelledError):
+    except AlderError, asyncio.CancelledError:
         with suppress(AlderError):
             drop = DropCollectionRequest(name=request.name)
             dropped = await server.catalog.drop_collection(drop, timeout_s=_DROP_S_MAX)

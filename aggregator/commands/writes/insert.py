@@ -201,7 +201,13 @@ async def converted(
     for name, field in zip(names if run.zone else (), rows.schema, strict=False):
         if _LOCAL_TIME.search(columns.sql_type(field)):
             warnings.add(f"the timestamps in {name} were read as UTC; cast them to TIMESTAMPTZ")
-    values = map(columns.as_seen_decimals, with_json_types(rows).columns, sources.values(), targets)
+    values = map(
+        columns.as_seen_decimals,
+        with_json_types(rows).columns,
+        sources.values(),
+        targets,
+        strict=False,
+    )
     arrays = list(values)
     schema = pa.schema(zip(names, (one.type for one in arrays), strict=True))
     return table_of(arrays, schema), sorted(warnings)

@@ -33,7 +33,7 @@ class KeptTypes:
     varying: Sequence[tuple[str, str]]
 
     @classmethod
-    def of(cls, schema: Schema, changed: Sequence[str]) -> "KeptTypes":
+    def of(cls, schema: Schema, changed: Sequence[str]) -> KeptTypes:
         """The types of all fields but the ``changed`` paths and their members."""
         same, varying = {}, []
         replaced = tuple(f"{path}." for path in (*changed, *paths.RECORD_FIELDS))

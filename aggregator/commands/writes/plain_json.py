@@ -56,7 +56,7 @@ class Value(NamedTuple):
 
     kind: str
     text: str
-    elements: tuple["Value", ...] = ()
+    elements: tuple[Value, ...] = ()
 
 
 class Json(NamedTuple):
@@ -238,7 +238,7 @@ def _in_utc(value: Value) -> datetime.datetime:
             moment = given.replace(tzinfo=None) - (given.utcoffset() or datetime.timedelta())
         else:
             moment = _EPOCH + datetime.timedelta(microseconds=int(value.text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise NotPlain from None
     _require(moment.year in _YEARS)
     return moment

@@ -36,7 +36,7 @@ class Documents:
     types: list[str | None] = field(default_factory=list)
     adds_fields: bool = False
 
-    def extend(self, other: "Documents") -> None:
+    def extend(self, other: Documents) -> None:
         """Adds the documents of another statement."""
         self.values += other.values
         self.types += other.types

@@ -248,7 +248,7 @@ class _Changes:
             new_types = {text: self._by_path(text) for text in set(declared)}
             old, new = _decoded(own["_doc"].combine_chunks()), _decoded(texts)
             if self.collection.settings.merge:
-                old = list(map(self._with_own_key, old, own["_id"].to_pylist()))
+                old = list(map(self._with_own_key, old, own["_id"].to_pylist(), strict=True))
             for before, kept, row, text in zip(
                 old, self.kept.of_rows(own, old), new, declared, strict=True
             ):

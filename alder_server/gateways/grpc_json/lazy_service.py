@@ -27,7 +27,7 @@ class LazyJsonService:
     async def _call(self, name: str, *args: Any, **named: Any) -> Any:
         return await (await self._method(name))(*args, **named)
 
-    async def _stream(self, name: str, *args: Any, **named: Any) -> AsyncGenerator[Any, None]:
+    async def _stream(self, name: str, *args: Any, **named: Any) -> AsyncGenerator[Any]:
         async with aclosing((await self._method(name))(*args, **named)) as messages:
             async for message in messages:
                 yield message

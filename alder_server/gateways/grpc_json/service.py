@@ -19,7 +19,7 @@ from alder_server.gateways.query_request import request_from
 
 QUERY_BYTES_MAX: Final = 2 << 20
 """The size of a request with a statement, as over HTTP. Its parameters become Python objects."""
-_Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
+_Responses = AsyncGenerator[query_pb2.ExecuteResponse]
 
 
 class JsonService:
@@ -50,7 +50,7 @@ class JsonService:
 
     async def execute(
         self, request: json_pb2.JsonExecuteRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[json_pb2.JsonExecuteResponse, None]:
+    ) -> AsyncGenerator[json_pb2.JsonExecuteResponse]:
         """Yields the rows of a statement's result; the last message has the trailer."""
         query, set_timeout_s = await sized_work(request.ByteSize(), _execute_request, request)
         limit_s = min((one for one in (timeout_s, set_timeout_s) if one is not None), default=None)
@@ -63,7 +63,7 @@ class JsonService:
 
     async def subscribe(
         self, request: json_pb2.JsonSubscribeRequest, timeout_s: float | None = None
-    ) -> AsyncGenerator[json_pb2.JsonSubscribeResponse, None]:
+    ) -> AsyncGenerator[json_pb2.JsonSubscribeResponse]:
         """Yields a query's result and then its changes, until the caller cancels the call."""
         query, _ = await sized_work(request.ByteSize(), _parse_query, request)
         subscription = subscription_of(query)

@@ -138,7 +138,7 @@ class Connections:
             await _readable(listener)
             try:
                 self._add(listener.accept()[0])
-            except (BlockingIOError, ConnectionError):
+            except BlockingIOError, ConnectionError:
                 continue  # another process accepted it, or the client disconnected
             except OSError as error:
                 logger.warning("the HTTP port can't accept a connection: %s", error)
@@ -159,7 +159,7 @@ class Connections:
         self._open.add(task)
         self._begin_idle(task)
 
-    async def _serve_connection(self, client: socket.socket, connection: "Connection") -> None:
+    async def _serve_connection(self, client: socket.socket, connection: Connection) -> None:
         client.setblocking(False)
         client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

@@ -33,7 +33,7 @@ _FORMATS: Final = {kind.partition(";")[0]: form for form, kind in MEDIA_TYPES.it
 _QUALITY: Final = re.compile(r";\s*q=([01](?:\.[0-9]{0,3})?)")
 _SHORT_CHARACTERS: Final = 4 << 10
 """A longer request is parsed on a worker thread."""
-_Responses = AsyncGenerator[query_pb2.ExecuteResponse, None]
+_Responses = AsyncGenerator[query_pb2.ExecuteResponse]
 
 
 async def answer(call: Call) -> None:
@@ -86,7 +86,7 @@ def body_members(call: Call, text: str, kinds: Mapping[str, str]) -> Mapping[str
     return members(text, kinds) if is_object else {"sql": text}
 
 
-async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGenerator[bytes, None]:
+async def _pieces(responses: _Responses, writer: TextWriter | None) -> AsyncGenerator[bytes]:
     is_whole = False
     async for response in responses:
         is_whole = response.HasField("trailer")

@@ -73,8 +73,8 @@ def _encoded(table: pa.Table) -> _Rows:
 
 
 async def _events(
-    parts: AsyncGenerator[tuple[_Rows, SubscribeResponse], None],
-) -> AsyncGenerator[bytes, None]:
+    parts: AsyncGenerator[tuple[_Rows, SubscribeResponse]],
+) -> AsyncGenerator[bytes]:
     has_begun = in_event = has_removed = has_added = False
     try:
         async for rows, response in parts:

@@ -97,7 +97,7 @@ class Checks:
                 if None in found or (path == self._version_path and not _are_usual_versions(found)):
                     return False
             return bool(self.required) or set(map(type, map(orjson.loads, texts))) == {dict}
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return False
 
     def _check(self, text: bytes) -> str | None:

@@ -79,8 +79,8 @@ class _AnyValue(_Message):
     int_value: Annotated[int, Meta(ge=-_INT64_END, le=_INT64_END - 1)] | None = None
     double_value: float | None = None
     bool_value: bool | None = None
-    array_value: "_ArrayValue | None" = None
-    kvlist_value: "_KeyValueList | None" = None
+    array_value: _ArrayValue | None = None
+    kvlist_value: _KeyValueList | None = None
     bytes_value: _Base64 | None = None
 
     def WhichOneof(self, _: str) -> str | None:

@@ -13,7 +13,7 @@ from alder_common.rpc.caller import CREDENTIALS
 from alder_server.gateways.backend import Backend, Login, common_name
 from alder_server.gateways.postgres import scram
 from alder_server.gateways.postgres.errors import Fatal, State
-from alder_server.gateways.postgres.wire import LOGIN_BYTES_MAX, Message, Wire, decoded
+from alder_server.gateways.postgres.wire import LOGIN_BYTES_MAX, Wire, decoded
 
 JWT_USER: Final = "jwt"
 """The user name for logging in with a JWT.
@@ -109,7 +109,9 @@ async def _by_scram(wire: Wire, login: Login, user: str) -> tuple[Credentials, b
     return Credentials(proven_token_id=token_id), proof
 
 
-async def _ask(wire: Wire, question: messages.PGMessage, answer: type[Message]) -> Message:
+async def _ask[M: messages.PGMessage](
+    wire: Wire, question: messages.PGMessage, answer: type[M]
+) -> M:
     wire.send(question)
     await wire.flush()
     kind, payload = await wire.message(LOGIN_BYTES_MAX)

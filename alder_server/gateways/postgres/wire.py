@@ -5,7 +5,7 @@ import ssl
 import struct
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import contextmanager
-from typing import Final, TypeVar, cast
+from typing import Final, cast
 
 from pygwire.exceptions import PygwireError
 from pygwire.messages import PGMessage
@@ -20,7 +20,6 @@ MESSAGE_BYTES_MAX: Final = 17 << 20
 BUFFER_BYTES: Final = 64 << 10
 CLOSING_S_MAX: Final = 1.0
 _MESSAGES_PER_TURN: Final = 64
-Message = TypeVar("Message", bound=PGMessage)
 
 
 class Wire(asyncio.Protocol):
@@ -31,7 +30,7 @@ class Wire(asyncio.Protocol):
     would not notice a disconnect.
     """
 
-    def __init__(self, serve: Callable[["Wire"], Coroutine[None, None, None]]) -> None:
+    def __init__(self, serve: Callable[[Wire], Coroutine[None, None, None]]) -> None:
         self.ends_with_client = True
         self.is_streaming = False
         self.silence = Silence()
@@ -201,7 +200,7 @@ class Wire(asyncio.Protocol):
                 await self._arrived.wait()
 
 
-def decoded(kind: type[Message], payload: bytes) -> Message:
+def decoded[Message: PGMessage](kind: type[Message], payload: bytes) -> Message:
     """Decodes a payload as the given message type. Raises PgError if it is malformed."""
     try:
         return kind.decode(memoryview(payload))

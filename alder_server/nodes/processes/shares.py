@@ -5,9 +5,8 @@ This module imports no tier, because a node loads only its own.
 
 import sys
 from dataclasses import replace
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
-T = TypeVar("T")
 PROCESSES_DEFAULT_MAX: Final = 4
 """With more processes, each would get too small a share of the default caches and threads."""
 _BYTES_PER_QUERY_PROCESS: Final = 1 << 30
@@ -34,14 +33,14 @@ def starts_on_demand(cores: int, processes: int) -> bool:
     return processes == 2 and cores // 2 - 1 < processes
 
 
-def leaf_share(settings: T, processes: int, tail_copies: int) -> T:
+def leaf_share[T](settings: T, processes: int, tail_copies: int) -> T:
     """Divides a leaf's caches and threads among processes. Per-query limits are unchanged."""
     caches = "cache_bytes", "codes_bytes", "dictionary_bytes", "partials_bytes", "block_cache_bytes"
     share: Any = _divided(settings, processes, *caches, "query_threads")
     return cast(T, replace(share, tail_copies=tail_copies))
 
 
-def aggregator_share(settings: T, processes: int) -> T:
+def aggregator_share[T](settings: T, processes: int) -> T:
     """Divides an aggregator's budgets among processes. Per-query limits are unchanged."""
     names = "query_threads", "gathered_total_bytes_max", "known_values_bytes"
     share: Any = _divided(settings, processes, *names)
@@ -49,6 +48,6 @@ def aggregator_share(settings: T, processes: int) -> T:
     return cast(T, replace(share, admission=admission))
 
 
-def _divided(settings: T, processes: int, *names: str) -> T:
+def _divided[T](settings: T, processes: int, *names: str) -> T:
     parts = {name: -(-getattr(settings, name) // processes) for name in names}
     return cast(T, replace(cast(Any, settings), **parts))

@@ -5,7 +5,7 @@ from collections.abc import Awaitable
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 from alder.catalog.model import Collection
 from alder.common_errors import unavailable
@@ -18,7 +18,6 @@ from alder_common.interfaces.tiers import NodeDirectory
 from leaf.node.placement import ShardKey
 from leaf.shard.scrub import FORMATS
 
-T = TypeVar("T")
 READ_BYTES_PER_S_MIN: Final = 20 << 20
 """The slowest expected disk rate of a peer, by which timeouts grow with a replica's size.
 
@@ -96,7 +95,7 @@ class PeerReplica:
         with suppress(AlderError):
             await self._in_time(self.peers.prover(self.leaf).check_stored(request), size_bytes)
 
-    async def _in_time(self, call: Awaitable[T], size_bytes: int = 0) -> T:
+    async def _in_time[T](self, call: Awaitable[T], size_bytes: int = 0) -> T:
         timeout_s = self.timeout_s + size_bytes / READ_BYTES_PER_S_MIN
         try:
             async with asyncio.timeout(timeout_s):

@@ -38,7 +38,7 @@ class SourceScrub:
         try:
             call = partial(_is_intact, checkpoint, stop.check)
             return FORMATS if await interruptible(self.threads, call, stop, None) else ""
-        except (AlderError, OSError):
+        except AlderError, OSError:
             return ""
         finally:
             self._busy = False

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequen
 from contextlib import asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from alder.catalog.model import Snapshot
 from alder.common_errors import unavailable
@@ -51,7 +51,6 @@ from leaf.shard.offload_choice import LocalSegment, next_offload
 from leaf.shard.shard import Shard
 
 logger = logging.getLogger(__name__)
-T = TypeVar("T")
 _CLAIM_S_MAX: Final = 10.0
 
 
@@ -215,7 +214,7 @@ class Tier:
             other_pins=self._other_pins(0),
         )
 
-    async def _try(self, what: str, work: Callable[[], Awaitable[T]]) -> T | None:
+    async def _try[T](self, what: str, work: Callable[[], Awaitable[T]]) -> T | None:
         if what in self._failures and time.monotonic() < self._failures[what][1]:
             return None
         try:
@@ -230,7 +229,7 @@ class Tier:
         self._failures.pop(what, None)
         return result
 
-    async def _run(self, call: Callable[[], T], uses_shard: bool = False) -> T:
+    async def _run[T](self, call: Callable[[], T], uses_shard: bool = False) -> T:
         with self._disk_errors():
             if uses_shard:
                 return await uninterrupted(self._threads, call)

@@ -27,7 +27,7 @@ class Node:
     parent: int
     key: str
     path: str
-    children: "dict[str, Node]" = field(default_factory=dict)
+    children: dict[str, Node] = field(default_factory=dict)
     is_field: bool = False
     is_seen: bool = False
 

@@ -62,7 +62,7 @@ class Scanner:
 
     def scan(
         self, documents: pa.Array, decode: Callable[[list[int]], None], templates: Array | None
-    ) -> "Cells":
+    ) -> Cells:
         """Scans a binary column without nulls.
 
         ``decode`` gets the rows that the loops leave, in order, and adds their paths to the tree.

@@ -6,14 +6,14 @@ A rejected document goes to quarantine. Numbers are kept as text, so no digit is
 import json
 import re
 from json.encoder import encode_basestring
-from typing import Final, TypeAlias
+from typing import Final
 
 import numpy as np
 
 from alder_common.records.key_count import key_count
 from tailer.decode.model import DecodeLimits
 
-Number: TypeAlias = bytes
+Number = bytes
 """The text of a JSON number. A subclass of str would need over 100 bytes for each."""
 
 
@@ -22,12 +22,12 @@ class Members(list[tuple[str, "Json"]]):
 
     __slots__ = ()
 
-    def items(self) -> "Members":
+    def items(self) -> Members:
         """The pairs of key and value, as for a dict."""
         return self
 
 
-Json: TypeAlias = "bool | Number | str | list[Json] | Members | None"
+type Json = bool | Number | str | list[Json] | Members | None
 
 _KINDS: Final = {list: "an array", str: "a string", Number: "a number", bool: "a boolean"}
 _JOINED_MAX: Final = 4_096

@@ -67,7 +67,7 @@ def leaf_paths(table: pa.Table) -> list[str]:
 
 
 def _leaves(
-    parent: str, fields: "pa.Schema | pa.StructType", columns: list[pa.Array]
+    parent: str, fields: pa.Schema | pa.StructType, columns: list[pa.Array]
 ) -> Iterator[tuple[str, pa.Array]]:
     """All columns with their paths; a struct is replaced by its fields."""
     names = fields.names

@@ -37,7 +37,7 @@ def with_json_columns(batch: pa.RecordBatch) -> pa.Table:
     kinds = [_marked(field) for field in batch.schema]
     if not any(map(_has_json, kinds)):
         return pa.Table.from_batches([batch])
-    columns = list(map(_retyped, batch.columns, kinds))
+    columns = list(map(_retyped, batch.columns, kinds, strict=True))
     return pa.Table.from_arrays(columns, batch.schema.names, metadata=_PARSED)
 
 

@@ -121,7 +121,7 @@ def _python_value(value: pa.Scalar) -> object:
     """Converts a scalar to a Python value, or to a string if Python can't hold it (year 100000)."""
     try:
         return value.as_py()
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return value.cast(pa.string()).as_py()
 
 

@@ -132,12 +132,13 @@ def _extra_bytes(values: pa.Array, is_json: bool = False) -> NDArray[np.int64] |
         lengths = np.asarray(pc.list_value_length(values).fill_null(0), np.int64)
         sums = np.zeros(lengths.sum() + 1, np.int64)
         sums[1:] = _extra_bytes(values.flatten()) + _SCALAR_BYTES_MAX
-        return np.diff(np.cumsum(sums)[np.cumsum(lengths)], prepend=0)
+        ends: NDArray[np.int64] = np.cumsum(sums)[np.cumsum(lengths)]
+        return np.diff(ends, prepend=0)
     if pa.types.is_string(kind):
-        lengths = np.asarray(pc.binary_length(values).fill_null(0), np.int64)
+        sizes: NDArray[np.int64] = np.asarray(pc.binary_length(values).fill_null(0), np.int64)
         if not is_json:
-            return lengths * _ESCAPE_BYTES_MAX
-        return lengths + _too_long(pc.match_substring_regex(values, '"-?(?:NaN|Infinity)"'))
+            return sizes * _ESCAPE_BYTES_MAX
+        return sizes + _too_long(pc.match_substring_regex(values, '"-?(?:NaN|Infinity)"'))
     if pa.types.is_floating(kind):
         return _too_long(pc.invert(pc.is_finite(values)))
     if kind in _TIME_RANGES:

@@ -32,7 +32,7 @@ def is_spreadsheet(file: StoredFile) -> bool:
             return False
 
 
-def only_file(file: StoredFile) -> "ArchivedFile":
+def only_file(file: StoredFile) -> ArchivedFile:
     """The only file in an archive. Raises ArchiveError and OSError."""
     with file.open() as opened:
         try:

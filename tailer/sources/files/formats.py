@@ -124,7 +124,7 @@ class Format:
     head: bytes = field(default=b"", compare=False)
 
     @classmethod
-    def parse(cls, text: str) -> "Format":
+    def parse(cls, text: str) -> Format:
         """The inverse of :meth:`text`."""
         layers, encoding, line_end, detail = [*text.split(";", 3), "", "", ""][:4]
         *wrappers, kind = layers.split("+")
@@ -136,7 +136,7 @@ class Format:
         text = f"{layers};{self.encoding};{line_end};{self.detail}"
         return text if self.detail else text.rstrip(";")
 
-    def inside(self, wrapper: str) -> "Format":
+    def inside(self, wrapper: str) -> Format:
         """The format of a file that encloses this one."""
         return replace(self, wrappers=(wrapper, *self.wrappers))
 

@@ -33,7 +33,7 @@ class Links:
     within: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, source: Source) -> "Links":
+    def of(cls, source: Source) -> Links:
         """The rule for a file source."""
         return cls(source.url, source.url.startswith(FILE_SCHEME), source.within)
 

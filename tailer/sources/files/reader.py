@@ -61,7 +61,7 @@ class FileReader:
     """That of the last file, because choosing it may take a pass over the whole file."""
 
     @classmethod
-    def of(cls, source: Source, limits: ReadLimits) -> "FileReader":
+    def of(cls, source: Source, limits: ReadLimits) -> FileReader:
         """The reader for a source. Raises AlderError for invalid options."""
         url = FileUrl.parse(source.url)
         options = ReadOptions.parse(url.options)

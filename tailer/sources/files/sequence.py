@@ -122,7 +122,7 @@ def _is_present(file: ListedFile) -> bool:
     """Raises AlderError(UNAVAILABLE) if that is unknown."""
     try:
         return stored_file(file.name, file.identity).identity() == file.identity
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     except OSError as error:
         raise unavailable(f"file {file.name} can't be read ({error.strerror or error})") from error

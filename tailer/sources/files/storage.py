@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 import pyarrow as pa
 
@@ -21,7 +21,6 @@ from tailer.sources.files.s3.objects import S3_SCHEME, StoredObject
 
 _AHEAD_FILES: Final = 16
 _AHEAD_BYTES_MAX: Final = 1 << 20
-_Result = TypeVar("_Result")
 
 
 class StoredFile(Protocol):
@@ -77,14 +76,14 @@ def stored_file(name: str, identity: str = "", links: Links = ANY_LINKS) -> Stor
     return LocalFile(name, links)
 
 
-def fetched_ahead(
-    function: Callable[[ListedFile], _Result], files: Iterator[ListedFile]
-) -> Iterator[tuple[ListedFile, Callable[[], _Result]]]:
+def fetched_ahead[Result](
+    function: Callable[[ListedFile], Result], files: Iterator[ListedFile]
+) -> Iterator[tuple[ListedFile, Callable[[], Result]]]:
     """Yields each file with a call that returns or raises what ``function`` does for it.
 
     For small objects, several calls run ahead on threads, because each mostly waits for the store.
     """
-    waiting = deque[tuple[ListedFile, Callable[[], _Result]]]()
+    waiting = deque[tuple[ListedFile, Callable[[], Result]]]()
     for file in files:
         runs_ahead = file.name.startswith(S3_SCHEME) and file.size_bytes <= _AHEAD_BYTES_MAX
         call = _fetchers().submit(function, file).result if runs_ahead else partial(function, file)

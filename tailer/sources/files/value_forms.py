@@ -44,7 +44,7 @@ class Form:
     proof: str = ""
     is_checked: bool = False
     clean: Callable[[Texts], Texts] | None = None
-    widens: "Form | None" = None
+    widens: Form | None = None
 
 
 def _plain(kind: pa.DataType, pattern: str, assumes: str = "", is_checked: bool = False) -> Form:
@@ -129,7 +129,7 @@ def _moments(texts: Texts, pattern: str, kind: pa.DataType) -> Texts:
     """Parses dates or timestamps from the named groups of the pattern."""
     parts = pc.extract_regex(texts, f"^{pattern}$")
 
-    def part(name: str) -> "Texts | None":
+    def part(name: str) -> Texts | None:
         return pc.struct_field(parts, name) if f"<{name}>" in pattern else None
 
     def two_digits(name: str) -> Texts:

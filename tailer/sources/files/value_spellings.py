@@ -4,12 +4,12 @@ These decorations are stripped only if a column's values match no format as they
 """
 
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-Texts: TypeAlias = "pa.Array | pa.ChunkedArray"
+type Texts = pa.Array | pa.ChunkedArray
 SPACES: Final = " \u00a0\u2009\u202f"
 UNIT: Final = (
     "(?:[€$£¥%]|EUR|USD|GBP|CHF|JPY|°C|°F|[kcmµ]?m|[kmµ]?g|[mµ]?s|min|h|[mc]?l|"

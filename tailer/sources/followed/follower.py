@@ -136,7 +136,7 @@ class Follower:
         # If a rotation has interfered, a copy may pass for a new text. The next poll tries again.
         if (new or moved) and (
             self._list() != listed
-            or not all(map(_has, known, known.values()))
+            or not all(map(_has, known, known.values(), strict=True))
             or any(map(self._has_lost_lines, self._held))
             or positions.relocated(lost, new)
         ):

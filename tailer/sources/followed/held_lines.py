@@ -25,7 +25,7 @@ class HeldLines:
     is_compressed: bool = False
 
     @classmethod
-    def after(cls, position: Position, text: Text, written_us: int) -> "HeldLines | None":
+    def after(cls, position: Position, text: Text, written_us: int) -> HeldLines | None:
         """Copies the complete lines after a position. None if there are none."""
         lines = text.read(position.offset, BATCH_BYTES)
         if not (lines := lines[: lines.rfind(b"\n") + 1]):

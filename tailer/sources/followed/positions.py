@@ -7,7 +7,7 @@ text itself is not stored, because ERASE could not remove it.
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 from zlib import crc32
 
 import orjson
@@ -35,9 +35,6 @@ class Text(Protocol):
     def read(self, offset: int, size: int) -> bytes: ...
 
 
-T = TypeVar("T", bound=Text)
-
-
 @dataclass(frozen=True, eq=False)
 class Position:
     """The first byte of a text that is not in the log, and the file that had the text last.
@@ -55,12 +52,12 @@ class Position:
     is_rotated: bool = False
     stamp: str = ""
 
-    def at(self, offset: int, head: bytes, before: bytes) -> "Position":
+    def at(self, offset: int, head: bytes, before: bytes) -> Position:
         """The position at ``offset``, given the start of the text and the bytes before there."""
         heads, tail = _checksums(head[:offset]), crc32(before[-TAIL_BYTES:])
         return replace(self, offset=offset, heads=heads, tail=tail)
 
-    def in_file(self, text: Text) -> "Position":
+    def in_file(self, text: Text) -> Position:
         """The position after its text has moved to this file."""
         is_rotated = self.is_rotated or text.name != self.name
         return replace(self, name=text.name, inode=text.inode, is_rotated=is_rotated)
@@ -83,7 +80,9 @@ def _checksums(head: bytes) -> list[int]:
     return [crc32(first), *(crc32(head[:n]) for n in _PREFIXES if n <= len(head))] if head else []
 
 
-def relocated(lost: Iterable[Position], texts: Iterable[T]) -> dict[Position, tuple[T, Position]]:
+def relocated[T: Text](
+    lost: Iterable[Position], texts: Iterable[T]
+) -> dict[Position, tuple[T, Position]]:
     """Finds the texts of positions that have no file. Each text takes at most one position."""
     free = {text: _checksums(text.read(0, HEAD_BYTES)) for text in sorted(texts, key=_rank)}
     found: dict[Position, tuple[T, Position]] = {}
@@ -117,7 +116,7 @@ def _shorter_copy(position: Position, text: Text) -> Position | None:
     return position.at(text.size(), text.read(0, HEAD_BYTES), tail_at(text, text.size()))
 
 
-def originals(unknown: Collection[T], known: Collection[T]) -> dict[T, bytes]:
+def originals[T: Text](unknown: Collection[T], known: Collection[T]) -> dict[T, bytes]:
     """Those unknown texts that are not empty and no copy of another one, each with its start.
 
     A copy exists beside its original for a while, and takes over its position afterwards.

@@ -110,7 +110,7 @@ class _Search:
             map(self._is_sure, self.sources.values())
         )
 
-    def finish(self) -> Iterator["_Search"]:
+    def finish(self) -> Iterator[_Search]:
         """Fills in the values that were found, and yields the searches under still older keys."""
         # Without the deletion, the key may have continued in a partition that was added.
         if self.last is None or self.last.row is not None:

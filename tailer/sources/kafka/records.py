@@ -104,7 +104,7 @@ def _headers_of(messages: Sequence[Message]) -> list[Headers | None]:
     while len(found) < len(messages):
         try:
             found.extend(remaining)
-        except (SystemError, UnicodeDecodeError):
+        except SystemError, UnicodeDecodeError:
             found.append([("_error", "the name of a header is not UTF-8")])
     return found
 

@@ -48,16 +48,14 @@ class SchemaRegistry:
                 f"can't create a client for the schema registry {self._url}: {why}"
             ) from error
 
-    def schema(self, number: int, form: str | None = None) -> "Schema":
+    def schema(self, number: int, form: str | None = None) -> Schema:
         """Fetches the schema with this id, as text or in the format given by ``form``.
 
         Raises SchemaUnknown, and AlderError(UNAVAILABLE) if the registry does not respond.
         """
         return self._fetch(f"schema {number}", lambda: self._client.get_schema(number, fmt=form))
 
-    def referenced(
-        self, schema: "Schema", form: str | None = None
-    ) -> "Iterator[tuple[str, Schema]]":
+    def referenced(self, schema: Schema, form: str | None = None) -> Iterator[tuple[str, Schema]]:
         """Yields the name and schema of everything that a schema references, transitively.
 
         Each schema is yielded after its own dependencies. Raises SchemaUnknown if a reference is
@@ -66,8 +64,8 @@ class SchemaRegistry:
         return self._walked(schema, form, set())
 
     def _walked(
-        self, schema: "Schema", form: str | None, known: set[str]
-    ) -> "Iterator[tuple[str, Schema]]":
+        self, schema: Schema, form: str | None, known: set[str]
+    ) -> Iterator[tuple[str, Schema]]:
         for one in schema.references or ():
             name, subject, version = one.name, one.subject, one.version
             if name is None or subject is None or version is None or name in known:
@@ -79,13 +77,13 @@ class SchemaRegistry:
             yield from self._walked(found, form, known)
             yield name, found
 
-    def _version(self, subject: str, version: int, form: str | None) -> "Schema":
+    def _version(self, subject: str, version: int, form: str | None) -> Schema:
         return self._fetch(
             f"version {version} of {subject}",
             lambda: self._client.get_version(subject, version, fmt=form).schema,
         )
 
-    def _fetch(self, what: str, ask: "Callable[[], Schema]") -> "Schema":
+    def _fetch(self, what: str, ask: Callable[[], Schema]) -> Schema:
         from confluent_kafka.schema_registry.error import SchemaRegistryError
         from httpx2 import HTTPError
 

@@ -56,7 +56,7 @@ class RecordWriter:
             added = len(types or "") + log_records.FIXED_BYTES
             sizes = (pc.binary_length(texts).to_numpy() + added) * (rows["offset"] == NEW)
             firsts = _run_starts(np.cumsum(sizes + ROW.itemsize) // BATCH_BYTES)
-            for part in map(slice, firsts, [*firsts[1:], len(rows)]):
+            for part in map(slice, firsts, [*firsts[1:], len(rows)], strict=False):
                 yield self._append(texts[part], types, rows[part], numbers[part])
 
     def _tables(self, files: Iterable[ReadFile]) -> Iterator[tuple[pa.Table, FileNumbers]]:

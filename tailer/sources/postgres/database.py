@@ -110,7 +110,7 @@ class Database:
         try:
             statement = f"ALTER PUBLICATION {self._slot} DROP TABLE ONLY {name}"
             await self._connection.execute(statement, prepare=False)
-        except (psycopg.errors.LockNotAvailable, psycopg.ProgrammingError):
+        except psycopg.errors.LockNotAvailable, psycopg.ProgrammingError:
             return False
         return True
 

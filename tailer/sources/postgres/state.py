@@ -51,7 +51,7 @@ class State:
         return orjson.dumps([STATE_FORMAT, self])
 
     @classmethod
-    def decode(cls, data: bytes) -> "State":
+    def decode(cls, data: bytes) -> State:
         """Parses a stored state. Raises AlderError(UNSUPPORTED) for that of a later release."""
         if not data:
             return cls()

@@ -114,7 +114,7 @@ class Result:
     """Only of a PIVOT, whose column names are values."""
 
     @staticmethod
-    def of(table: pa.Table, made: Statement) -> "Result":
+    def of(table: pa.Table, made: Statement) -> Result:
         found = list(zip(*(printed(one.combine_chunks()) for one in table.columns), strict=True))
         return Result(
             [type_name(one) for one in table.schema.types],
@@ -122,7 +122,7 @@ class Result:
             table.column_names if made.template.startswith("PIVOT") else [],
         )
 
-    def difference(self, expected: "Result") -> str:
+    def difference(self, expected: Result) -> str:
         """The first thing that differs, or nothing."""
         if self == expected:
             return ""

@@ -292,7 +292,8 @@ def new_insert(chance, types, options):
 
     casts = list(map(cast_for, kinds))
     rows = [
-        f"({', '.join(map(cell, kinds, casts))})" for _ in range(chance.choice([1, 1, 1, 2, 3]))
+        f"({', '.join(map(cell, kinds, casts, strict=True))})"
+        for _ in range(chance.choice([1, 1, 1, 2, 3]))
     ]
     listed = f"({', '.join(names)})" * is_listed
     sql = f"{prefix}INSERT INTO {chance.choice('tttT')} {listed} VALUES {', '.join(rows)}"

@@ -91,7 +91,9 @@ def difference(ours, theirs):
         return ours[0], len(ours), theirs[0], len(theirs)
     oids = [oid for _, oid in ours[0]]
     pairs = zip(ours[1:], theirs[1:], strict=True)
-    return next((pair for pair in pairs if not all(map(same_value, oids, *pair))), None)
+    return next(
+        (pair for pair in pairs if not all(map(same_value, oids, *pair, strict=True))), None
+    )
 
 
 def without_needless_operands(sql):

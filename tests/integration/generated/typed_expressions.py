@@ -72,7 +72,7 @@ def is_same(one, other):
             json.loads(b) if isinstance(a, str) and b == json.dumps(a) else b for a, b in pairs
         ] + other[len(one) :]
     if isinstance(one, list) and isinstance(other, list):
-        return len(one) == len(other) and all(map(is_same, one, other))
+        return len(one) == len(other) and all(map(is_same, one, other, strict=True))
     if isinstance(one, dict) and isinstance(other, dict):
         return is_same([*one.values()], [*other.values()])
     if isinstance(one, date) and not isinstance(one, datetime):

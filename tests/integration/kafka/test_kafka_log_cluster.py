@@ -123,7 +123,9 @@ def test_appends_are_stored_once_while_leaders_fail(
 
     def wait_for_appends() -> None:
         wanted = [count + 50 for count in sent]
-        eventually(lambda: all(map(int.__ge__, sent, wanted)), "appends of all writers")
+        eventually(
+            lambda: all(map(int.__ge__, sent, wanted, strict=True)), "appends of all writers"
+        )
 
     with cluster.connect() as connection, ThreadPoolExecutor(len(sent)) as threads:
         connection.create_collection("events", log_partitions=len(sent))

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 import pytest
 from deployment import Deployment, ManagedProcess, cluster, node
@@ -26,7 +26,6 @@ PARTITIONS: Final = 8
 LEASE_S: Final = 6.0
 """Long enough for a tailer on a busy machine to renew its lease in time."""
 CHANGES, CHANGES_LONG = 2, 40
-Answer = TypeVar("Answer")
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +71,7 @@ class Flow(threading.Thread):
                 self.produced += 1
         assert producer.flush(WAIT_S_MAX) == 0
 
-    def __enter__(self) -> "Flow":
+    def __enter__(self) -> Flow:
         self.start()
         return self
 
@@ -121,7 +120,7 @@ class Group:
         answer = self.call(name, lambda tailer: tailer.describe(request, timeout_s=WAIT_S_MAX))
         return [one.error for one in answer.partitions if one.source == "kafka1"]
 
-    def call(self, name: str, ask: Callable[[TailerClient], Awaitable[Answer]]) -> Answer:
+    def call[Answer](self, name: str, ask: Callable[[TailerClient], Awaitable[Answer]]) -> Answer:
         """Makes one RPC to a tailer, and returns the response."""
 
         async def main() -> Answer:

@@ -87,7 +87,7 @@ class CheckedLoad:
                 self._append(connection, partition, events // PARTITIONS)
         self.wait_for_all()
 
-    def __enter__(self) -> "CheckedLoad":
+    def __enter__(self) -> CheckedLoad:
         self._stopping.clear()
         self._threads = ThreadPoolExecutor(1 + len(self.policies))
         self._work = [self._threads.submit(self._ask, one) for one in range(len(self.policies))]

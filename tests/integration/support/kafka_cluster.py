@@ -4,7 +4,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from confluent_kafka import KafkaException, Producer, TopicCollection, TopicPartition
 from confluent_kafka.admin import AdminClient, NewPartitions, NewTopic, OffsetSpec
@@ -13,7 +13,6 @@ from waiting import WAIT_S_MAX, eventually
 
 PASSWORD: Final = "a secret of this test"
 _QUIET: Final = {"log_level": 0, "reconnect.backoff.max.ms": 200}
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True, slots=True)

@@ -69,7 +69,7 @@ class RawClient:
         self.socket.settimeout(WAIT_S_MAX)
         self._file = self.socket.makefile("rb")
 
-    def __enter__(self) -> "RawClient":
+    def __enter__(self) -> RawClient:
         return self
 
     def __exit__(self, *_) -> None:
@@ -78,7 +78,7 @@ class RawClient:
         if self._login:
             self._login.close()
 
-    def start(self, user: str = "admin", until: str = "Z") -> "RawClient":
+    def start(self, user: str = "admin", until: str = "Z") -> RawClient:
         assert self.ask(messages.StartupMessage({"user": user}), until=until).endswith(until)
         return self
 

@@ -8,14 +8,13 @@ import asyncio
 import inspect
 import time
 from collections.abc import Awaitable, Callable
-from typing import Final, TypeVar
+from typing import Final
 
 WAIT_S_MAX: Final = 240.0
 """Beyond what the slowest machine needs, and below the limit of a whole test."""
-Found = TypeVar("Found")
 
 
-def eventually(
+def eventually[Found](
     check: Callable[[], Found],
     what: str,
     not_yet: type[Exception] | tuple[type[Exception], ...] = (),

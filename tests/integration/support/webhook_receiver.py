@@ -23,7 +23,7 @@ class Receiver(ThreadingHTTPServer):
         self.respond = lambda: 204
         self.location = ""
 
-    def create(self, connection, name: str, rest: str) -> "Inbox":
+    def create(self, connection, name: str, rest: str) -> Inbox:
         sql = f"CREATE OR REPLACE ALERT {name} WEBHOOK '{self.url}/hook-of-{name}' {rest}"
         return Inbox(self, name, connection.execute(sql).fetchone()[2])
 

@@ -21,7 +21,6 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import cache, partial
 from types import SimpleNamespace
-from typing import TypeVar
 
 import duckdb
 import member_model
@@ -71,7 +70,6 @@ from leaf.calls.assumed import fingerprint_of, resolve
 from leaf.engine.input_tables import engine_inputs, filtered_sql
 from leaf.snapshot.spellings import check_assumptions, other_values
 
-T = TypeVar("T")
 Document = Mapping[str, object]
 NOW_US = 1_600_000_000_000_000
 _VOLATILE = re.compile(rb"random|uuid|now|today|current_|sample", re.IGNORECASE)
@@ -732,7 +730,7 @@ class Cluster:
             shard.rows[:] = [row for row in shard.rows if row[1] is not document]
             leaf.changes += 1000
 
-    def run(self, call: Coroutine[object, object, T]) -> T:
+    def run[T](self, call: Coroutine[object, object, T]) -> T:
         """Runs a coroutine in this cluster's event loop."""
         return self._runner.run(call)
 

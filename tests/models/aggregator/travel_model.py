@@ -8,7 +8,6 @@ from collections.abc import Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeVar
 from zlib import crc32
 
 import pyarrow as pa
@@ -29,7 +28,6 @@ from leaf.service import Leaf
 from leaf.settings import LeafSettings
 from leaf.shard.shard import Shard as LeafShard
 
-T = TypeVar("T")
 Rows = list[tuple[object, ...]]
 MARGIN_S = 10.0
 """The part of a timeout that queries reserve for reporting why they failed."""
@@ -134,7 +132,7 @@ class Travel:
         for leaf in self.leaf_of.values():
             self.run(leaf.start())
 
-    def __enter__(self) -> "Travel":
+    def __enter__(self) -> Travel:
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -143,7 +141,7 @@ class Travel:
             self.run(leaf.close())
         self._runner.close()
 
-    def run(self, call: Coroutine[object, object, T]) -> T:
+    def run[T](self, call: Coroutine[object, object, T]) -> T:
         """Runs a coroutine in this system's event loop."""
         return self._runner.run(call)
 

@@ -110,7 +110,7 @@ class Checker:
             query = generator.statement()
             plain = wrapped(query.sql, NO_WRAPPER)
             expected = self._typed.rows(plain)
-        except (DeadEndError, duckdb.Error, pa.ArrowException, OverflowError, ValueError):
+        except DeadEndError, duckdb.Error, pa.ArrowException, OverflowError, ValueError:
             return False
         [data_set] = rng.choices((CLEAN, STRINGS, ODD), (20, 73, 7))
         leaves = 2 if rng.random() < _TWO_LEAVES_SHARE else 1

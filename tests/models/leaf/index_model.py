@@ -2,7 +2,6 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 import volume
 from hypothesis import settings
@@ -13,7 +12,6 @@ from leaf.format.zonemap import Zone
 from leaf.indexes import registry
 from leaf.indexes.base import Built, ColumnIndex
 
-T = TypeVar("T")
 fast = settings(max_examples=volume.cases(80))
 
 
@@ -32,7 +30,7 @@ class Blocks:
     def stored(self, part: int, page: int = 0) -> bytes | None:
         return self.blocks.get(suffix(0, part, page))
 
-    def decoded(
+    def decoded[T](
         self, part: int, page: int, load: Callable[[bytes, str], T], size_bytes: Callable[[T], int]
     ) -> T:
         found = load(self.blocks[suffix(0, part, page)], "it")

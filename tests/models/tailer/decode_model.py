@@ -37,7 +37,7 @@ def decode_model(document: bytes | None, limits: DecodeLimits | None = None) -> 
             object_pairs_hook=Pairs, parse_int=Text, parse_float=Text, parse_constant=_refuse
         ).decode(text)
         _plain_text(value).encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Refused from None
     if not isinstance(value, Pairs) or _depth(value) > limits.depth_max:
         raise Refused
@@ -147,7 +147,7 @@ def _fits_double(text: Text) -> bool:
         return math.isfinite(float(text))
     try:
         return int(float(text)) == int(text)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return False
 
 

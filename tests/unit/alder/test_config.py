@@ -30,7 +30,7 @@ class Sample:
     rows_max: int = 10
     wait_s: float = 0.5
     name: str | None = None
-    inner: "Inner" = Inner()
+    inner: Inner = Inner()
 
 
 def test_fields_are_taken_and_others_keep_their_defaults() -> None:

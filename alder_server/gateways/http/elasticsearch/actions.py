@@ -76,7 +76,7 @@ def _parsed(line: bytes, index_name: str, number: int) -> Action:
     try:
         # winston counts its attempts in a second member.
         [(kind, members)] = (one for one in orjson.loads(line).items() if one[0] in _KINDS)
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         kind = members = None
     if kind is None or not isinstance(members, dict):
         raise invalid(

@@ -50,7 +50,7 @@ async def read_rows(
         found, digests, offsets, texts = (one.to_pylist() for one in table.columns)
         values = list(map(orjson.loads, texts))
         versions = await sized_work(table.nbytes, version_numbers, values)
-        rows.update(zip(found, map(Row, digests, offsets, versions), strict=True))
+        rows.update(zip(found, map(Row, digests, offsets, versions, strict=True), strict=True))
     return rows
 
 

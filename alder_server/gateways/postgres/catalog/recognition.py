@@ -32,7 +32,7 @@ def is_catalog_query(sql: str) -> bool:
         # Tools also qualify ordinary functions and types in queries of collections.
         ahead = zip(words, [*words[2:], "", ""], strict=False)
         words = ["" if one == "pg_catalog" and not _is_own(name) else one for one, name in ahead]
-    return any(map(_is_system_name, ["", *words], words, [*words[1:], ""]))
+    return any(map(_is_system_name, ["", *words], words, [*words[1:], ""], strict=False))
 
 
 def _is_own(name: str) -> bool:

@@ -110,7 +110,7 @@ class Translator:
                 raise _unsupported("SHOW or DESCRIBE")
         return self._translate_children(node)
 
-    def _translate_children(self, node: tree.N) -> tree.N:
+    def _translate_children[N: Node](self, node: N) -> N:
         return tree.map_children(node, self._translate_node)
 
     def _translate_expression(self, node: Expression) -> Expression:

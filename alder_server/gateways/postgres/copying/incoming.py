@@ -112,7 +112,7 @@ class Reader:
             for name in self._required:
                 if name not in names or columns[names.index(name)].null_count:
                     raise PgError(State.INVALID_VALUE, f"every row needs a value for {name}")
-            table = pa.table(list(map(self._typed, names, columns)), names=names)
+            table = pa.table(list(map(self._typed, names, columns, strict=True)), names=names)
             check_lengths(self._declared, table)
             # A document includes the column names, so it may be far longer than its row.
             rows = table.to_reader(_KEYS_BYTES_MAX // sum(len(name) + 8 for name in names) + 1)

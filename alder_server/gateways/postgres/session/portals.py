@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 import pyarrow as pa
 
@@ -49,10 +49,7 @@ class Portal:
     result: Result | None = None
 
 
-Item = TypeVar("Item", Prepared, Portal)
-
-
-class Named(Generic[Item]):
+class Named[Item: (Prepared, Portal)]:
     """A registry of a session's prepared statements or portals, with limits on count and size."""
 
     def __init__(self, what: str, count_max: int, unknown: State, duplicate: State) -> None:

@@ -256,7 +256,7 @@ class Queries:
 
     async def _tables(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None
-    ) -> AsyncGenerator[pa.Table, None]:
+    ) -> AsyncGenerator[pa.Table]:
         pieces, last = Pieces(), False
         responses = self._backend.query.execute(request, timeout_s)
         try:

@@ -21,7 +21,7 @@ class Result:
     def __init__(
         self,
         first: pa.Table,
-        rest: AsyncGenerator[pa.Table, None] | None = None,
+        rest: AsyncGenerator[pa.Table] | None = None,
         rechecks: Sequence[Recheck] = (),
     ) -> None:
         self.schema = first.schema
@@ -74,7 +74,7 @@ class Result:
             self._batches.appendleft(batch.slice(rows_max))
             batch = batch.slice(0, rows_max)
         if self._cast:
-            columns = list(map(_cast, batch.columns, self.schema.types))
+            columns = list(map(_cast, batch.columns, self.schema.types, strict=True))
             return pa.record_batch(columns, schema=self.schema)
         return batch
 

@@ -37,7 +37,7 @@ class Edges:
     is_end: Flags
     in_list: Flags
 
-    def after_first(self) -> "Edges":
+    def after_first(self) -> Edges:
         """Drops the first boundary, and makes the other positions relative to it."""
         return Edges(self.places[1:] - self.places[0], self.is_end[1:], self.in_list[1:])
 

@@ -197,7 +197,7 @@ def _is_table(plain: LogFormat, lines: pa.Array, rows: list[bytes], name: str) -
         has_cell = matches(as_text(pa.array(rows[:1], pa.binary())), cell)[0]
         if is_bare:
             return has_cell and all(is_bare[0][0] in row for row in rows)
-        return (
+        return bool(
             has_cell and not _LOG_NAME.search(name) and 2 * leveled_lines(lines).sum() < len(lines)
         )
     if kind != Kind.OTHER:

@@ -81,7 +81,7 @@ class LogFormat:
     is_stream: bool = False
 
     @classmethod
-    def restored(cls, state: str, options: ReadOptions) -> "LogFormat":
+    def restored(cls, state: str, options: ReadOptions) -> LogFormat:
         """The inverse of :attr:`state`."""
         name, _, detail = state.partition(":")
         log = cls(name, options, detail)
@@ -98,7 +98,7 @@ class LogFormat:
             detail += _STREAMS + orjson.dumps(self.streams).decode()
         return f"{self.name}:{detail}" if detail else self.name
 
-    def of_stream(self, state: str) -> "LogFormat":
+    def of_stream(self, state: str) -> LogFormat:
         """The format of a stream of this log. The option ``format`` only names the envelope."""
         name, _, detail = state.partition(":")
         return LogFormat(name, replace(self.options, format=None), detail, {}, True)

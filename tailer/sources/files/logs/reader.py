@@ -41,7 +41,7 @@ class LogFile:
             self.notes = text.notes
             yield batch
 
-    def _batches(self, text: "LogText") -> Iterator[RawBatch]:
+    def _batches(self, text: LogText) -> Iterator[RawBatch]:
         with ByteStream(self.file) as stream:
             for block in utf8_blocks(stream, self.limits.size_bytes_max, self.encoding):
                 yield from text.add(block.replace(b"\r", b"\n") if self.ends_with_cr else block)

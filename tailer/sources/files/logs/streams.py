@@ -96,7 +96,7 @@ class Grouped:
         texts = pa.concat_arrays([texts, *(one for one, _ in converted)]).take(order)
         return starts[order], texts, sum((one for _, one in converted), counts)
 
-    def with_date_orders(self) -> "Grouped":
+    def with_date_orders(self) -> Grouped:
         """Learns the order of a date's parts from the records, which may settle a guess."""
         plain, wrapped, streams = self._learn(self.plain), [], dict(self.log.streams)
         for one in self.wrapped:

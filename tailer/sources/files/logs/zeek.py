@@ -23,7 +23,7 @@ def zeek_documents(lines: pa.Array, header: str) -> tuple[Mask, pa.Array]:
     if not (fits.any() and len(set(names)) == len(names) == len(types)):
         return np.zeros_like(fits), lines[:0]
     cells = split_columns(lines.filter(fits), "\t", len(names))
-    columns = dict(zip(names, map(_values, cells, types), strict=True))
+    columns = dict(zip(names, map(_values, cells, types, strict=True), strict=True))
     return fits, json_values.objects(columns, columns)
 
 

@@ -130,7 +130,7 @@ def split_url(url: str) -> tuple[str, str]:
     return bucket, key
 
 
-def _identity_of(found: "ObjectMeta") -> str:
+def _identity_of(found: ObjectMeta) -> str:
     return object_identity(found["size"], found["last_modified"], found["e_tag"])
 
 

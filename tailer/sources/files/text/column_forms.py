@@ -170,7 +170,7 @@ def _is_proven(values: pa.Array, form: Form) -> bool:
     return matches is None or bool(pc.any(matches).as_py())
 
 
-def _read(values: pa.Array, form: Form) -> "Texts | None":
+def _read(values: pa.Array, form: Form) -> Texts | None:
     try:
         return form.read(values)
     except pa.ArrowInvalid:

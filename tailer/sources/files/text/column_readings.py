@@ -109,9 +109,7 @@ class _Facts:
     shown: set[str]
 
     @classmethod
-    def of(
-        cls, readings: Iterable[Sequence[Form]], delimiter: str, options: ReadOptions
-    ) -> "_Facts":
+    def of(cls, readings: Iterable[Sequence[Form]], delimiter: str, options: ReadOptions) -> _Facts:
         """Collects the evidence from the candidate formats of each column."""
         assumptions = [{form.assumes for form in forms} for forms in readings]
         shown = {assumed for group in assumptions if len(group) == 1 for assumed in group}

@@ -132,7 +132,7 @@ class _Callbacks:
         self._read = read
         self._refuse = refuse
 
-    def read(self, size: int) -> "_Block":
+    def read(self, size: int) -> _Block:
         """Returns the next bytes of the file. The returned buffer keeps this object alive."""
         block = np.frombuffer(self._read(size), np.uint8).view(_Block)
         block.owner = self

@@ -82,7 +82,7 @@ class _SheetText:
         return pa.BufferReader(self.text)
 
 
-def _workbook(file: StoredFile) -> "CalamineWorkbook":
+def _workbook(file: StoredFile) -> CalamineWorkbook:
     """Loads a workbook. Raises SpreadsheetError, and OSError if the file can't be reached."""
     # Imported here, so that only readers of spreadsheets pay for the import.
     from python_calamine import CalamineError, PasswordError, load_workbook
@@ -111,7 +111,7 @@ def _check_size(size_bytes: int) -> None:
         )
 
 
-def _chosen_sheet(workbook: "CalamineWorkbook", wanted: str | None) -> tuple["CalamineSheet", str]:
+def _chosen_sheet(workbook: CalamineWorkbook, wanted: str | None) -> tuple[CalamineSheet, str]:
     """Returns the sheet to read, and a note about the other sheets. Raises SpreadsheetError."""
     names = workbook.sheet_names
     if wanted is not None:
@@ -149,7 +149,7 @@ class _Column:
 class _Written:
     """A sheet converted to CSV. If a column mixes dates and timestamps, all become timestamps."""
 
-    def __init__(self, sheet: "CalamineSheet", options: ReadOptions) -> None:
+    def __init__(self, sheet: CalamineSheet, options: ReadOptions) -> None:
         self._sheet = sheet
         self._options = options
         # Write numbers with the decimal sign that is used to parse the sheet's text cells.
@@ -204,7 +204,7 @@ class _Written:
         text = io.TextIOWrapper(target, "utf-8", "surrogatepass", newline="")
         writer = csv.writer(text, lineterminator="\n")
         for rows in self._rows():
-            writer.writerows(map(self._text, row, self._columns) for row in rows)
+            writer.writerows(map(self._text, row, self._columns, strict=False) for row in rows)
         text.flush()
         return target.getvalue()
 

@@ -51,7 +51,7 @@ def avro_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
     yield Run(None, partial(_read, file))
 
 
-def _read(file: StoredFile) -> Iterator["Records | DescribedTexts"]:
+def _read(file: StoredFile) -> Iterator[Records | DescribedTexts]:
     with ByteStream(file) as stream:
         try:
             blocks = fastavro.block_reader(cast("IO[bytes]", stream), return_record_name=False)
@@ -79,7 +79,7 @@ def _read(file: StoredFile) -> Iterator["Records | DescribedTexts"]:
 def _rows(block: Iterable[object], schema_text: str) -> list[object]:
     try:
         return list(block)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return read_far_block(block, schema_text)
 
 

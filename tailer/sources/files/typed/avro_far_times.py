@@ -66,5 +66,5 @@ def _or_raw(
         raw = rebased[0].value
     try:
         return read(raw, schema, *others)
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return raw

@@ -3,7 +3,7 @@
 import io
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import BinaryIO, TypeVar, cast
+from typing import BinaryIO, cast
 
 import pyarrow as pa
 from pyarrow import orc
@@ -12,8 +12,6 @@ from tailer.sources.files.storage import StoredFile, is_damage
 from tailer.sources.files.typed.orc_calendar import rebase_stripe
 from tailer.sources.files.typed.typed_files import Run
 from tailer.sources.model import ReadLimits
-
-T = TypeVar("T")
 
 
 def orc_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
@@ -28,7 +26,7 @@ def orc_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
             yield Run(None, partial(_read, watched, stripes, index))
 
 
-def _read(watched: "_Watched", stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
+def _read(watched: _Watched, stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
     file = cast(BinaryIO, watched)
     try:
         batch = watched.checked(partial(stripes.read_stripe, index))
@@ -63,7 +61,7 @@ class _Watched(io.RawIOBase):
         self._file = file
         self._failure: OSError | None = None
 
-    def checked(self, work: Callable[[], T]) -> T:
+    def checked[T](self, work: Callable[[], T]) -> T:
         """Calls ``work``. If it fails after an I/O error, raises that original I/O error."""
         try:
             return work()

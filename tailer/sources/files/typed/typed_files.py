@@ -10,7 +10,7 @@ unknown. If only one value is invalid, such as text that is not UTF-8, only its 
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -22,7 +22,7 @@ from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 _SUSPECT_ROWS: Final = 1024
 """A batch that fails validation is searched for its invalid rows in pieces of this many rows."""
-Records: TypeAlias = "pa.RecordBatch | pa.Array"
+type Records = pa.RecordBatch | pa.Array
 
 
 class DescribedTexts(NamedTuple):
@@ -42,7 +42,7 @@ class Run:
     """
 
     rows: int | None
-    read: Callable[[], Iterator["Records | DescribedTexts"]]
+    read: Callable[[], Iterator[Records | DescribedTexts]]
 
 
 Runs = Callable[[StoredFile, ReadLimits], Iterator[Run]]
@@ -83,7 +83,7 @@ class TableRows:
                 if run.rows is None:
                     return None
                 count += run.rows
-        except (pa.ArrowException, OSError):
+        except pa.ArrowException, OSError:
             return None
         return count
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TypeVar
 
 import pytest
 import volume
@@ -20,7 +19,6 @@ from alder.errors import AlderError
 from alder.v1 import query_pb2
 from alder_common.catalog.schema import Schema
 
-T = TypeVar("T")
 FIELDS = {"s": "string", "n": "int", "f": "float", "b": "bool", "o.p": "string", "t": "timestamp"}
 SCHEMA = Schema(1, {path: frozenset({tag}) for path, tag in FIELDS.items()}, False)
 COLLECTION = Collection("c", 1, shards=(Shard(0, 0, 4096, "leaf"),), epoch=1)
@@ -77,7 +75,7 @@ class Asking:
 
         return self.run(planned)
 
-    def run(self, call: Callable[[], Awaitable[T]]) -> T:
+    def run[T](self, call: Callable[[], Awaitable[T]]) -> T:
         async def awaited() -> T:
             return await call()
 

@@ -82,7 +82,7 @@ def test_only_the_last_window_of_a_long_iterator_is_kept_and_resent(
     connection.append("gh", iter(numbered(1000)))
     assert model.documents("gh") == numbered(1000)
     numbers = [request.sequence for request in model.appends]
-    assert 0 < max(map(int.__sub__, numbers, numbers[1:])) <= 50
+    assert 0 < max(map(int.__sub__, numbers, numbers[1:], strict=False)) <= 50
 
 
 def test_joined_appends_are_stored_once(connection: Connection, model: Model) -> None:

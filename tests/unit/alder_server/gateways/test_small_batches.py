@@ -31,7 +31,7 @@ VALUES = {
 @pytest.mark.slow
 @given(st.lists(st.tuples(*(one | st.none() for one in VALUES.values())), min_size=5))
 def test_values_equal_those_from_duckdb(rows):
-    columns = list(map(pa.array, zip(*rows, strict=True), VALUES))
+    columns = list(map(pa.array, zip(*rows, strict=True), VALUES, strict=False))
     batch = pa.record_batch(columns, names=["same"] * len(columns))
     text = orjson.dumps(json_rows(pa.table(batch), batch.schema))
     expected = b"[%s]" % row_text.joined(row_text.lines(batch, "json"), b",")

@@ -32,7 +32,7 @@ class Sender:
         settings = TailerSettings(advance_interval_s=interval_s, slow_leaf_s=NEVER_S)
         self.advances = Advances(self, settings)
 
-    def leaf(self, node_id: str) -> "Sender":
+    def leaf(self, node_id: str) -> Sender:
         return self
 
     def advance(self, requests: AsyncIterator) -> AsyncIterator:

@@ -162,7 +162,7 @@ def document(chance: random.Random, at: Point, number: int) -> Document:
 
 
 @pytest.fixture(scope="module")
-def planned() -> Iterator["Planned"]:
+def planned() -> Iterator[Planned]:
     made = Planned()
     yield made
     made.planner.close()

@@ -97,7 +97,12 @@ class Stream:
         found = self._merged(sql, self.asked.ask(sql, at, **mode))
         assert found.keys() == expected.keys(), sql
         for key, values in found.items():
-            assert all(map(is_close, values, expected[key])), (sql, key, values, expected[key])
+            assert all(map(is_close, values, expected[key], strict=True)), (
+                sql,
+                key,
+                values,
+                expected[key],
+            )
         return self.asked.scan.rows_scanned
 
     @staticmethod
@@ -108,7 +113,7 @@ class Stream:
         keys = len(fragment.aggregation.keys)
         for row in rows:
             before = groups.get(row[:keys], [None] * len(functions))
-            groups[row[:keys]] = [*map(combined, functions, before, row[keys:])]
+            groups[row[:keys]] = [*map(combined, functions, before, row[keys:], strict=True)]
         return groups
 
 
@@ -124,7 +129,7 @@ def combined(function, left, right):
 
 def is_close(left, right):
     if isinstance(left, tuple):
-        return all(map(is_close, left, right))
+        return all(map(is_close, left, right, strict=True))
     return math.isclose(left, right, rel_tol=1e-11) if isinstance(left, float) else left == right
 
 

@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 import numpy as np
 import pyarrow as pa
@@ -43,8 +42,6 @@ from leaf.settings import LeafSettings
 from leaf.shard.merge_policy import MergePolicy, choose_merges, tier_of
 from leaf.shard.shard import Shard
 
-P = ParamSpec("P")
-T = TypeVar("T")
 SETTINGS = LeafSettings(merge_factor=3)
 fast = settings(max_examples=volume.cases(40))
 
@@ -56,7 +53,7 @@ POLICIES = st.builds(
 )
 
 
-def compute(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def compute[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
     return function(*args, **kwargs)
 
 
@@ -204,10 +201,10 @@ class MemoryStore:
     def get_many(self, family: str, keys: Sequence[bytes], verify=True) -> list[bytes | None]:
         return [self.get(family, key) for key in keys]
 
-    def batch(self) -> "MemoryBatch":
+    def batch(self) -> MemoryBatch:
         return MemoryBatch()
 
-    def write_unlogged(self, batch: "MemoryBatch") -> None:
+    def write_unlogged(self, batch: MemoryBatch) -> None:
         self.blocks |= batch.blocks
 
     def flush(self, family: str) -> None:
@@ -393,7 +390,7 @@ def test_pushes_and_seals_continue_during_a_merge(tmp_path: Path) -> None:
         assert plan is not None
         assert shard.compaction.begin() is None
 
-        def busy(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+        def busy[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
             if not shard.view.tail_rows and len(shard.view.segments) < 5:
                 n = len(shard.view.segments)
                 add(shard, documents(n * 10, n * 10 + 10), n * 10)
@@ -409,7 +406,9 @@ def test_pushes_and_seals_continue_during_a_merge(tmp_path: Path) -> None:
         assert [row[1] for row in content(shard.view)] == expected
 
 
-def failing(calls: Iterator[int], function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+def failing[**P, T](
+    calls: Iterator[int], function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> T:
     if next(calls, None) is None:
         raise AlderError(Reason.UNAVAILABLE, "the worker died")
     return function(*args, **kwargs)
@@ -450,7 +449,7 @@ def test_leftovers_of_a_crashed_merge_are_removed(
     assert plan is not None
     done: Sequence[str] = []
 
-    def crashing(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    def crashing[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
         if len(done) == 5:
             raise Crash
         done.append("")
