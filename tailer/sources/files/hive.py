@@ -29,7 +29,7 @@ _READINGS: Final[tuple[tuple[str, str, Callable[[str], Value]], ...]] = (
     ("number", r"-?(0|[1-9]\d{0,8})\.(\d{0,5}[1-9]|0)", float),
     ("boolean", "true|false", lambda text: text == "true"),
     ("date", r"\d{4}-\d\d-\d\d", date.fromisoformat),
-    ("time", r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d{1,6})?", datetime.fromisoformat),
+    ("time", r"\d{4}-\d\d-\d\d (?!24)\d\d:\d\d:\d\d(\.\d{1,6})?", datetime.fromisoformat),
 )
 _DECLARED_READINGS: Final[tuple[tuple[str, str, Callable[[str], Value]], ...]] = (
     ("number", r"-?\d{1,18}", int),

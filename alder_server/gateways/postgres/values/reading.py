@@ -26,6 +26,8 @@ _TRUTHS: Final = dict.fromkeys(("t", "true", "y", "yes", "on", "1"), True) | dic
 _NOT_FINITE: Final = {0xC000: "nan", 0xD000: "inf", 0xF000: "-inf"}
 _OCTAL: Final = re.compile(rb"\\([0-3][0-7]{2}|\\)")
 _ZONE_OF_DATE: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d) [+-][\d:]+$")
+_END_OF_DAY: Final = re.compile(r"(?<=^\d{4}-\d\d-\d\d)[T ]24:00.*")
+"""Python reads this time as the next day, but PostgreSQL keeps the date."""
 HAS_OFFSET: Final = re.compile(r"\d[T ]\d[\d:.,]* ?[-+Zz]")
 """Occurs in the text of a timestamp that is an instant, and not a local time."""
 _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
@@ -70,6 +72,12 @@ def _text_moment(part: Callable[[datetime.datetime], Value], text: str) -> Value
         return part(datetime.datetime.fromisoformat(_ZONE_OF_DATE.sub("", text)))
     except ValueError:
         return text
+
+
+def _text_time(text: str) -> datetime.time:
+    if text.removeprefix("T").startswith("24"):
+        raise ValueError("Python would read the end of the day as its start")
+    return datetime.time.fromisoformat(text).replace(tzinfo=None)
 
 
 def _in_utc(moment: datetime.datetime) -> datetime.datetime:
@@ -145,8 +153,8 @@ _TEXT_READERS: Final[Mapping[int, Callable[[str], Value]]] = {
     Oid.BOOL: lambda text: _TRUTHS[text.strip().lower()],
     Oid.NUMERIC: _text_decimal,
     Oid.BYTEA: _text_bytes,
-    Oid.DATE: partial(_text_moment, datetime.datetime.date),
-    Oid.TIME: lambda text: datetime.time.fromisoformat(text).replace(tzinfo=None),
+    Oid.DATE: lambda text: _text_moment(datetime.datetime.date, _END_OF_DAY.sub("", text)),
+    Oid.TIME: _text_time,
     Oid.INTERVAL: lambda text: text.replace("+", ""),  # DuckDB can't read '-1 days +02:00:00'.
 }
 _BINARY_READERS: Final[Mapping[int, Callable[[bytes], Value]]] = {

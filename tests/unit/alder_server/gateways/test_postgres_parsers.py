@@ -5,6 +5,7 @@ import hmac
 import random
 from base64 import b64decode
 from contextlib import suppress
+from datetime import date, datetime
 
 import pyarrow as pa
 import pytest
@@ -66,6 +67,13 @@ def test_random_values_and_copy_data():
         for kind, head in (("text", b""), ("csv", b""), ("binary", BINARY_HEADER)):
             with suppress(PgError):
                 assert len(Splitter(Options(kind), ["a"]).columns(head + data, True)) <= 1
+
+
+def test_the_end_of_a_day_is_not_read_as_its_start():
+    assert read(b"2026-03-01 24:00:00", Oid.TIMESTAMP, False) == datetime(2026, 3, 2)
+    assert read(b"2026-03-01 24:00:00", Oid.DATE, False) == date(2026, 3, 1)
+    with pytest.raises(PgError, match="not a valid time"):
+        read(b"24:00:00", Oid.TIME, False)
 
 
 def test_scram_by_the_example_of_rfc_7677():

@@ -113,6 +113,7 @@ def test_a_quiet_folder_is_scanned_again_only_when_it_changes(tmp_path, monkeypa
         ("20260301", "date", date(2026, 3, 1)),
         ("2026-02-30", "", "2026-02-30"),
         ("2026-03-01 10%3A00%3A00.5", "", datetime(2026, 3, 1, 10, 0, 0, 500_000)),
+        ("2026-03-01 24%3A00%3A00", "", "2026-03-01 24:00:00"),
         ("a%2Fb+c%3D%C3%A9=", "", "a/b+c=é="),
         ("٣", "", "٣"),
         ("__HIVE_DEFAULT_PARTITION__", "", None),
