@@ -146,7 +146,7 @@ def _fetched(folder: Path) -> Path:
     """Downloads the server's jars with Maven, and returns their directory."""
     for program in ("mvn", "java"):
         if shutil.which(program) is None:
-            raise MissingError(f"{program} not found; run apt-get install maven openjdk-17-jdk")
+            raise MissingError(f"{program} not found; install Java and Maven")
     library = folder / "opensearch" / "lib"
     done = subprocess.run(
         ["mvn", "-B", "-q", "-f", _LAUNCHER / "pom.xml", "dependency:copy-dependencies",

@@ -1,6 +1,6 @@
 """A real Apache Kafka broker on loopback, for development and tests: KRaft, one node, small heap.
 
-Needs Java 17 and Maven. The jars and a formatted, empty storage are kept in the user's cache
+Needs Java 25 and Maven. The jars and a formatted, empty storage are kept in the user's cache
 directory, so a broker starts in a few seconds. As a script, it runs a broker until Ctrl-C:
 
     python deploy/dev/kafka_broker.py --port 9092
@@ -17,7 +17,7 @@ from typing import Final
 
 from jvm import ServerError, command, free_port, prepared, run, start
 
-VERSION: Final = "4.1.1"
+VERSION: Final = "4.4.0"
 SCALA_VERSION: Final = "2.13"
 LOGGER_VERSION: Final = "1.7.36"
 _OPTIONS: Final = ("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",)

@@ -1,6 +1,6 @@
 """Runs Python scripts with a local Apache Spark on loopback, for development and tests.
 
-Needs Java 17. PySpark is installed once per version in the user's cache directory, and scripts
+Needs Java 25. PySpark is installed once per version in the user's cache directory, and scripts
 see it beside the packages of this interpreter. As a script, it runs another one:
 
     python deploy/dev/local_spark.py job.py [ARGUMENT ...]

@@ -1,6 +1,6 @@
 """A real S3-compatible server on loopback, for development and tests: S3Proxy over a directory.
 
-Needs Java 17 and Maven. As a script, it runs a server until Ctrl-C. Buckets are directories in
+Needs Java 25 and Maven. As a script, it runs a server until Ctrl-C. Buckets are directories in
 DIR/buckets:
 
     python deploy/dev/s3_server.py --port 9000 --data DIR

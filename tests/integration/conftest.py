@@ -55,7 +55,7 @@ def s3_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
     try:
         server.start()
     except ToolsMissing as error:
-        pytest.skip(f"S3{_SKIPPED}there is no S3 server: {error}. Install Java 17 and Maven.")
+        pytest.skip(f"S3{_SKIPPED}there is no S3 server: {error}. Install Java 25 and Maven.")
     try:
         yield server
     finally:
@@ -94,5 +94,5 @@ def _started(certificates: Path) -> Broker:
 
 
 def _skip_kafka(reason: str) -> NoReturn:
-    advice = f"Install Java 17 and Maven, or set {BOOTSTRAP_VARIABLE}=host:port."
+    advice = f"Install Java 25 and Maven, or set {BOOTSTRAP_VARIABLE}=host:port."
     pytest.skip(f"KAFKA{_SKIPPED}{reason}. {advice}")

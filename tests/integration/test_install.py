@@ -22,8 +22,6 @@ from packaging.requirements import Requirement
 import alder
 
 SERVER_ONLY = ("rocksdict", "confluent_kafka", "obstore", "botocore", "fastavro", "pyorc", "uvloop")
-CONDA_PYTHONS = ("3.11", "3.14")
-"""The oldest that is supported, and the newest for which all dependencies have wheels."""
 APPLICATION = f"""
 import importlib.util, sys
 import alder, controller, leaf.own
@@ -35,6 +33,12 @@ others = "alder_server", "alder_common", "alder_log", "aggregator", "tailer", "u
 others += (*{SERVER_ONLY},)
 print(rows, controller.OWNER, leaf.own.OWNER, [*filter(importlib.util.find_spec, others)])
 """
+EVERY_MODULE = """
+import alder, importlib, pkgutil
+for module in pkgutil.walk_packages(alder.__path__, "alder."):
+    if "spark" not in module.name and not module.name.endswith("__main__"):
+        importlib.import_module(module.name)
+"""
 
 
 def run(*command, **options):
@@ -45,6 +49,10 @@ def run(*command, **options):
 
 def project(folder):
     return tomllib.loads((ROOT / folder / "pyproject.toml").read_text())
+
+
+def oldest_python(folder):
+    return project(folder)["project"]["requires-python"].removeprefix(">=")
 
 
 @pytest.fixture(scope="module")
@@ -133,9 +141,9 @@ def test_the_client_queries_the_full_distribution(source, repository, tmp_path, 
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("version", CONDA_PYTHONS)
-def test_the_wheel_works_on_the_python_of_conda_forge(version, repository, tmp_path):
+def test_the_wheel_works_on_the_python_of_conda_forge(repository, tmp_path):
     """Its builds lack calls that others have, because they are made for an old C library."""
+    version = oldest_python(".")
     run(installed("python", version) / "python", "-m", "venv", tmp_path / "env")
     programs, constraints = tmp_path / "env/bin", str(ROOT / "deploy/constraints.txt")
     pip = programs / "python", "-m", "pip"
@@ -152,6 +160,20 @@ def test_the_wheel_works_on_the_python_of_conda_forge(version, repository, tmp_p
     tests = "--tier", "quick", "-n", "4", "--dist", "loadscope"
     as_in_make_test = {name: one for name, one in os.environ.items() if name != FRESH_VARIABLE}
     run(programs / "pytest", *tests, cwd=ROOT, env=as_in_make_test)
+
+
+@pytest.mark.long
+def test_the_client_works_on_its_oldest_python(repository, tmp_path):
+    run(installed("python", oldest_python("client")) / "python", "-m", "venv", tmp_path / "env")
+    programs = tmp_path / "env/bin"
+    unpinned = {name: one for name, one in os.environ.items() if "CONSTRAINT" not in name}
+    client = f"{repository / 'client'}[dataframes,sqlalchemy,traces]"
+    run(programs / "python", "-m", "pip", "install", client, env=unpinned)
+    with terminal(tmp_path) as shell:
+        run_the_start_of_the_readme(shell)
+        run(programs / "python", "-c", EVERY_MODULE, cwd=tmp_path)
+        query = "sql", "SELECT count(*) n FROM events", "--server", shell.target
+        assert run(programs / "alder", *query, cwd=tmp_path) == "n\n3\n"
 
 
 def test_the_distributions_agree_and_never_depend_on_our_names():

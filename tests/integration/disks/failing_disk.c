@@ -67,7 +67,7 @@ PWRITE(pwrite64)
 OPENING(open)
 OPENING(open64)
 
-DIR *opendir(const char *path) { return is_faulty(OPEN, path) ? NULL : REAL(opendir)(path); }
+DIR *opendir(const char *path) { return is_faulty(OPEN, path) ? nullptr : REAL(opendir)(path); }
 int fsync(int file) { return is_faulty_file(SYNC, file) ? -1 : REAL(fsync)(file); }
 int fdatasync(int file) { return is_faulty_file(SYNC, file) ? -1 : REAL(fdatasync)(file); }
 

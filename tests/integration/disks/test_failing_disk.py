@@ -17,7 +17,16 @@ def test_nothing_is_lost_or_duplicated_and_the_server_recovers(tmp_path, request
     runs = 2_000 if request.config.getoption("--long") else 22
     seeds = range(runs) if seed is None else range(seed, seed + 1)
     library = tmp_path / "failing_disk.so"
-    compiler = ["cc", "-shared", "-fPIC", "-o", library, HERE / "failing_disk.c", "-ldl"]
+    compiler = [
+        "cc",
+        "-std=c23",
+        "-shared",
+        "-fPIC",
+        "-o",
+        library,
+        HERE / "failing_disk.c",
+        "-ldl",
+    ]
     subprocess.run(compiler, check=True)
     done = subprocess.run(
         [sys.executable, HERE / "failing_disk.py", tmp_path, str(seeds.start), str(seeds.stop)],

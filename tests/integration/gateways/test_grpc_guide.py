@@ -78,12 +78,10 @@ def copy_example(language: str, root: Path) -> Path:
 
 
 def go_example(root: Path) -> list[str]:
+    if not shutil.which("go"):
+        pytest.skip("GRPC TESTS SKIPPED: go is missing")
     folder = copy_example("go", root)
-    # Debian's Go is too old for gRPC.
-    path = os.environ["PATH"]
-    path += "" if shutil.which("go") else f":{from_conda_forge('go-nocgo', '1.26')}"
     environment = os.environ | {
-        "PATH": path,
         "PROTOC": f"{sys.executable} -m grpc_tools.protoc",
         "CGO_ENABLED": "0",
         # Without optimization, gRPC compiles much faster.

@@ -11,6 +11,7 @@ import zlib
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+import conda_forge
 import jvm
 import numpy
 import pandas
@@ -29,6 +30,7 @@ SUPERSET = (
     "apache-superset==6.1.0 psycopg2-binary rich cachetools flask==2.3.3 flask-caching==2.3.1 "
     "flask-appbuilder<5.1 flask-limiter<4 flask-sqlalchemy==2.5.1 flask-babel<4"
 )
+DBT = "dbt-core<1.10 dbt-postgres==1.9.*"
 START = datetime(2026, 3, 1, tzinfo=UTC)
 EVENTS = [
     {
@@ -70,10 +72,14 @@ def output(*line, **variables):
 
 def python_with(packages):
     def install(home):
-        output(sys.executable, "-m", "venv", home)
+        python = sys.executable
+        if packages in (SUPERSET, DBT):  # Neither runs on a newer Python.
+            python = conda_forge.installed("python", "3.12") / "python"
+        output(python, "-m", "venv", home)
         output(home / "bin/python", "-m", "pip", "install", "--no-compile", *packages.split())
 
-    return jvm.cached(f"python-{zlib.crc32(packages.encode()):x}", install) / "bin/python"
+    name = f"python-{sys.implementation.cache_tag}-{zlib.crc32(packages.encode()):x}"
+    return jvm.cached(name, install) / "bin/python"
 
 
 def report(packages, program, url, **variables):
@@ -103,9 +109,9 @@ def test_pgcli(url):
 
 def test_node_postgres_outside_utc(url):
     def install(home):
-        output("npm", "install", "--prefix", home, "--ignore-scripts", "--no-audit", "pg@8.16.3")
+        output("npm", "install", "--prefix", home, "--ignore-scripts", "--no-audit", "pg@8.23.1")
 
-    modules = jvm.cached("node-postgres-8.16.3", install) / "node_modules"
+    modules = jvm.cached("node-postgres-8.23.1", install) / "node_modules"
     [line] = output(
         "node", PROGRAMS / "node_postgres.js", url, NODE_PATH=modules, TZ="Asia/Kolkata"
     )
@@ -171,7 +177,7 @@ def test_dbt_builds_and_replaces_views_and_tables(server, tmp_path):
     (tmp_path / "models").mkdir()
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    dbt = [python_with("dbt-core<1.10 dbt-postgres==1.9.*"), "-m", "dbt.cli.main", "run"]
+    dbt = [python_with(DBT), "-m", "dbt.cli.main", "run"]
     dbt += ["--project-dir", tmp_path, "--profiles-dir", tmp_path]
     for width in (100, 500):
         output(*dbt, "--vars", f"width: {width}", DO_NOT_TRACK="1")

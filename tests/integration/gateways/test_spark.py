@@ -59,7 +59,7 @@ def _installed():
     try:
         local_spark.installed()
     except ToolsMissing as error:
-        pytest.skip(f"SPARK TESTS SKIPPED: {error}. Install Java 17.")
+        pytest.skip(f"SPARK TESTS SKIPPED: {error}. Install Java 25.")
 
 
 @pytest.fixture(scope="module")

@@ -27,7 +27,7 @@ from alder_server.gateways.postgres.catalog.service import SystemCatalog
 
 pytestmark = pytest.mark.filterwarnings("error::UserWarning", "error::sqlalchemy.exc.SAWarning")
 
-JDBC_VERSION = "42.7.8"
+JDBC_VERSION = "42.7.15"
 DAY = date(2026, 1, 31)
 ODD = 'It\'s "odd"'
 ORDERS = {
@@ -258,7 +258,7 @@ def test_jdbc(server, database):
     try:
         home = jvm.prepared(f"jdbc-{JDBC_VERSION}", [f"org.postgresql:postgresql:{JDBC_VERSION}"])
     except jvm.ToolsMissing as error:
-        pytest.skip(f"JDBC TESTS SKIPPED: {error}. Install Java 17 and Maven.")
+        pytest.skip(f"JDBC TESTS SKIPPED: {error}. Install Java 25 and Maven.")
     program = str(Path(__file__).with_name("JdbcClient.java"))
     address = f"jdbc:postgresql://127.0.0.1:{server.pg_port}/{database}"
     types = TYPES if database == "alder" else [*TYPES[:-3], "jsonb"]

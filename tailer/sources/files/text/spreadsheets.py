@@ -11,6 +11,7 @@ import zipfile
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import date, datetime, timedelta
+from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -114,14 +115,15 @@ def _check_size(size_bytes: int) -> None:
 def _chosen_sheet(workbook: CalamineWorkbook, wanted: str | None) -> tuple[CalamineSheet, str]:
     """Returns the sheet to read, and a note about the other sheets. Raises SpreadsheetError."""
     names = workbook.sheet_names
+    read = partial(workbook.get_sheet_by_name, load_merged_cells=False)
     if wanted is not None:
         if wanted in names:
-            return workbook.get_sheet_by_name(wanted), ""
+            return read(wanted), ""
         if wanted.isdecimal() and 1 <= int(wanted) <= len(names):
-            return workbook.get_sheet_by_index(int(wanted) - 1), ""
+            return read(names[int(wanted) - 1]), ""
         raise SpreadsheetError(f"there is no sheet {wanted!r}; it has {_listed(names)}")
     for name in names:
-        sheet = workbook.get_sheet_by_name(name)
+        sheet = read(name)
         if sheet.height:
             others = [other for other in names if other != name]
             note = f"sheet {name!r} was read; for {_listed(others)} use sheet=NAME"

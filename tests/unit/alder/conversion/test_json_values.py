@@ -82,7 +82,7 @@ CASES = [
     (np.array([1, None, "x"], object), '[1,null,"x"]'),
     (np.datetime64("2021-01-02"), '"2021-01-02"'),
     (np.datetime64("2021-01-02T03:04:05.123456789"), '"2021-01-02T03:04:05.123456789"'),
-    (np.datetime64("NaT"), "null"),
+    (np.datetime64("NaT", "us"), "null"),
     (np.array(["NaT", "2021-01-02"], "M8[D]"), '[null,"2021-01-02"]'),
     (np.timedelta64(90, "s"), '"00:01:30"'),
     (np.array([1_000, "NaT"], "m8[ns]"), '["00:00:00.000001",null]'),

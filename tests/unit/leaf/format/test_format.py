@@ -357,7 +357,7 @@ def test_malformed_segment_metadata_is_rejected_or_decodes(data: st.DataObject) 
     column |= {"indexes": [index], "zones": zones}
     lines = [{"rows": 15, "last_births": [7], "columns": {"int:a": column}, "cluster_by": []}]
     places = [lines[0], lines[0]["columns"], column, index, *zones]
-    if data.draw(st.booleans(), "the current format"):
+    if data.draw(st.booleans(), label="the current format"):
         stored = unframed(encode_meta(decode_meta(framed(orjson.dumps(lines[0])), "it")), "it")
         lines = places = [orjson.loads(line.split(b"\t")[-1]) for line in stored.splitlines()]
     place = data.draw(st.sampled_from(places))

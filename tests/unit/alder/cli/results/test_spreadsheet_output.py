@@ -18,7 +18,9 @@ def written(server, file: Path, sql: str = "SELECT") -> Result:
 
 
 def cells(file: Path) -> list[list[object]]:
-    return CalamineWorkbook.from_path(file).get_sheet_by_index(0).to_python()
+    return (
+        CalamineWorkbook.from_path(file).get_sheet_by_index(0, load_merged_cells=False).to_python()
+    )
 
 
 def test_values_keep_their_types_and_digits(server, tmp_path: Path) -> None:
