@@ -43,7 +43,7 @@ def check_objects(store: BackupStore, data: Path, parts: Sequence[CheckpointPart
     if lost := [one for one in absent if one.sha256 not in in_grace_period]:
         raise conflict(
             f"{store.url} lacks {len(lost):,} of the objects that {data} needs, such as "
-            f"{key_of(lost[0])}, so it was not forked. If this is the right store, an ERASE or the "
-            "end of the grace period has deleted them. Restore into an empty directory instead, "
+            f"{key_of(lost[0])}, so it was not forked. If this is the right store, the original "
+            "server has deleted them since. Restore into an empty directory instead, "
             f"with `alder backup restore {store.url} --data DIR`, and `--at TIME` for a past state"
         )

@@ -7,9 +7,10 @@ erases, forks and restores. At the end, each state that had reached the store is
 import asyncio
 import json
 import random
+import re
 import shutil
 import time
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, replace
 from itertools import count
 
@@ -22,6 +23,7 @@ from small_server import SETTINGS, TICK_S, patiently, running
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
 from alder_common.backup.ownership import Note, NotOwner
+from alder_common.backup.points import listed_points, names_in, read_point
 from alder_common.backup.store import BackupStore
 from alder_server import restoring
 from alder_server.nodes.process import FAIL
@@ -164,14 +166,26 @@ class Operator:
             await self.start(directory, replace(self.settings, storage=""))
 
     async def fork(self, directory):
-        """A fork has all rows of its directory, or is refused because objects were erased."""
+        """A fork has all rows of its directory, or is refused for an object that was not kept.
+
+        The store keeps no object that was erased, or that was removed before a restore point
+        named it. The rows of the latter are restored from the log.
+        """
         try:
             await asyncio.to_thread(restoring.fork, self.store, directory.path)
         except AlderError as error:
-            if not (self.erased and "so it was not forked" in str(error)):
+            lost = re.search(r"such as \w+/(\w+), so it was not forked", str(error))
+            if not (lost and (self.erased or not self.is_restorable(lost[1]))):
                 raise
         else:
             await self.start(directory)
+
+    def is_restorable(self, name):
+        for point in listed_points(self.store):
+            with suppress(FileNotFoundError):  # A running server has replaced it.
+                if name in names_in(read_point(self.store, point)):
+                    return True
+        return False
 
     async def restore(self, _=None, state=None):
         name, topic_id, at_us, rows = state or self.chance.choice(self.states)
