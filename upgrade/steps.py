@@ -66,6 +66,10 @@ STEPS: Final = (
         entry_faults=sources.source_faults,
         changes_rows=False,
     ),
+    Step(
+        10,  # Keys have their declared types. Unreadable event times are null. Numbers stay exact.
+        faults=(),
+    ),
 )
 
 

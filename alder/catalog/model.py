@@ -31,7 +31,7 @@ from alder.v1 import catalog_pb2
 
 LOG_SOURCE: Final = "log"
 DEBEZIUM: Final = "debezium"
-RULES_NEWEST: Final = 9
+RULES_NEWEST: Final = 10
 """The version of today's rules: the last step in :mod:`upgrade.steps`."""
 COLUMNS_MAX: Final = 1_600
 """The maximum number of declared columns of a collection."""
