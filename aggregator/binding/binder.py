@@ -25,7 +25,7 @@ from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import Instant
 from aggregator.statement.names import Names
 from aggregator.statement.open_pivots import NO_COLUMNS
-from aggregator.statement.scope import Bindings
+from aggregator.statement.scope import UNFIT_VIEW, Bindings
 from aggregator.values import time_zones
 from aggregator.values.context import Context
 from alder.common_errors import unsupported
@@ -70,6 +70,7 @@ def bind(
     outputs = Outputs(bindings, Context(evaluator, bindings), user)
     bound = Binder(outputs, inline_ctes).query(query, None, {}, closed=True)
     outputs.remove_unused(bound.node)
+    bindings.raise_refusal()
     in_utc = [at for at, one in enumerate(bound.columns) if isinstance(one.value.node, Instant)]
     node = gap_filling.with_gaps_filled(bound.node, outputs) if outputs.gap_fills else bound.node
     names = [column.name for column in bound.columns]
@@ -95,7 +96,8 @@ class Binder:
         context = self.outputs.context
         if isinstance(node, Barrier):
             is_zoned = context.evaluator.zone or context.overrides_zone
-            query = (self._in_utc if is_zoned else self.query)(node.query, parent, ctes, closed)
+            with self.outputs.bindings.hiding_fields():
+                query = (self._in_utc if is_zoned else self.query)(node.query, parent, ctes, closed)
             query.is_barrier = True
             return query
         if node.is_postgres not in {None, context.is_postgres}:
@@ -171,10 +173,7 @@ class Binder:
             if not isinstance(node, Barrier) or error.message in {utc_views.REFUSAL, NO_COLUMNS}:
                 raise
             # The message would suggest columns that the view hides.
-            raise AlderError(
-                error.reason,
-                "a view no longer fits what it reads; its publisher must publish it again",
-            ) from error
+            raise AlderError(error.reason, UNFIT_VIEW) from error
 
     def _bind_shared(self, cte: ScopedCte) -> Cte:
         """Binds a CTE once for all its uses, and returns its entry for the WITH."""

@@ -19,7 +19,7 @@ from aggregator.statement.names import (
     nearest_of,
     stored_column,
 )
-from aggregator.statement.scope import KEEPS_DELETED, MISFITS, OTHER_CASE, Bindings, Reference
+from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, exact_numbers, followed, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
@@ -27,13 +27,14 @@ from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Exact, Value
 from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
-from alder.catalog.model import DEBEZIUM_DELETED, LOG_SOURCE
+from alder.catalog.model import LOG_SOURCE
 from alder.catalog.sql_types import SqlType
 from alder.catalog.table_copy import LOCAL_TIME
+from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
 from alder_common.sql.inner_strings import JSON_SCALARS, maps_key
-from alder_common.sql.integer_widths import numbers_key
+from alder_common.sql.integer_widths import bits_key, bits_max, numbers_key
 from alder_common.sql.spellings import (
     Spellings,
     has_numbers,
@@ -77,18 +78,35 @@ class CollectionTable(Table):
         if names.overflow:
             self.omitted = self._find_omitted
         self._zoned = zoned
-        self._spellings: set[str] = set()
         self._names = names
         self._reference = reference
         self._bindings = bindings
         bindings.has_dotted_keys |= names.has_dotted_keys
-        if names.keeps_deleted_rows:
-            bindings.warn(KEEPS_DELETED)
 
     def columns(self) -> Sequence[Column]:
         self._bindings.omits_fields |= self._names.overflow
         fields = self._names.top_level() or [("_doc", Field("_doc", "JSON"))]
-        return [Column(name, self._value(entry), True) for name, entry in fields]
+        columns = [Column(name, self._value(entry), True) for name, entry in fields]
+        if self._names.overflow and not self._names.hides_fields:
+            omission = self._omission()
+            return [replace(one, value=replace(one.value, omission=omission)) for one in columns]
+        return columns
+
+    def _omission(self) -> Expression:
+        """The message for the rows that have a top-level field without a column."""
+        keys = {paths.split(entry.path)[0] for _, entry in self._names.top_level()}
+        is_known = tree.one_of(tree.column("__lk"), [*map(tree.string, sorted(keys) or [""])])
+        omitted = tree.function(
+            "list_filter",
+            tree.function("json_keys", self._column(Field("_doc", "JSON"))),
+            tree.lambda_of("__lk", tree.operation("NOT", is_known)),
+        )
+        advice = (
+            f", which has no column because {self._reference.name.name} has too many fields; "
+            "select _doc, or name the fields as in _doc.name"
+        )
+        template = "'* would leave out the field ' || to_json(a0[1])::VARCHAR || a1"
+        return fill_template(template, omitted, tree.string(advice))
 
     def searched(self) -> Sequence[Column]:
         if self._names.overflow:  # Some fields are only in the documents.
@@ -102,50 +120,73 @@ class CollectionTable(Table):
 
     def find(self, parts: Sequence[str]) -> Found | None:
         entry = self._names.resolve(parts)
-        if entry and entry.path == DEBEZIUM_DELETED:
-            self._bindings.withdraw_warning(KEEPS_DELETED)
-        if entry and (name := parts[0].lower()) in self._names.shadowed:
-            self._warn(
+        name = parts[0].lower()
+        if name == "_id" and name in self._names.shadowed:
+            return self._find_id(parts[1:])
+        if entry and name in self._names.shadowed:
+            self._refuse(
                 entry,
-                f"{name} means the system column, but documents have a field of that name too; "
+                f"{name} is a system column, and documents have a field of that name too; "
                 f'write "\\{name}" for the field, or "{SYSTEM}".{name} for the system column',
             )
         elif entry and len(parts) > 1 and not entry.types:
-            self._warn_of_list(parts, entry)
-        elif entry and (twins := self._names.case_twins(parts[0])):
-            self._warn_of_case(parts[0], twins, entry)
-        return self._found(parts, entry)
+            self._refuse_member_of_list(parts, entry)
+        found = self._found(parts, entry)
+        if found and parts[0] in (twins := self._names.case_twins(parts[0])):
+            return self._checked_for_case(found[0], parts[0], twins), found[1]
+        return found
 
-    def _warn_of_case(self, name: str, twins: Sequence[str], entry: Field) -> None:
-        """Warns unless the statement names every spelling."""
-        self._spellings.add(name)
+    def _find_id(self, keys: Sequence[str]) -> Found:
+        """A document's own field `_id` if it has one, and else the system column."""
+        own = self._value(self._names.own_id())
+        if keys:
+            return Column("_id", own, True), keys
+        system = self._column(Field("_id", SYSTEM_TYPES["_id"]))
+        if own.kind in {Kind.TEXT, Kind.NULL}:
+            return Column("_id", Value(tree.first_of([own.node, system]), types.TEXT)), ()
+        node = tree.first_of([coercions.json(own), tree.function("to_json", system)])
+        return Column("_id", Value(node, types.JSON, member=own.member)), ()
+
+    def _checked_for_case(self, column: Column, name: str, twins: Sequence[str]) -> Column:
+        """Fails on the rows that have a field only in another letter case than ``name``."""
+        self._bindings.spellings_named.add(name)
+        present = {one: coercions.presence(self._value(self._names.at([one]))) for one in twins}
+        tests = [tree.operation("IS NOT NULL", present[one]) for one in twins if one != name]
         message = (
-            f"{OTHER_CASE}, and each has only its own rows; to read them as one, write "
-            f"coalesce({', '.join(twins)}), or give a file source the option spelling"
+            f"{' and '.join(twins)} differ only in letter case, and some rows lack {name}; to read "
+            f"them as one, write coalesce({', '.join(twins)}), or for only one, _doc.{name}"
         )
-        if self._spellings.issuperset(twins):
-            self._bindings.withdraw_warning(message)
-        else:
-            self._warn(entry, message)
+        template = "CASE WHEN a0 IS NULL AND a1 THEN a2 END"
+        problem = fill_template(
+            template, present[name], tree.disjunction(tests), tree.string(message)
+        )
+        value = column.value.moved(lambda node: self._bindings.check(node, problem, twins))
+        return replace(column, value=value)
 
-    def _warn_of_list(self, parts: Sequence[str], entry: Field) -> None:
-        """Warns of a name such as ``items.sku``, which is NULL because ``items`` is a list."""
+    def _refuse_member_of_list(self, parts: Sequence[str], entry: Field) -> None:
+        """Refuses a name such as ``items.sku``, which would be NULL because ``items`` is a list."""
         for end in range(1, len(parts)):
             if parts[end].isdecimal() or not (outer := self._names.resolve(parts[:end])):
                 return
             if outer.types and self._type(outer).is_list:
-                advice = f"write {outer.path}[1].{parts[end]} for its first element"
-                self._warn(entry, f"{outer.path} is a list, so {entry.path} is NULL; {advice}")
+                member = ".".join(parts[end:])
+                self._refuse(
+                    entry,
+                    f"{outer.path} is a list, which has no member {parts[end]}; write "
+                    f'{outer.path}[1].{member} for its first element, or "{outer.path}[].{member}" '
+                    "for the list of all values",
+                )
 
-    def _warn(self, entry: Field, message: str) -> None:
-        """Adds a warning that applies only if the statement reads the field."""
-        self._bindings.warn(message, self._bindings.column(self._reference, entry))
+    def _refuse(self, entry: Field, message: str) -> None:
+        """Fails the statement if it reads the field."""
+        column = self._bindings.column(self._reference, entry)
+        self._bindings.refuse(message, column, Reason.UNKNOWN_COLUMN)
 
-    def _warn_of_overflow(self, entry: Field) -> None:
-        self._warn(
+    def _refuse_overflow(self, entry: Field) -> None:
+        self._refuse(
             entry,
-            f"{entry.path} has no column, because {self._reference.name.name} has too many fields; "
-            f"if the name is misspelled, it is NULL. To confirm it, write _doc.{entry.path}",
+            f"{entry.path} has no column, because {self._reference.name.name} has too many fields, "
+            f"so the name may be misspelled; to read it from documents, write _doc.{entry.path}",
         )
 
     def _find_omitted(self, parts: Sequence[str]) -> Found | None:
@@ -159,7 +200,7 @@ class CollectionTable(Table):
 
     def assume(self, parts: Sequence[str]) -> Found | None:
         if entry := self._names.resolve_overflow(parts):
-            self._warn_of_overflow(entry)
+            self._refuse_overflow(entry)
         return self._found(parts, entry or self._names.assumed(parts))
 
     @property
@@ -202,21 +243,16 @@ class CollectionTable(Table):
             column = _narrowed_column(path, result, own, tags)
             value = Value(self._column(column), column_type(collection, column))
         else:
-            column, value = self._merged(entry, target, flags)
-        value = time_zones.from_utc(value) if self._zoned else value
-        if (takes_objects or not members) and declared_types.MISFIT not in (flags or ()):
-            return value
-        self._warn(
-            column,
-            f"{MISFITS} of {path}, {self._names.column_types[path]}, so they are NULL; to find "
-            f"them, write WHERE {path} IS NULL AND _doc.{path} IS NOT NULL",
-        )
-        return replace(value, sent=self._stored_value(entry))
+            value = self._merged(entry, target, flags)
+        if flags is None or declared_types.MISFIT in flags or (members and not takes_objects):
+            problem = declared.misfit(
+                value.node, self._stored_value(entry), path, self._names.column_types[path]
+            )
+            value = replace(value, node=self._bindings.check(value.node, problem))
+        return time_zones.from_utc(value) if self._zoned else value
 
-    def _merged(
-        self, entry: Field, target: SqlType, flags: Spellings | None
-    ) -> tuple[Field, Value]:
-        """The converted values of all stored types, and one of the columns that they come from."""
+    def _merged(self, entry: Field, target: SqlType, flags: Spellings | None) -> Value:
+        """The converted values of all stored types."""
         collection, path, overflow = self._reference.collection, entry.path, self._names.overflow
         (members, tags), result = self._names.members(entry), declared_types.result_of(target)
         stored = {} if overflow else declared.stored_columns(path, tags)
@@ -236,7 +272,7 @@ class CollectionTable(Table):
         origins = types.UNKNOWN_ORIGIN
         if columns.keys() <= _JSON_SCALARS and result == sql_types.VARCHAR:
             origins = frozenset({JSON_SCALARS, *[(collection, path)] * ("string" in tags)})
-        return next(iter(stored.values())), Value(node, named_type(result).with_origins(origins))
+        return Value(node, named_type(result).with_origins(origins))
 
     def _stored_value(self, entry: Field) -> Value:
         if entry.types and not entry.others and self._is_in_maps(entry):
@@ -263,6 +299,8 @@ class CollectionTable(Table):
         found = Value(
             node, known, parts, (lambda key: self._member(entry, key)) if has_members else None
         )
+        if "int" in entry.types:
+            found = replace(found, bits=partial(self._bits, entry.path))
         if known.wide and not (parts or entry.types):
             found = replace(found, exact=self._decimals_beside_long_numbers(entry, node))
         if parts and known.kind is Kind.MIXED:
@@ -275,7 +313,7 @@ class CollectionTable(Table):
         is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
         if column := self._names.followed.get(entry.path):
             if column.warning:
-                self._warn(entry, column.warning)
+                self._bindings.warn(column.warning, self._bindings.column(self._reference, entry))
             found = followed.typed(found, column)
             if not column.sql_type:
                 below = (tag for own, _ in self._names.stored_tags(entry) for tag in own)
@@ -287,6 +325,9 @@ class CollectionTable(Table):
         if self._zoned and not (column and column.source_type == LOCAL_TIME):
             found = time_zones.from_utc(found)
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found
+
+    def _bits(self, path: str) -> int:
+        return bits_max(self._bindings.spellings(self._reference.collection, bits_key(path)))
 
     def _narrowed(self, entry: Field, kind: Kind) -> Expression | None:
         """One column for a field's numbers or timestamps, if none of its strings is one.
@@ -384,11 +425,12 @@ class CollectionTable(Table):
         known = self._names.members(entry)[0]
         is_unknown = known and paths.matching(key, known) is None
         if is_unknown and self._names.overflow:
-            self._warn_of_overflow(member)
+            self._refuse_overflow(member)
         elif is_unknown:
             hint = did_you_mean([f"{entry.path}.{one}" for one in nearest_of(key, known)])
             name = self._reference.name.name
-            self._warn(member, f"{name} has no field {member.path}, so it is NULL{hint}")
+            advice = hint or f"; to read a field that may be absent, write _doc.{member.path}"
+            self._refuse(member, f"{name} has no field {member.path}{advice}")
         return self._value(member)
 
     def _parts(self, entry: Field) -> dict[SqlType, Expression]:

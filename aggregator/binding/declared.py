@@ -10,7 +10,7 @@ import orjson
 from aggregator.statement.merged_columns import MergedColumns
 from aggregator.statement.names import Field, stored_column
 from aggregator.statement.templates import fill_template
-from aggregator.values import followed, types
+from aggregator.values import coercions, followed, types
 from aggregator.values.types import named_type
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
@@ -73,10 +73,25 @@ def with_long_floats(
     return merged.replace(operands=(exact, *merged.operands))
 
 
+def misfit(converted: Expression, sent: Value, name: str, declared: str) -> Expression:
+    """The message for the rows whose value can't be converted to the declared type."""
+    advice = (
+        f" in {name} does not fit its declared type {declared}; read it as _doc.{name}, skip such "
+        f"values with try({name}), or find them by try({name}) IS NULL AND _doc.{name} IS NOT NULL"
+    )
+    shown = fill_template(
+        f"nullif({coercions.SHOWN}, 'null') || a1", coercions.json(sent), tree.string(advice)
+    )
+    is_lost = fill_template("a0 IS NULL AND a1 IS NOT NULL", converted, coercions.presence(sent))
+    return tree.when(is_lost, shown)
+
+
 def with_rules(value: Value, declared: SqlType, name: str) -> Value:
-    """A column with what its declared type says beyond the stored one: a zone, or UUIDs."""
+    """A column with what its declared type says beyond the stored one: a zone, a width or UUIDs."""
     if declared.is_timestamp and declared.has_zone:
         return replace(value, type=replace(value.type, is_instant=True))
+    if declared == "FLOAT":
+        return replace(value, type=replace(value.type, is_real=True))
     if declared.innermost == sql_types.UUID:
         return followed.typed(value, TableColumn(name, source_type=UUID))
     return value

@@ -1,25 +1,26 @@
 """Binds expressions: resolves their names and coerces their operands, from the inside out."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from typing import Final, Protocol
+from typing import Final
 
-from aggregator.binding import ambiguous_names, dotted_keys, functions, postgres
+from aggregator.binding import ambiguous_names, dotted_keys, functions, postgres, subqueries
 from aggregator.binding.collections import CollectionTable
-from aggregator.binding.query import BoundQuery, Outputs
-from aggregator.binding.scope import BoundColumn, Column, Found, Scope, ScopedCte, unknown_column
+from aggregator.binding.query import Outputs
+from aggregator.binding.scope import BoundColumn, Column, Found, Scope, unknown_column
 from aggregator.functions.allowed import CURRENT_USER
 from aggregator.statement import instants, reader_values
 from aggregator.statement.access import leading_keys, steps
+from aggregator.statement.checked import Checked, without_checks
 from aggregator.statement.guards import Overwrite
 from aggregator.statement.instants import Instant
 from aggregator.statement.placeholders import Placeholder
-from aggregator.statement.scope import CLOCK_COLUMNS, ONLY_DOTTED_KEY
-from aggregator.statement.security import CLOCK, is_scan, is_volatile, reads_clock, with_utc_clock
+from aggregator.statement.scope import CLOCK_COLUMNS
+from aggregator.statement.security import CLOCK, is_volatile, reads_clock, with_utc_clock
 from aggregator.statement.table_name import is_default_schema
 from aggregator.statement.templates import fill_template
-from aggregator.values import casts, coercions, comparisons, nested, time_zones, types, wide_numbers
-from aggregator.values.bounds import warn_of_exclusion, warn_of_mismatch
+from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
+from aggregator.values.bounds import refuse_exclusion
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
@@ -37,14 +38,11 @@ from alder_common.syntax.nodes import (
     Comparison,
     Conjunction,
     Constant,
-    DerivedTable,
     Expression,
     Lambda,
-    NoTable,
     Operator,
     Or,
     Position,
-    Query,
     Star,
     Subquery,
     When,
@@ -65,18 +63,10 @@ _KEYWORDS: Final = {name: CLOCK[name] for name in CLOCK_COLUMNS} | dict.fromkeys
 """The functions that SQL writes without parentheses, and their types."""
 
 
-class BindQuery(Protocol):
-    """Binds a query; see :meth:`aggregator.binding.binder.Binder.query`."""
-
-    def __call__(
-        self, node: Query, parent: Scope | None, ctes: Mapping[str, ScopedCte], closed: bool = False
-    ) -> BoundQuery: ...
-
-
 class Expressions:
     """Binds the expressions of one statement. All methods raise AlderError."""
 
-    def __init__(self, outputs: Outputs, query: BindQuery) -> None:
+    def __init__(self, outputs: Outputs, query: subqueries.BindQuery) -> None:
         self.outputs = outputs
         self.context = outputs.context
         self.query = query
@@ -102,10 +92,6 @@ class Expressions:
         if self.context.overrides_zone and reads_clock([found.value.node]):
             in_utc = with_utc_clock(found.value.node)
             found = replace(found, value=Value(in_utc, self.context.engine_type(in_utc)))
-        if found.value.sent and self.context.guarded_coercions is not None:
-            found = replace(
-                found, value=coercions.guard(self.context, found.value.sent, found.value)
-            )
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 
@@ -165,7 +151,7 @@ class Expressions:
             case Case():
                 return self._case(node, scope)
             case Subquery():
-                return self._subquery(node, scope)
+                return subqueries.bind_subquery(self, node, scope)
             case Overwrite():
                 return self._overwrite(node, scope)
             case Collate():
@@ -182,11 +168,11 @@ class Expressions:
         """AND, OR or NOT. The parser also writes NOT IN with NOT."""
         context, operands = self.context, node.operands
         if isinstance(node, Or) and any(tree.row_count(one, 1 << 63) for one in operands):
-            context.warn("a number after OR is true for every row; write IN (1, 2)")
+            context.refuse("a number after OR would be true for every row; write IN (1, 2)")
         listed = tree.operands(operands[0], "IN") if isinstance(node, Operator) else ()
         if listed and isinstance(listed[0], ColumnRef):
             literals = (self._literal(one) for one in listed if isinstance(one, Constant))
-            warn_of_exclusion(context, self.value(listed[0], scope), literals)
+            refuse_exclusion(context, self.value(listed[0], scope), literals)
         conditions = [
             coercions.to(context, self.value(one, scope), types.BOOLEAN) for one in operands
         ]
@@ -199,7 +185,7 @@ class Expressions:
             case "IN":
                 return Value(comparisons.among(context, operands[0], operands[1:]), types.BOOLEAN)
             case "NOT IN":
-                warn_of_exclusion(context, operands[0], operands[1:])
+                refuse_exclusion(context, operands[0], operands[1:])
                 among = comparisons.among(context, operands[0], operands[1:])
                 return Value(tree.operation("NOT", among), types.BOOLEAN)
             case "IS NULL" | "IS NOT NULL":
@@ -216,7 +202,7 @@ class Expressions:
             case "SLICE":
                 return nested.slice_list(context, operands[0], operands[1:])
             case "TRY":
-                return Value(plain, operands[0].type)
+                return Value(without_checks(plain), operands[0].type)
             case "GROUPING":
                 operands = [one.source if one.source and one.ratio else one for one in operands]
                 keys = [one.typed or instants.strip_conversion(one.node) for one in operands]
@@ -243,11 +229,15 @@ class Expressions:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         if target.kind is Kind.TEXT:
             target = replace(target, is_stated_text=True)
-        time_zones.warn_of_ignored_offset(self.context, value, target)
+        if node.is_try:
+            value = _without_checks(value)
+        if not self.context.is_postgres:  # PostgreSQL drops the offset of a literal.
+            value = time_zones.apply_offset(self.context, value, target)
         value = time_zones.castable(self.context, value, target)
         is_plain = value.type.is_plain and not (
             value.parts or value.as_days or coercions.has_hidden_forms(value)
         )
+        is_plain &= not (value.kind is Kind.TEXT and target.kind is Kind.TIME)
         if is_plain or value.literal is not None or not target.sql:
             return Value(node.replace(child=value.node), target)
         return Value(casts.cast(self.context, value, target, node.is_try), target)
@@ -275,62 +265,6 @@ class Expressions:
         key = coercions.text(path) if path.type.is_dynamic else path.node
         made, result = tree.function("json_extract", inner, key), types.EXPLICIT_JSON
         return Value(made, types.list_of(result) if path.kind is Kind.LIST else result)
-
-    def _subquery(self, node: Subquery, scope: Scope) -> Value:
-        query = self.query(node.query, scope, scope.ctes, closed=node.kind != "EXISTS")
-        example = (
-            query.columns[0].value if node.kind == "SCALAR" else Value(tree.TRUE, types.BOOLEAN)
-        )
-        operand, inner = None, query.node
-        if node.operand:
-            operand, inner = self._any(self.value(node.operand, scope), node.operator, query)
-        typed_as = self.outputs.add("", time_zones.strip_conversion(example))
-        made = Subquery(node.kind, inner, operand, node.operator, typed_as)
-        return Value(instants.converted_like(example.node, made), example.type)
-
-    def _any(self, child: Value, operator: str, query: BoundQuery) -> tuple[Expression, Query]:
-        """The two sides of ``value IN (query)`` or ``value > ANY (query)``, in a common type."""
-        context = self.context
-        alias = self.outputs.bindings.generated_name("t", "subquery")
-        names = [
-            self.outputs.add(one.name, time_zones.strip_conversion(one.value))
-            for one in query.columns
-        ]
-        columns = [tree.column(alias, name) for name in names]
-        inner = [
-            Value(instants.converted_like(one.value.node, column), one.value.type)
-            for column, one in zip(columns, query.columns, strict=True)
-        ]
-        # A member of a list is compared in its own type, without a round trip through JSON.
-        is_member = len(inner) == 1 and query.columns[0].value.typed is not None
-        in_place = (
-            is_member
-            and not query.select.has_modifiers
-            and is_scan(query.select.replace(source=NoTable()))
-        )
-        if in_place:
-            inner = [query.columns[0].value]
-        outer = list(nested.members(context, child).values()) if len(inner) > 1 else [child]
-        if len(outer) != len(inner):
-            return child.node, query.node
-        equality = comparisons.is_equality(operator)
-        left, right = [], []
-        for pair in zip(outer, inner, strict=True):
-            if not equality:
-                warn_of_mismatch(context, *pair)
-            pair = wide_numbers.operands(context, *pair)
-            target = comparisons.comparison_type(context, pair[0].type, pair[1].type, equality)
-            keys = (comparisons.key(context, one, target, equality) for one in pair)
-            one, other = time_zones.operands(context, *keys)
-            left.append(one)
-            right.append(other)
-        made = left[0] if len(left) == 1 else tree.function("row", *left)
-        if in_place:
-            return made, query.select.replace(items=right)
-        if right == columns:
-            return made, query.node
-        table = DerivedTable(query.node, alias=alias, column_aliases=tuple(names))
-        return made, tree.select(right, table)
 
     def _access(self, node: Expression, scope: Scope) -> Column:
         """A name or another expression, followed by any number of ``.key`` and ``[index]``."""
@@ -378,8 +312,6 @@ class Expressions:
         if not spellings:
             return found
         if spellings[0].is_exact and (len(spellings) == 1 or "." in "".join(parts)):
-            if len(spellings) > 1:
-                self.context.warn(f"{ONLY_DOTTED_KEY}; write {'.'.join(parts)} to find them too")
             return found
         values = [self._members(one.table.at(one.keys)).value for one in spellings]
         written = found and self._members(found)
@@ -464,6 +396,10 @@ class Expressions:
             )
         inner = replace(level, aliases=level.aliases[:position], variables={}, groups=None)
         return self.value(node, inner)
+
+
+def _without_checks(value: Value) -> Value:
+    return value.moved(without_checks) if tree.contains(value.node, Checked) else value
 
 
 def _key(value: Value, scope: Scope) -> Value | None:

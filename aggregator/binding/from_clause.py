@@ -20,6 +20,7 @@ from aggregator.binding.scope import (
     unknown_column,
 )
 from aggregator.statement import published
+from aggregator.statement.filters import as_filter
 from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName
 from aggregator.values import coercions, comparisons, nested, types
@@ -263,7 +264,7 @@ class FromClause:
                 return comparisons.by_keys(
                     self.expressions.context, condition.operator, left, right
                 )
-        return self.expressions.condition(condition, scope)
+        return as_filter(self.expressions.condition(condition, scope))
 
     def _using(
         self,
@@ -293,7 +294,7 @@ class FromClause:
             ]
         if join.form == "ASOF" and is_last:
             return comparisons.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
-        return comparisons.compare_values(context, comparisons.EQUAL, left.value, right.value)
+        return as_filter(comparisons.compare_values(context, "=", left.value, right.value))
 
 
 def _column_of(side: list[Table], name: str, scope: Scope) -> Column:

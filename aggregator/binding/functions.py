@@ -160,7 +160,7 @@ def _window(expressions: Arguments, node: Window, scope: Scope) -> Window:
     for order in node.window_orders:
         value = expressions.value(order.expression, scope)
         if distance is types.NUMBER:
-            wide_numbers.warn_of_rounding(context, [value])
+            wide_numbers.refuse_rounding(context, [value])
         if distance is not None:
             value = coercions.to(context, value, distance)
         orders += ordering.orders(context, order, value)

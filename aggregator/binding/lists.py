@@ -48,7 +48,7 @@ class StoredLists:
         def column(tag: str, sql_type: str) -> Expression:
             name = self.bindings.member(self.reference, Field(path, sql_type, (tag,)))
             if warning:
-                self.bindings.warn(warning, name)
+                self.bindings.refuse(warning, name)
             return MemberRead(struct, name)
 
         def member(key: str) -> Value | None:

@@ -31,7 +31,7 @@ def settle_types[N: Node](
     ``step`` takes the types of its inputs, and returns a syntax tree and its outputs.
     """
     for _ in range(ROUNDS_MAX):
-        discard_warnings = outputs.bindings.save_warnings()
+        discard_refusals = outputs.bindings.save_refusals()
         node, added = step(known)
         wider = [
             _widen_type(one, nested.size_numbers(outputs.context, value).type)
@@ -41,7 +41,7 @@ def settle_types[N: Node](
         ]
         if all(a is b or _outline(a) == _outline(b) for a, b in zip(known, wider, strict=True)):
             return known, node, added
-        discard_warnings()
+        discard_refusals()
         known = wider
     known = [one.made_from([one]) if one.has_schema else one for one in known]
     return known, *step(known)

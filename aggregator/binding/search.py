@@ -64,7 +64,7 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
 
     is_indirect = not all(isinstance(one, CollectionTable) for one in scope.tables)
     if is_indirect and context.omits_fields and not all(one.field for one in terms(search)):
-        context.warn(
+        context.refuse(
             "the search misses the fields that have no column, because * leaves them out; search "
             "the collection itself"
         )
@@ -74,29 +74,31 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
         if (whole := term.without_keyword()) and not any(map(_is_known, targets(term.field))):
             readings.append(whole)
         if term.hint:
-            context.warn(term.hint)
+            context.refuse(term.hint)
         if "NOT" in above and not term.is_guess and _is_beyond_limit(readings[-1].field, scope):
-            context.warn(
+            context.refuse(
                 f"{'.'.join(term.field)} has no column, because there are too many fields; if the "
                 "name is misspelled, every row lacks it. To confirm it, write _doc. before it"
             )
         found = search_values.either(
             search_values.condition(context, one, targets(one.field)) for one in readings
         )
-        if found is not FALSE and (typo := search_typos.warning(term)):
-            context.warn(typo)
+        if found is not FALSE and (typo := search_typos.find_mistake(term)):
+            context.refuse(typo)
         if found is not FALSE or not term.field or term.is_guess:
             return found
         if any(targets(one.field) for one in readings):
-            context.warn(f"{'.'.join(term.field)} has no value of a type that could match")
+            context.refuse(
+                f"{'.'.join(term.field)} has no value of a type that could match; correct the "
+                "value, or write _doc. before the name to search whatever the documents have"
+            )
             return found
         error = unknown_column(scope.tables, readings[-1].field)
-        message = f"{error.message} (to search for text with a colon, put it in quotes)"
-        if above <= {"AND"}:
-            raise AlderError(error.reason, message)
-        # One search often serves several collections, or names a field that is yet to appear.
-        context.warn_of_absent_field(message)
-        return found
+        message = (
+            f"{error.message} (to search for text with a colon, put it in quotes; for a field "
+            "that may be absent, write _doc. before its name)"
+        )
+        raise AlderError(error.reason, message)
 
     def condition(part: Search, above: frozenset[str]) -> Expression:
         if isinstance(part, Term):

@@ -61,6 +61,7 @@ class SelectBinder:
         self._keys: dict[Expression, Value] = {}
         self._parts: dict[Value, list[Expression]] = {}
         self._outer = scope.keys
+        self._checked_stars: set[str] = set()
 
     def bind_select(self) -> BoundQuery:
         """The bound query. Raises AlderError."""
@@ -127,8 +128,20 @@ class SelectBinder:
             own = "" if is_merged and isinstance(item.node, ColumnRef) else column.name
             name = item.name or own or default_name(item.node)
             is_field = item.is_field or (column.is_field and not item.name)
-            self._bound[position] = Column(name, column.value, is_field)
+            self._bound[position] = Column(name, self._check_star(item, column.value), is_field)
         return self._bound[position]
+
+    def _check_star(self, item: Item, value: Value) -> Value:
+        """Makes a `*` fail on a row with a field that it leaves out, once the whole row is used."""
+        if value.omission is None:
+            return value
+        is_used = self._closed or self._node.distinct is not None
+        if item.table and not is_used:
+            return value
+        if not item.table or item.table in self._checked_stars:
+            return replace(value, omission=None)
+        self._checked_stars.add(item.table)
+        return coercions.check_omission(self._context, value)
 
     def _position(self, term: Expression, columns_first: bool = False) -> int | None:
         """The position of the item that a term refers to by number or alias, if it does."""

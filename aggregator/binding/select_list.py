@@ -145,7 +145,7 @@ def unnest_item(item: Expression, scope: Scope, expressions: Expressions) -> lis
             break
     is_last = lists == depth or known.element is not None or not _fields(known, item)
     if is_last and lists < depth and known.schema and known.schema.has_only(OBJECT):
-        expressions.context.warn(
+        expressions.context.refuse(
             "unnest does not expand an object whose members are not all known; "
             "name the members, as in object.member"
         )

@@ -43,6 +43,10 @@ def bind_set_operation(
     """
     inputs = [expressions.query(one, scope.parent, scope.ctes).as_table() for one in node.inputs]
     rows = [columns for _, columns in inputs]
+    for columns in rows:
+        if columns[0].value.omission:
+            value = coercions.check_omission(expressions.context, columns[0].value)
+            columns[0] = replace(columns[0], value=value)
     rows = _aligned_by_name(rows) if node.by_name else rows
     _check_widths(rows)
     keeps_all = node.keeps_duplicates and node.kind == "UNION"

@@ -96,7 +96,7 @@ class Term:
     """A test of the values at and below a field. The field ``()`` stands for all fields.
 
     ``is_guess``: it is one of two readings of the text, so its field need not exist.
-    ``hint``: a warning for its author.
+    ``hint``: why the term is refused as ambiguous, and how to write it.
     """
 
     field: tuple[str, ...]
@@ -359,8 +359,11 @@ def _after(before: Search, part: Search) -> Search:
         case Term(field, Text(first, False)), Term((), Text(second, False)) as term if field:
             if len(first) == len(second) > 1 and (first + second).isdigit():
                 name = ".".join(field)
-                hint = f"{second} must match too, in any field; for either value, write "
-                return replace(term, hint=f"{hint}{name}:({first} OR {second})")
+                hint = (
+                    f"{name}:{first} {second} is ambiguous; write {name}:({first} OR {second}), or "
+                    f"{name}:{first} AND {second} to search all fields for {second}"
+                )
+                return replace(term, hint=hint)
     return part
 
 

@@ -19,6 +19,7 @@ from aggregator.planning.incremental import is_filter
 from aggregator.planning.inline_subqueries import inline_subqueries
 from aggregator.planning.plan_templates import PlanTemplate
 from aggregator.planning.planning_threads import PlanningThreads
+from aggregator.planning.row_checks import place_checks
 from aggregator.planning.shapes import Role
 from aggregator.planning.statement_cache import ParsedStatement
 from aggregator.reads.distribution import Distribution, slots_of
@@ -324,9 +325,9 @@ class PlanCache:
             not as_written,
             spec.user,
         )
-        return (
-            bound if as_written else inline_subqueries(bound, below_groups=not parsed.accelerated)
-        )
+        if not as_written:
+            bound = inline_subqueries(bound, below_groups=not parsed.accelerated)
+        return place_checks(bound)
 
     def _build_plan(
         self, spec: _PlanRequest, bound: Bound, nodes: Sequence[Node], reads_clock: bool
@@ -379,8 +380,7 @@ class PlanCache:
             name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
         )
         has_whole_maps = collection.baseline is not None
-        ignores_flags = collection.keyed and not collection.settings.deleted_path
-        key = id(schema), changes, derived, has_whole_maps, ignores_flags
+        key = id(schema), changes, derived, has_whole_maps
         found = self._names.get(key)
         if found is None:
             found = schema, Names(schema, *key[1:])

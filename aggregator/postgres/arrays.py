@@ -78,7 +78,7 @@ def _element(call: Call, value: Value, index: Value) -> Value:
 
         def warn_if_unknown(key: str) -> None:
             if warning := schema and schema.elements().warning(key):
-                call.context.warn(warning)
+                call.context.refuse(warning)
 
         template = "json_extract(a0, a1)"
         if any(one.is_list for one in value.type.stored) and not value.type.column:

@@ -7,7 +7,7 @@ from aggregator.postgres.calls import Call, Rules
 from aggregator.statement import placeholders
 from aggregator.statement.placeholders import Placeholder
 from aggregator.values import comparisons, types
-from aggregator.values.bounds import warn_of_exclusion
+from aggregator.values.bounds import refuse_exclusion
 from aggregator.values.coercions import spelled_number
 from aggregator.values.value import Value
 from alder_common.syntax import tree
@@ -53,7 +53,7 @@ def _any(call: Call, value: Value, array: Value) -> Value:
     if elements := casts.elements_of(array):
         if operator != comparisons.EQUAL:
             return comparisons.compare_any(context, operator, value, elements)
-        warn_of_exclusion(context, value, elements)  # ``<> ALL`` is the negation of this test.
+        refuse_exclusion(context, value, elements)  # ``<> ALL`` is the negation of this test.
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
     is_stored = isinstance(listed.node, ColumnRef) and tree.literal(value.node)

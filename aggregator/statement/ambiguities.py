@@ -80,7 +80,5 @@ class Ambiguities:
         if self._is_strict is None:
             self.found.setdefault(kind, advice)
             self.outer += [advice] * (kind is Ambiguity.OUTER)
-        elif kind is Ambiguity.ABSENT:
-            raise AlderError(Reason.UNKNOWN_COLUMN, advice)
         elif self._is_strict or kind in _IN_SUBQUERIES:
             raise ambiguous_definition(advice)

@@ -1,8 +1,10 @@
 """Guards make the query of an UPDATE, DELETE or ERASE fail on a row that it would misread.
 
-They cover what the schema can't show before the query runs. Other queries have no guards.
+They add to the checks of all queries (:mod:`aggregator.statement.checked`), because a write can't
+be taken back.
 """
 
+from aggregator.statement.checked import fail_on
 from aggregator.statement.security import is_volatile
 from aggregator.statement.templates import fill_template
 from alder_common.syntax import tree
@@ -30,11 +32,10 @@ class GuardedComparison(Expression, frozen=True):
         return fail_if(self.is_mismatch, tree.string(self.message), self.comparison)
 
 
-def fail_if(condition: Expression, message: Expression, result: Expression) -> Expression:
-    """``result``, except that the query fails with ``message`` where the condition is true."""
-    # A cast fails instead of error(), which is volatile and so would not run on the leaves.
-    fails = "CAST(CASE WHEN a0 THEN 'Alder: nothing was changed, because ' || a1 END AS BOOLEAN)"
-    return fill_template(f"CASE WHEN {fails} IS NULL THEN a2 END", condition, message, result)
+def fail_if(condition: Expression, reason: Expression, result: Expression) -> Expression:
+    """``result``, except that a write fails for this reason where the condition is true."""
+    message = tree.operator("||", tree.string("nothing was changed, because "), reason)
+    return fail_on(tree.when(condition, message), result)
 
 
 def guard_matches(where: Expression | None) -> Expression | None:

@@ -155,12 +155,6 @@ class MemberSchema:
     def warning(self, key: str) -> str:
         """The warning for a key that no object is known to have; "" for any other key."""
         known = self._known_keys()
-        for (_, path), entry in self._entries().items():
-            if entry.is_open:
-                return (
-                    f"{members.shown(path)} has too many distinct members for a schema, so they "
-                    "are read from JSON, and their names must match in letter case"
-                )
         if not known or not self._is_closed() or paths.matching(key, known) is not None:
             return ""
         collection, path = min(self.sources)
@@ -168,7 +162,7 @@ class MemberSchema:
             members.shown(members.child(path, one)) for one in (key, *nearest_of(key, known))
         )
         name = TableName.decode(collection).name
-        return f"{name} has no field {missing}, so it is NULL{did_you_mean(similar)}"
+        return f"{name} has no field {missing}{did_you_mean(similar)}"
 
     def incomplete(self) -> MemberSchema:
         """Describes these values together with unknown ones."""

@@ -22,7 +22,6 @@ from alder.catalog.field_types import (
     single_sql_type,
     sql_type,
 )
-from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
 from alder_common.catalog.schema import Schema
@@ -132,7 +131,6 @@ class Names:
     :data:`alder.catalog.paths.CAUSES`. ``derived``: the system columns that are read from the field
     of the same name, as under ``--key _id``. ``shadowed``: the other system columns whose names
     the documents also use. ``has_whole_maps``: its older rows may store a map as one JSON value.
-    ``ignores_flags``: it has a key, but no field that marks deletions.
     """
 
     def __init__(
@@ -141,9 +139,7 @@ class Names:
         changes: bool = False,
         derived: Container[str] = (),
         has_whole_maps: bool = False,
-        ignores_flags: bool = False,
     ) -> None:
-        self.keeps_deleted_rows = ignores_flags and DEBEZIUM_DELETED in schema.fields
         self._has_whole_maps = has_whole_maps
         self.overflow = schema.overflow
         self.are_open = schema.is_empty
@@ -318,6 +314,11 @@ class Names:
         if len(parts) == 1:
             return self._dotted(parts[0])
         return None
+
+    def own_id(self) -> Field:
+        """The documents' own field `_id`, which must be among ``shadowed``."""
+        found = self._root.folded.get("\\_id") or self._root.folded["_id"]
+        return self.at(found[:1])
 
     def case_twins(self, name: str) -> list[str]:
         """The top-level keys that are this name in any case, if one is it in lower case.

@@ -16,6 +16,7 @@ import orjson
 from aggregator.functions.text_query import Words
 from aggregator.statement import instants
 from alder.errors import AlderError, Reason
+from alder_common.sql.lookalikes import is_unreadable_date
 from alder_common.sql.text_times import key_of
 from alder_common.syntax import masking, tree
 from alder_common.syntax.nodes import Cast, Constant, Expression, Node, TypeName
@@ -156,7 +157,7 @@ def describe_value(value: Expression) -> Filling | None:
             return Filling("INTEGER", text, str(int(text)))
         case Constant("NUMERIC", text) if _SHORT_DECIMAL.fullmatch(text):
             return Filling("NUMERIC", text, repr(float(text)))
-        case Constant("STRING", text) if text.isprintable():
+        case Constant("STRING", text) if text.isprintable() and not is_unreadable_date(text):
             if moment := key_of(text):
                 return _describe_time(instants.time_literal(text, moment), "TIME_STRING")
             return _describe_string(

@@ -6,41 +6,32 @@ handle case, dots or keywords.
 """
 
 import itertools
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from typing import Final
 
 from aggregator.functions.text_statistics import Statistic, Statistics
 from aggregator.statement.ambiguities import Ambiguities, Ambiguity
 from aggregator.statement.assumptions import Assumptions
+from aggregator.statement.checked import Checked
 from aggregator.statement.names import Field, Names
 from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.field_types import ROW_COLUMN
+from alder.errors import AlderError, Reason
 from alder_common.catalog import members
 from alder_common.fragments.derived_columns import shown_path
 from alder_common.sql.spellings import Spellings
 from alder_common.syntax.nodes import ColumnRef, Expression
 
-WARNINGS_MAX: Final = 10
-ONLY_DOTTED_KEY: Final = "a quoted name with a dot leaves out the nested fields of that name"
-MISFITS: Final = "some values don't fit the declared type"
-NUMBERS_AND_TIMES: Final = "a field has both numbers and times"
-OTHER_CASE: Final = "two fields differ only in letter case"
-KEEPS_DELETED: Final = (
-    "rows that Debezium has marked as deleted are counted; filter by __deleted, or create the "
-    "collection with --deleted __deleted"
-)
-HARMLESS_WARNINGS: Final = KEEPS_DELETED, OTHER_CASE, ONLY_DOTTED_KEY, MISFITS, NUMBERS_AND_TIMES
-"""The starts of the warnings that don't stop a write.
-
-A quoted name may be meant, and an odd value must affect only its own row.
-"""
 EMPTY_STRUCT: Final = f"STRUCT({ROW_COLUMN} BOOLEAN)"
 """The type of a list's elements while none of their members is read."""
 CLOCK_COLUMNS: Final = frozenset(
     {"current_timestamp", "current_date", "current_time", "localtimestamp", "localtime"}
 )
+UNFIT_VIEW: Final = "a view no longer fits what it reads; its publisher must publish it again"
+"""Replaces an error that would name fields or values that a view hides."""
 
 
 @dataclass(slots=True)
@@ -80,6 +71,10 @@ class Bindings:
         self.ambiguities = Ambiguities()
         self.has_word_tests = False
         self.has_dotted_keys = False
+        self.has_checks = False
+        """Some expression fails on the rows that it would misread."""
+        self.spellings_named: set[str] = set()
+        """The names in the statement for which a field in another letter case exists too."""
         self.omits_fields = False
         """A `*` has left out the fields that are beyond the column limit of their collection."""
         self.references: list[Reference] = []
@@ -90,7 +85,9 @@ class Bindings:
         self._fields: dict[str, Field] = {}
         self._tables: set[str] = set()
         self._labels: dict[str, str] = {}
-        self._warnings: dict[str, set[str]] = {}
+        self._refusals: list[tuple[AlderError, str]] = []
+        self._warnings: dict[str, str] = {}
+        self._hides_fields = False
         # DESCRIBE removes its references, but their names stay in the tree.
         self._numbers = itertools.count()
 
@@ -160,33 +157,59 @@ class Bindings:
             self._fields[name] = wanted
         return names[wanted]
 
-    def warn(self, message: str, column: str = "") -> None:
-        """Adds a warning. One about a generated ``column`` applies only if that is read."""
-        self._warnings.setdefault(message, set()).add(column)
+    def refuse(self, message: str, column: str = "", reason: Reason = Reason.WRONG_TYPE) -> None:
+        """Fails the statement once it is bound; with a ``column``, only if that is read."""
+        error = AlderError(reason, UNFIT_VIEW if self._hides_fields else message)
+        self._refusals.append((error, column))
 
-    def withdraw_warning(self, message: str) -> None:
-        """Removes a warning that a later part of the statement has made needless."""
-        self._warnings.pop(message, None)
+    @contextmanager
+    def hiding_fields(self) -> Iterator[None]:
+        """While a view is bound whose readers must not learn what it reads."""
+        before, self._hides_fields = self._hides_fields, True
+        try:
+            yield
+        finally:
+            self._hides_fields = before
 
-    def save_warnings(self) -> Callable[[], None]:
-        """Returns a function that discards the warnings which are added from now on."""
-        saved = {message: {*columns} for message, columns in self._warnings.items()}
+    def save_refusals(self) -> Callable[[], None]:
+        """Returns a function that discards the refusals which are added from now on."""
+        count = len(self._refusals)
 
         def restore() -> None:
-            self._warnings = saved
+            del self._refusals[count:]
 
         return restore
 
-    def warnings(self) -> tuple[str, ...]:
-        """The first warnings about the bound statement."""
-        read = {""}
-        for one in self.references:
-            read.update(one.columns.values(), one.members.values())
-        found = [text for text, names in self._warnings.items() if names & read]
+    def raise_refusal(self) -> None:
+        """Raises the first refusal that applies to the bound statement."""
         shadowed = self.ambiguities.found.get(Ambiguity.SHADOWED)
-        found.sort(key=lambda text: text.startswith(HARMLESS_WARNINGS))
-        every = filter(None, [shadowed, *self.ambiguities.outer, *found])
-        return tuple(dict.fromkeys(every))[:WARNINGS_MAX]
+        if advice := shadowed or next(iter(self.ambiguities.outer), ""):
+            raise AlderError(Reason.UNKNOWN_COLUMN, advice)
+        read = {"", *self._read_columns()} if self._refusals else ()
+        for error, column in self._refusals:
+            if column in read:
+                raise error
+
+    def warn(self, message: str, column: str) -> None:
+        """Passes on a source's warning about a generated column, if that is read."""
+        self._warnings[column] = message
+
+    def warnings(self) -> tuple[str, ...]:
+        """The warnings about the bound statement."""
+        found = (self._warnings.get(name) for name in self._read_columns())
+        return tuple(dict.fromkeys(filter(None, found)))
+
+    def _read_columns(self) -> Iterator[str]:
+        for reference in self.references:
+            yield from reference.columns.values()
+            yield from reference.members.values()
+
+    def check(
+        self, value: Expression, problem: Expression, spellings: Iterable[str] = ()
+    ) -> Expression:
+        """Makes the query fail in the rows where ``problem`` is a message; see :class:`Checked`."""
+        self.has_checks = True
+        return Checked(value, problem, frozenset(spellings))
 
     def spellings(self, collection: str, path: str) -> Spellings:
         """The spellings of the strings at a path, which leaves then check for the plan.

@@ -1,8 +1,8 @@
 """Checks that a bound, such as the literal in ``ts < '2026-03-01'``, has the type of its values.
 
-Otherwise the two are ordered as strings, and every time is less than ``'Invalid Date'``. Where the
-schema shows such a mismatch, the statement gets a warning, which stops a write. A write also gets
-a guard, for the values and bounds whose types show only when it runs.
+Otherwise the two are ordered as strings, and every time is less than ``'Invalid Date'``. If all
+values have the other type, the statement is refused. If only some do, it fails on those rows. A
+write also gets a guard against words that match only as text.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,12 +12,12 @@ from aggregator.statement import placeholders
 from aggregator.statement.guards import GuardedComparison
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, nested
+from aggregator.values import coercions, nested, types
 from aggregator.values.context import UNNAMED, Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import sql_types
-from alder_common.sql import text_times
+from alder_common.sql import lookalikes, text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     Cast,
@@ -29,6 +29,7 @@ from alder_common.syntax.nodes import (
     Subquery,
 )
 
+SPECIAL_FLOATS: Final = frozenset({"NaN", "Infinity", "-Infinity"})
 _SHOWN_CHARACTERS_MAX: Final = 80
 _EXAMPLES: Final = {
     Kind.NUMBER: "a number",
@@ -49,20 +50,18 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
             comparison = check_order(context, comparison, *pair)
         return comparison
     if left.type.element and right.type.element:
-        left, right = (Value(one.node, one.type.extracted) for one in (left, right))
-        if not warn_of_mismatch(context, left, right):
-            warn_of_mismatch(context, right, left)
+        for listed, other in ((left, right), (right, left)):
+            comparison = context.check(comparison, _mismatch_in_list(context, listed, other))
         return comparison
     is_mirrored = _readable_as(left) is not None or not _tables_read(left.node)
     value, bound = (right, left) if is_mirrored else (left, right)
     if value.type.is_stated_text or (value.type.column and value.type.column.labels):
         return comparison
-    if warn_of_mismatch(context, value, bound):
-        return comparison
+    comparison = context.check(comparison, find_mismatch(context, value, bound))
     tables = _tables_read(value.node)
     if _tables_read(bound.node) - tables:  # A guard would slow down a join.
-        _warn_of_fields(context, value, bound)
-        _warn_of_fields(context, bound, value)
+        for pair in ((value, bound), (bound, value)):
+            comparison = context.check(comparison, _mismatch_of_fields(context, *pair))
         return comparison
     if not (context.is_write and tables and (tests := _mismatch_tests(context, value, bound))):
         return comparison
@@ -76,87 +75,144 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
     return GuardedComparison(comparison, tree.disjunction(tests), message)
 
 
-def warn_of_mismatch(context: Context, value: Value, bound: Value) -> bool:
-    """Warns, and returns True, if a bound can't be read as a type that the values have."""
+def find_mismatch(context: Context, value: Value, bound: Value) -> Expression | None:
+    """The message for the rows whose value has a type that the bound can't be read as."""
     if date := _unquoted_date(bound.node):
-        context.warn(f"{date} is a subtraction; if you mean a date, write DATE '{date}'")
-        return True
+        context.refuse(f"{date} is a subtraction; if you mean a date, write DATE '{date}'")
+        return None
     readable = _readable_as(bound)
     if readable is None and bound.kind is Kind.NUMBER and not _tables_read(bound.node):
         readable = {Kind.NUMBER}
     if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
-        return False
+        return None
     if value.type.sql == sql_types.DOUBLE and bound.literal in {"Infinity", "-Infinity"}:
-        return False
+        return None
     kinds = _known_kinds(context, value)
     if (
         bound.kind is Kind.NUMBER
         and readable
         and (kinds & readable or _has_numerals(context, value))
     ):
-        return False  # The values that are no numbers are NULL, and so don't match.
-    kind = next((one for one in _EXAMPLES if one in kinds - readable), None)
-    if kind is None:
-        return False
-    if isinstance(bound.node, Placeholder):
-        raise placeholders.ValuesNeeded(bound.node)
-    if not warn_of_epoch(context, value, [bound.literal or ""]):
-        name = context.label(value) or UNNAMED
-        context.warn(
+        return None  # The values that are no numbers are NULL, and so don't match.
+    name, problems = context.label(value) or UNNAMED, []
+    for kind in (one for one in _EXAMPLES if one in kinds - readable):
+        if isinstance(bound.node, Placeholder):
+            raise placeholders.ValuesNeeded(bound.node)
+        if kind is Kind.NUMBER and Kind.TIME in readable:
+            continue  # See :func:`check_literals`.
+        message = (
             f"the {kind.value}s in {name} are ordered against {_show(bound)}, which is no "
             f"{kind.value}; compare {_EXAMPLES[kind]}, or to order strings, write "
             f"CAST({name} AS VARCHAR)"
         )
-    return True
+        problems.append(_for_kind(context, value, kind, message))
+    if Kind.TIME in readable and bound.literal is None:
+        problems.append(_epoch_problem(context, value, _show(bound)))
+    return _first(problems)
 
 
-def warn_of_exclusion(context: Context, value: Value, excluded: Iterable[Value]) -> None:
-    """Warns of ``id <> 'undefined'`` or ``id NOT IN ('1,2')``, which every number meets."""
-    if not (value.type.typed.kind is Kind.NUMBER or value.type.numeric):
+def check_literals(
+    context: Context, comparison: Expression, value: Value, texts: Sequence[str], is_order: bool
+) -> Expression:
+    """Checks any comparison of a value with string literals that look like times or numbers."""
+    if value.type.is_stated_text:
+        return comparison
+    name, problems = context.label(value) or UNNAMED, []
+    if time := next(filter(text_times.key_of, texts), None):
+        problems += [
+            _epoch_problem(context, value, repr(time)),
+            coercions.unreadable_time(context, value),
+        ]
+    if is_order:
+        return context.check(comparison, _first(problems))
+    date = next(filter(lookalikes.is_unreadable_date, texts), None)
+    if date and Kind.TIME in _known_kinds(context, value):
+        message = (
+            f"the times in {name} are compared with {date!r}, which is no time; write "
+            f"'2026-03-01', or to compare strings, CAST({name} AS VARCHAR)"
+        )
+        problems.append(_for_kind(context, value, Kind.TIME, message))
+    number = next(filter(lookalikes.is_unreadable_number, texts), None)
+    if number and Kind.NUMBER in _known_kinds(context, value):
+        message = (
+            f"the numbers in {name} are compared with {number!r}, which is no number; write only "
+            f"its digits, or to compare strings, CAST({name} AS VARCHAR)"
+        )
+        problems.append(_for_kind(context, value, Kind.NUMBER, message))
+    return context.check(comparison, _first(problems))
+
+
+def refuse_exclusion(context: Context, value: Value, excluded: Iterable[Value]) -> None:
+    """Refuses a write with ``id <> 'undefined'``, which every number meets."""
+    if not context.is_write or not (value.type.typed.kind is Kind.NUMBER or value.type.numeric):
         return
     for one in excluded:
-        is_float = value.type.sql == sql_types.DOUBLE and one.literal in {
-            "NaN",
-            "Infinity",
-            "-Infinity",
-        }
+        is_float = value.type.sql == sql_types.DOUBLE and one.literal in SPECIAL_FLOATS
         if one.literal is not None and not (is_float or _readable_as(one)):
             name = context.label(value) or UNNAMED
-            context.warn(
+            context.refuse(
                 f"every number in {name} differs from {_show(one)}, which is no number; to "
                 f"compare strings, write CAST({name} AS VARCHAR)"
             )
             return
 
 
-def warn_of_epoch(context: Context, value: Value, texts: Sequence[str]) -> bool:
-    """Warns, and returns True, if numbers meet a time in a literal. They may count from 1970."""
-    if value.kind is not Kind.NUMBER and not coercions.parts_of(value, Kind.NUMBER):
-        return False
-    if time := next(filter(text_times.key_of, texts), None):
-        name = context.label(value) or UNNAMED
-        context.warn(
-            f"the numbers in {name} are compared with '{time}' as strings, not as times; if they "
-            f"count from 1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for "
-            "seconds"
-        )
-    return bool(time)
+def _epoch_problem(context: Context, value: Value, time: str) -> Expression | None:
+    """The message for numbers that meet a time in a literal. They may count from 1970."""
+    if Kind.NUMBER not in _known_kinds(context, value):
+        return None
+    name = context.label(value) or UNNAMED
+    message = (
+        f"the numbers in {name} are compared with {time}, which is a time; if they count from "
+        f"1970, write epoch_ms({name}) for milliseconds or to_timestamp({name}) for seconds, or to "
+        f"skip them, TRY_CAST({name} AS TIMESTAMP)"
+    )
+    return _for_kind(context, value, Kind.NUMBER, message)
 
 
-def _warn_of_fields(context: Context, value: Value, bound: Value) -> None:
-    """Warns if one field has times, and the other is known to have only other strings."""
+def _for_kind(context: Context, value: Value, kind: Kind, message: str) -> Expression | None:
+    """The message in the rows whose value has a kind. If all have it, the statement is refused."""
+    if value.type.typed.kind is kind or value.type.numeric:
+        context.refuse(message)
+        return None
+    if kind is Kind.NUMBER:
+        return tree.when(tree.disjunction(coercions.number_tests(value)), tree.string(message))
+    return tree.when(_is_time(context, value), tree.string(message))
+
+
+def _mismatch_in_list(context: Context, listed: Value, other: Value) -> Expression | None:
+    bound = Value(other.node, other.type.extracted)
+
+    def of_element(element: Value) -> Value:
+        problem = find_mismatch(context, element, bound)
+        return Value(problem, types.TEXT) if problem else element
+
+    elements = coercions.as_list(context, listed)
+    problems = context.mapped(elements, of_element)
+    return None if problems is elements else tree.function("list_min", problems.node)
+
+
+def _mismatch_of_fields(context: Context, value: Value, bound: Value) -> Expression | None:
+    """The message for the times of one field, if the other is known to have only other strings."""
     origins = bound.type.origins
     is_stored = bool(origins) and all(isinstance(one, tuple) for one in origins)
     is_stated = value.type.is_stated_text or bound.type.is_stated_text
     if bound.kind is not Kind.TEXT or is_stated or not is_stored:
-        return
+        return None
     has_times = text_times.has_times
-    if has_times(context.stored_spellings(value)) and not has_times(context.spellings(origins)):
-        name, other = (context.label(one) or UNNAMED for one in (value, bound))
-        context.warn(
-            f"the times in {name} are ordered against {other}, which has no times; to order "
-            f"strings, write CAST({name} AS VARCHAR)"
-        )
+    if not has_times(context.stored_spellings(value)) or has_times(context.spellings(origins)):
+        return None
+    name, other = (context.label(one) or UNNAMED for one in (value, bound))
+    message = (
+        f"the times in {name} are ordered against {other}, which has no times; to order "
+        f"strings, write CAST({name} AS VARCHAR)"
+    )
+    return _for_kind(context, value, Kind.TIME, message)
+
+
+def _first(problems: Sequence[Expression | None]) -> Expression | None:
+    found = [*filter(None, problems)]
+    return tree.first_of(found) if found else None
 
 
 def _readable_as(bound: Value) -> set[Kind] | None:

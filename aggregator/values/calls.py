@@ -10,10 +10,9 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from aggregator.statement import instants
-from aggregator.statement.scope import NUMBERS_AND_TIMES
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, exact_numbers, nested, time_zones, types, wide_numbers
-from aggregator.values.context import UNNAMED, Context
+from aggregator.values.context import Context
 from aggregator.values.signatures import Argument, Choice, choose, is_generic, overloads
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
@@ -141,7 +140,7 @@ def _chosen(
 
 
 def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Value) -> Value:
-    """The result with its exact forms, given the coerced arguments. Warns where it has none."""
+    """The result with its exact forms, given the coerced arguments. It fails rather than round."""
     pairs = zip(call.arguments, made, strict=True)
     numbers = [one for one, own in pairs if own.kind is Kind.NUMBER]
     is_arithmetic = call.name in exact_numbers.ARITHMETIC and result.kind is Kind.NUMBER
@@ -154,16 +153,37 @@ def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Val
         exact = exact_numbers.of_arithmetic(context, call.name, made, call.build)
     elif is_arithmetic and any(map(exact_numbers.of_value, made)):
         result = exact_numbers.of_unrepeatable(context, result, made, is_division)
-    if exact and any(wide_numbers.has_wide_forms(context, one) for one in numbers):
+    bits = _bits(call.name, numbers)
+    is_float = any(one.type.sql.is_float or one.type.has_integers for one in made)
+    may_grow = (
+        exact and is_float and call.name == "*" and bits and bits() > wide_numbers.DOUBLE_BITS
+    )
+    if exact and (may_grow or any(wide_numbers.has_wide_values(context, one) for one in numbers)):
         exact = replace(exact, is_wide=True)
-    is_sensitive = call.name in _NEED_ALL_DIGITS or (call.distinct and call.name in {"sum", "avg"})
-    if is_sensitive and not (exact and exact.is_wide):
-        wide_numbers.warn_of_rounding(context, numbers)
-    if exact is None:
-        return result
-    if not (is_division or any(one.type.sql.is_float or one.type.has_integers for one in made)):
-        return replace(result, exact=exact)
-    return exact_numbers.settled(context, result, exact, is_division)
+    if not (exact and exact.is_wide):
+        if call.distinct and call.name in {"sum", "avg"}:
+            wide_numbers.refuse_rounding(context, numbers)
+        elif call.name in _NEED_ALL_DIGITS:
+            result = wide_numbers.check_rounding(context, result, numbers)
+    if exact and (is_division or is_float):
+        result = exact_numbers.settled(context, result, exact, is_division)
+    return replace(result, exact=result.exact or exact, bits=bits)
+
+
+def _bits(name: str, numbers: Sequence[Value]) -> Callable[[], int] | None:
+    """Returns the most bits that the integers among the results of arithmetic have, if known."""
+    each = [one.bits or _bits_of_constant(one) for one in numbers]
+    known = [one for one in each if one]
+    if name not in {"+", "-", "*", "abs"} or len(known) < len(each) or not known:
+        return None
+    if name == "*":
+        return lambda: sum(one() for one in known)
+    return lambda: max(one() for one in known) + 1
+
+
+def _bits_of_constant(value: Value) -> Callable[[], int] | None:
+    number = wide_numbers.constant(value.node)
+    return None if number is None or number != int(number) else int(number).bit_length
 
 
 def _takes_nanoseconds(call: Call) -> bool:
@@ -190,7 +210,7 @@ def _pass_argument(context: Context, call: Call, value: Value, parameter: Type) 
     if parameter.kind is Kind.TIME:
         parameter = types.named_type("TIMESTAMP_NS" if call.name in _NANOSECONDS else "TIMESTAMP")
     if parameter.kind is Kind.NUMBER and value.kind is Kind.TEXT:
-        coercions.warn_of_times(context, value)
+        coercions.refuse_times(context, value)
     return coercions.to(context, value, parameter)
 
 
@@ -209,8 +229,8 @@ def _number_or_time(
 ) -> Value:
     """A call, such as ``a - b`` or ``avg(a)``, that has another result type for times.
 
-    The arguments are times if their columns have times and no numbers. If that is not known, they
-    are numbers, and the query fails where times alone would make the result NULL.
+    If the columns have both, the result is a mixed value: that of the numbers, or else of the times.
+    If nothing is known about them, they are numbers, and the query fails where it finds times.
     """
     unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
     contents = []
@@ -229,14 +249,11 @@ def _number_or_time(
     as_number, as_time = (_chosen(context, call, one, None, False) for one in choices)
     if as_number.kind is as_time.kind:
         return Value(tree.first_of([as_number.node, as_time.node]), as_number.type)
-    if len(unclear) == 1 and coercions.parts_of(unclear[0], Kind.NUMBER):
-        # One odd event must not break a query over a column of numbers.
-        name = context.label(unclear[0]) or UNNAMED
-        context.warn(
-            f"{NUMBERS_AND_TIMES}, so {call.name} reads only the numbers of {name}; for its times, "
-            f"write TRY_CAST({name} AS TIMESTAMP) or declare the column's type"
-        )
-        return as_number
+    as_interval = as_time.node if call.name == "-" else None
+    if all(context.stored_spellings(one) or one.type.stored for one in unclear):
+        is_time = tree.operation("IS NULL", as_number.node)
+        as_time = Value(tree.when(is_time, as_time.node), as_time.type)
+        return replace(coercions.either(context, as_number, as_time), as_interval=as_interval)
     marks = [
         Value(fill_template(_ONE_IF_TIME, coercions.text(one)), types.NUMBER)
         if one in unclear
@@ -249,7 +266,7 @@ def _number_or_time(
         f"{call.describe()} takes numbers or times, and its arguments could be either; cast them, "
         "as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
     )
-    return Value(node, as_number.type, as_interval=as_time.node if call.name == "-" else None)
+    return Value(node, as_number.type, as_interval=as_interval)
 
 
 def unless_null(result: Expression, evidence: Expression, message: str) -> Expression:

@@ -64,10 +64,11 @@ def cast(context: Context, value: Value, target: Type, attempt: bool) -> Express
     plain = templates.cast(value.node, target.sql, attempt)
     if target.kind not in {Kind.TIME, Kind.TIME_OF_DAY} or value.kind is not Kind.TEXT:
         return plain
-    if not text_times.has_times(context.spellings(value.type.origins)):
+    origins = value.type.origins or value.type.text_origins or types.UNKNOWN_ORIGIN
+    if not text_times.has_times(context.spellings(origins)):
         return plain
     # DuckDB's cast ignores an offset, and knows fewer formats.
-    with context.guarding(None):
+    with context.unchecked():
         time = coercions.time(context, value, exact=target.sql.has_nanoseconds)
     time = time_zones.castable(context, time, target)
     return tree.first_of([templates.cast(time.node, target.sql, attempt), plain])

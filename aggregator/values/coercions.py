@@ -1,7 +1,8 @@
 """Coercions: each function returns a value as one type, decided row by row.
 
-A value that can't be coerced is NULL. A value that has the type already is returned as it is, so
-statements over columns of one type are planned and indexed as they were written.
+A value that can't be coerced is NULL. But the query fails for a string that only looks like the
+type (:mod:`alder_common.sql.lookalikes`). A value that has the type already is returned as it is,
+so statements over columns of one type are planned and indexed as they were written.
 """
 
 import re
@@ -25,7 +26,7 @@ from alder.catalog.paths import matching
 from alder.catalog.sql_types import SqlType
 from alder_common.catalog.members import LIST
 from alder_common.fragments.derived_columns import Derivation, DerivedColumn
-from alder_common.sql import text_times
+from alder_common.sql import lookalikes, text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Function, Node, Subquery
 
@@ -48,6 +49,13 @@ _JSON_TEXT: Final = (
 IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
 _JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
 _JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
+TRUTH_AS_NUMBER: Final = "CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END"
+SHOWN: Final = "left(json(a0)::VARCHAR, 80)"
+"""The template that shows JSON in a message."""
+_UNREADABLE: Final = (
+    f"CASE WHEN strlen(a0) <= {lookalikes.BYTES_MAX} AND a1 IS NULL AND regexp_full_match(a0, a2) "
+    "THEN to_json(a0)::VARCHAR || a3 END"
+)
 
 
 def spelled_number(text: str) -> str | None:
@@ -288,10 +296,62 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
         # This lets the planner derive a range of strings from a range of times.
         node = TextTime(node.sql, node.arguments)
     if not is_zoned:
-        return guard(context, value, Value(node, known))
+        return _checked_time(context, value, Value(node, known))
     is_finite = not (exact or parts_of(value, Kind.TIME))
     zoned = Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
-    return guard(context, value, zoned)
+    return _checked_time(context, value, zoned)
+
+
+def _checked_time(context: Context, value: Value, coerced: Value) -> Value:
+    node = context.check(coerced.node, unreadable_time(context, value))
+    return guard(context, value, replace(coerced, node=node))
+
+
+def unreadable_time(context: Context, value: Value) -> Expression | None:
+    """The message for the rows whose string only looks like a time; None if there are none."""
+    if not (string := _suspect_strings(context, value, lookalikes.times_key)):
+        return None
+    name = context.label(value) or UNNAMED
+    advice = (
+        f" in {name} looks like a date or time, but is in no format that Alder reads; parse it, as "
+        f"in try_strptime({name}, '%m/%d/%Y'), or skip such values with "
+        f"TRY_CAST({name} AS TIMESTAMP)"
+    )
+    spellings = context.spellings(value.type.origins or types.UNKNOWN_ORIGIN)
+    parsed = fill_template(text_times.timestamp_sql("a0", spellings), string)
+    return fill_template(
+        _UNREADABLE, string, parsed, *map(tree.string, (lookalikes.TIME_LIKE, advice))
+    )
+
+
+def unreadable_number(context: Context, value: Value) -> Expression | None:
+    """The message for the rows whose string only looks like a number; None if there are none."""
+    if not (string := _suspect_strings(context, value, lookalikes.numbers_key)):
+        return None
+    name = context.label(value) or UNNAMED
+    advice = (
+        f" in {name} looks like a number, but can't be read as one; convert it, as in "
+        f"replace({name}, ',', '')::DOUBLE, or skip such values with TRY_CAST({name} AS DOUBLE)"
+    )
+    parsed = fill_template(NUMBER_OF_TEXT, string)
+    return fill_template(
+        _UNREADABLE, string, parsed, *map(tree.string, (lookalikes.NUMBER_LIKE, advice))
+    )
+
+
+def _suspect_strings(
+    context: Context, value: Value, key_of: Callable[[str], str]
+) -> Expression | None:
+    """A value's strings, if some of them may be unreadable."""
+    if not context.checks_values or not is_flexible(value) or value.kind is Kind.OBJECT:
+        return None
+    if value.type.scalar not in {sql_types.UNKNOWN, sql_types.VARCHAR}:
+        return None
+    if value.parts and sql_types.VARCHAR not in value.parts:
+        return None
+    if not context.may_have(value, key_of, lookalikes.UNREADABLE):
+        return None
+    return value.parts[sql_types.VARCHAR] if value.parts else text(value)
 
 
 def boolean(value: Value) -> Expression:
@@ -319,22 +379,39 @@ def guard(context: Context, value: Value, coerced: Value) -> Value:
         f" in {name} can't be read as {sql}, so a value would be lost; cast it to the type that "
         f"you mean, as in CAST({name} AS DATE), or accept NULL with TRY_CAST({name} AS {sql})"
     )
-    message = fill_template("left(json(a0)::VARCHAR, 80) || a1", json(value), tree.string(advice))
+    message = fill_template(f"{SHOWN} || a1", json(value), tree.string(advice))
     is_lost = fill_template("a0 IS NULL AND json_type(a1) <> 'NULL'", coerced.node, json(value))
     context.guarded_coercions.append(node := fail_if(is_lost, message, coerced.node))
     context.measure(node)
     return Value(node, coerced.type)
 
 
-def warn_of_times(context: Context, value: Value) -> None:
-    """Warns if strings are used as numbers although they have times and no numbers."""
+def refuse_times(context: Context, value: Value) -> None:
+    """Refuses strings that are used as numbers although they have times and no numbers."""
     spellings = context.stored_spellings(value)
     if text_times.has_times(spellings) and not text_times.has_numbers(spellings):
         name = context.label(value) or UNNAMED
-        context.warn(
-            f"the times in {name} are used as numbers, which gives NULL; write "
+        context.refuse(
+            f"the times in {name} are used as numbers; write "
             f"CAST({name} AS DATE) or CAST({name} AS TIMESTAMP)"
         )
+
+
+def either(context: Context, *values: Value) -> Value:
+    """A mixed value from values of different types, of which at most one is not NULL in a row."""
+    parts: dict[SqlType, Expression] = {}
+    for value in map(time_zones.strip_conversion, values):
+        context.measure(value.node)
+        parts |= value.parts or {context.sql_type(value): value.node}
+    origins = frozenset[types.Origin]().union(*(one.type.string_origins for one in values))
+    node = tree.first_of([tree.cast(one, "VARIANT") for one in parts.values()])
+    return Value(node, replace(types.VARIANT, origins=origins), parts)
+
+
+def check_omission(context: Context, value: Value) -> Value:
+    """A column of `*` that fails in the rows which have a field without a column."""
+    problem = value.omission
+    return replace(value, omission=None).moved(lambda node: context.check(node, problem))
 
 
 def pack_struct(members: Mapping[str, Value], whole: Value | None = None) -> Value:
@@ -358,7 +435,10 @@ def to(context: Context, value: Value, target: Type) -> Value:
         return context.mapped(listed, lambda one: to(context, one, element))
     if target.sql.is_integer:
         node = integer(value, target.sql)
-        return value if node is value.node else guard(context, value, Value(node, target))
+        if node is value.node:
+            return value
+        node = context.check(node, unreadable_number(context, value))
+        return guard(context, value, Value(node, target))
     if target.kind is Kind.TEXT and value.kind not in {Kind.TEXT, Kind.NULL}:
         return Value(text(value), types.TEXT)
     if target.kind is Kind.INTERVAL and value.as_interval is not None:
@@ -372,7 +452,8 @@ def to(context: Context, value: Value, target: Type) -> Value:
             has_numerals = not (value.narrowed and value.narrowed(Kind.NUMBER))
             exact = exact_numbers.of_value(value, reads_text=has_numerals)
             known = replace(types.DOUBLE, has_integers=bool(exact and not exact.has_decimals))
-            return replace(guard(context, value, Value(number(value), known)), exact=exact)
+            node = context.check(number(value), unreadable_number(context, value))
+            return replace(guard(context, value, Value(node, known)), exact=exact)
         case Kind.TIME:
             return time(context, value, exact=target.sql.has_nanoseconds)
         case Kind.BOOLEAN if value.type.is_dynamic:

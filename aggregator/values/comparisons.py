@@ -5,26 +5,26 @@ with numbers, as a time with times, and as a string with everything else.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import date, timedelta
 from typing import Final
 
 from aggregator.statement import instants, placeholders, templates
-from aggregator.statement.filters import FalseForSomeNulls
+from aggregator.statement.filters import FalseForSomeNulls, NullForSomeFalse
 from aggregator.statement.merged_columns import merge_tests
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
-from aggregator.values.bounds import check_order, warn_of_epoch, warn_of_exclusion
+from aggregator.values.bounds import SPECIAL_FLOATS, check_literals, check_order, refuse_exclusion
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog import sql_types
-from alder_common.sql import text_times
+from alder_common.sql import lookalikes, text_times
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import And, Between, Case, Expression, Operator, When
+from alder_common.syntax.nodes import And, Between, Case, Expression, Operator, Or, When
 
 EQUAL: Final = "="
 AT_LEAST: Final = ">="
@@ -52,10 +52,12 @@ def is_equality(operator: str) -> bool:
 
 def compare_checked(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """Like :func:`compare_values`, for a comparison that the user wrote, which may be a mistake."""
+    if pairs := row_pairs(context, operator, left, right):
+        return _compare_rows(context, operator, pairs, compare_checked)
     made = compare_values(context, operator, left, right)
     if operator in {"<>", "IS DISTINCT FROM"}:
-        warn_of_exclusion(context, left, [right])
-        warn_of_exclusion(context, right, [left])
+        refuse_exclusion(context, left, [right])
+        refuse_exclusion(context, right, [left])
     return made if is_equality(operator) else check_order(context, made, left, right)
 
 
@@ -69,6 +71,8 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
+    if pairs := row_pairs(context, operator, left, right):
+        return _compare_rows(context, operator, pairs, compare_values)
     if Kind.NUMBER in (left.kind, right.kind):
         left, right = map(coercions.days_of, (left, right))
     if left.is_string_literal:
@@ -86,16 +90,199 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     if isinstance(right.node, Placeholder) and right.is_string_literal:
         return tree.comparison(operator, left.node, right.node)
     if operator in _NULL_SAFE and right.literal is not None:
-        equal = _with_literal(context, EQUAL, left, right.literal)
+        equal = _with_checked_literal(context, EQUAL, left, right.literal)
         if equal == tree.comparison(EQUAL, left.node, right.node):
             return tree.comparison(operator, left.node, right.node)
         return tree.comparison(operator, equal, tree.TRUE)
     if right.literal is not None:
-        return _with_literal(context, operator, left, right.literal)
+        return _with_checked_literal(context, operator, left, right.literal)
     kinds = {left.kind, right.kind}
     if Kind.MIXED in kinds <= {Kind.MIXED, Kind.TEXT} and not is_equality(operator):
         return _order_mixed(context, operator, left, right)
-    return by_keys(context, operator, left, right, as_one=False)
+    if operator in {EQUAL, "<>"} and _numbers_meet_strings(left, right):
+        equal = _equal_mixed(context, left, right)
+        return equal if operator == EQUAL else tree.operation("NOT", equal)
+    found = by_keys(context, operator, left, right, as_one=False)
+    for value, number in ((left, right), (right, left)):
+        if number.kind is Kind.NUMBER and (truth := _truth_as_number(value)):
+            sides = (truth, number.node) if value is left else (number.node, truth)
+            of_truth = tree.comparison(operator, *sides)
+            if operator in _NULL_SAFE:
+                return Case((When(tree.operation("IS NULL", truth), found),), of_truth)
+            if not is_equality(operator) or not tree.column_names(number.node):
+                return _or_for_booleans(context, found, of_truth)
+            # One key for each side, so that a join can use a hash table.
+            merged = tree.first_of([coercions.to(context, value, types.NUMBER).node, truth])
+            if wide_numbers.comparison_type(
+                context, *(one.type for one in wide_numbers.operands(context, value, number))
+            ):
+                return _or_for_booleans(context, found, of_truth)
+            return tree.comparison(operator, merged, number.node)
+    return found
+
+
+def has_keys(context: Context, operator: str, left: Value, right: Value) -> bool:
+    """True if :func:`key` finds the same matches as :func:`compare_values`.
+
+    Lists and subqueries are searched by keys where possible, which is much faster.
+    """
+    if right.literal is not None:
+        left, right = right, left
+    kinds = {one.type.typed.kind for one in (left, right)}
+    if left.literal is not None:
+        text, kind = left.literal, right.type.typed.kind
+        if kind is Kind.NUMBER or right.type.numeric:
+            return spelled_number(text) is not None
+        is_word = not (text_times.spellings_of_text(text) or text.lower() in _BOOLEANS)
+        return kind not in {Kind.TEXT, Kind.MIXED} or (is_word and is_equality(operator))
+    if Kind.NUMBER in kinds:
+        return not any(map(_truth_as_number, (left, right)))
+    if Kind.MIXED not in kinds or not kinds <= {Kind.MIXED, Kind.TEXT}:
+        return True
+    return is_equality(operator) and not _has_other_forms(context, left, right)
+
+
+def has_exact_keys(left: Value, right: Value) -> bool:
+    """False if equal keys give false where the comparison is NULL, as for a number and a word."""
+    return left.literal is not None or not _numbers_meet_strings(left, right)
+
+
+def row_pairs(
+    context: Context, operator: str, left: Value, right: Value
+) -> list[tuple[Value, Value]]:
+    """The members that a comparison with a row such as ``(a, b)`` compares; else []."""
+    if not (left.kind is right.kind is Kind.STRUCT and (_is_row(left) or _is_row(right))):
+        return []
+    if not (operator in {EQUAL, "<>"} or coercions.can_repeat(left.node, right.node)):
+        return []
+    members = [list(nested.members(context, one).values()) for one in (left, right)]
+    is_null_safe = operator in _NULL_SAFE and not (_is_row(left) and _is_row(right))
+    if len(members[0]) != len(members[1]) or is_null_safe:
+        return []
+    return list(zip(*members, strict=True))
+
+
+def _is_row(value: Value) -> bool:
+    return value.member is not None and tree.function_name(value.node) == "row"
+
+
+def _is_plain_row(row: Value, other: Value) -> bool:
+    """True for a row of literals that have the types of the members of ``row``."""
+    kinds = [[one.kind for one in side.type.fields().values()] for side in (row, other)]
+    are_literals = all(map(tree.literal, tree.arguments(other.node)))
+    is_exact = all(
+        kind is Kind.TEXT or wide_numbers.is_small(node)
+        for kind, node in zip(kinds[1], tree.arguments(other.node), strict=False)
+    )
+    return _is_row(other) and are_literals and is_exact and kinds[0] == kinds[1]
+
+
+def _lacks_nulls(context: Context, row: Value) -> Expression:
+    members = nested.members(context, row).values()
+    return (
+        tree.conjunction([tree.operation("IS NOT NULL", one.node) for one in members]) or tree.TRUE
+    )
+
+
+def _compare_rows(
+    context: Context,
+    operator: str,
+    pairs: Sequence[tuple[Value, Value]],
+    compare: Callable[[Context, str, Value, Value], Expression],
+) -> Expression:
+    """As in standard SQL, ``(a, b) < (c, d)`` means ``a < c OR (a = c AND b < d)``."""
+    if is_equality(operator):
+        each = [compare(context, operator, *pair) for pair in pairs]
+        is_negated = operator in {"<>", "IS DISTINCT FROM"}
+        return tree.disjunction(each) if is_negated else tree.conjunction(each) or tree.TRUE
+    found = compare(context, operator, *pairs[-1])
+    for pair in reversed(pairs[:-1]):
+        is_tied = And((compare_values(context, EQUAL, *pair), found))
+        found = Or((compare(context, operator.rstrip("="), *pair), is_tied))
+    return found
+
+
+def _truth_as_number(value: Value) -> Expression | None:
+    """1 or 0 where a mixed value is a boolean, as in a column of booleans; None if it never is."""
+    if value.kind is not Kind.MIXED or not (
+        sql_types.BOOLEAN in value.type.stored or "bool" in value.type.tags
+    ):
+        return None
+    json = value.parts.get(sql_types.JSON) or coercions.json(value)
+    return fill_template(coercions.TRUTH_AS_NUMBER, json)
+
+
+def _or_for_booleans(context: Context, of_numbers: Expression, of_truth: Expression) -> Expression:
+    """Completes a comparison with numbers. If no boolean meets it, indexes can still serve it."""
+    if tree.contains(of_truth, Placeholder):
+        raise placeholders.ValuesNeeded(of_truth)
+
+    def holds(truth: int) -> bool:
+        test = tree.replace_outermost(of_truth, templates.Template, lambda _: tree.integer(truth))
+        return context.evaluator.constant_text(test) == "true"
+
+    others = [one for one in tree.children(of_truth) if not isinstance(one, templates.Template)]
+    is_constant = len(others) + 1 == len(tree.children(of_truth)) and all(map(tree.literal, others))
+    is_never_true = is_constant and not (holds(0) or holds(1))
+    return (FalseForSomeNulls if is_never_true else Operator)("COALESCE", (of_numbers, of_truth))
+
+
+def _numbers_meet_strings(left: Value, right: Value) -> bool:
+    """True if two values are strings in some rows, and one of them is a number in others."""
+    sides = [one.type.typed for one in (left, right)]
+    if any(
+        one.kind not in {Kind.TEXT, Kind.MIXED} or one.numeric or one.explicit or one.column
+        for one in sides
+    ):
+        return False
+    return any(one.kind is Kind.MIXED and one.may_hold(Kind.NUMBER) for one in sides)
+
+
+def _has_other_forms(context: Context, left: Value, right: Value) -> bool:
+    """True if a string such as "042" may meet a number, although other rows have two strings."""
+    return _numbers_meet_strings(left, right) and any(
+        other.kind is Kind.MIXED
+        and other.type.may_hold(Kind.NUMBER)
+        and (
+            context.may_have(value, lookalikes.numbers_key, lookalikes.OTHER_FORM)
+            or context.may_have(value, lookalikes.numbers_key, lookalikes.UNREADABLE)
+        )
+        for value, other in ((left, right), (right, left))
+    )
+
+
+def _equal_mixed(context: Context, left: Value, right: Value) -> Expression:
+    """Compares as numbers if either value is a number, and else as strings."""
+    by_text = by_keys(context, EQUAL, left, right)
+    if not coercions.can_repeat(left.node, right.node):
+        return by_text
+    has_number = tree.disjunction(
+        [test for one in (left, right) for test in coercions.number_tests(one)]
+    )
+    numbers = _compare_as_numbers(context, EQUAL, left, right)
+    exact = Case((When(has_number, numbers),), by_text)
+    if not _has_other_forms(context, left, right):
+        return NullForSomeFalse((by_text, And((exact, tree.NULL))))
+    # Equal values have equal keys, so that a join can use a hash table.
+    target = comparison_type(context, left.type, right.type, True)
+
+    def coarse_key(value: Value) -> Expression:
+        number = coercions.to(context, value, types.NUMBER).node
+        as_text = key(context, value, target, True).node
+        return fill_template("coalesce((a0 + 0)::VARCHAR, a1)", number, as_text)
+
+    is_near = tree.comparison(EQUAL, coarse_key(left), coarse_key(right))
+    return NullForSomeFalse((And((is_near, exact)), And((exact, tree.NULL))))
+
+
+def _compare_as_numbers(context: Context, operator: str, left: Value, right: Value) -> Expression:
+    if target := wide_numbers.comparison_type(context, left.type, right.type):
+        found = wide_numbers.compare_keys(context, operator, left, right, target)
+    else:
+        found = tree.comparison(operator, *map(coercions.number, (left, right)))
+    for one in (left, right):
+        found = context.check(found, coercions.unreadable_number(context, one))
+    return found
 
 
 def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
@@ -110,7 +297,7 @@ def _read_integer_strings(value: Value, operands: list[Value]) -> list[Value]:
 
 def _special_float(value: Value, operand: Value) -> Value:
     """Beside a float, the literals for NaN and the infinities are floats too."""
-    if value.type.sql == sql_types.DOUBLE and operand.literal in {"NaN", "Infinity", "-Infinity"}:
+    if value.type.sql == sql_types.DOUBLE and operand.literal in SPECIAL_FLOATS:
         return Value(tree.cast(operand.node, "DOUBLE"), types.DOUBLE)
     return operand
 
@@ -164,12 +351,24 @@ def by_keys(
         interval = types.named_type("INTERVAL")
         left, right = (coercions.to(context, one, interval) for one in (left, right))
     equality = is_equality(operator)
+    left, right = _as_reals(context, left, right)
     left, right = wide_numbers.operands(context, left, right)
     target = comparison_type(context, left.type, right.type, equality)
     if target.kind is Kind.NUMBER and target.wide and not as_one:
-        return wide_numbers.compare_keys(context, operator, left, right, target)
+        return _compare_as_numbers(context, operator, left, right)
     left, right = (key(context, one, target, equality) for one in (left, right))
     return tree.comparison(operator, *time_zones.operands(context, left, right))
+
+
+def _as_reals(context: Context, left: Value, right: Value) -> tuple[Value, Value]:
+    """A column that is declared as REAL is stored as DOUBLE, so it is narrowed to meet a REAL."""
+    both = left, right
+    if not any(one.type.is_real for one in both) or "FLOAT" not in map(context.sql_type, both):
+        return both
+    real = types.named_type("FLOAT")
+    return Value(tree.cast(left.node, "FLOAT", True), real), Value(
+        tree.cast(right.node, "FLOAT", True), real
+    )
 
 
 def compare_between(context: Context, value: Value, bounds: Sequence[Value]) -> Expression:
@@ -200,13 +399,22 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     if literals and any(isinstance(option, Placeholder) for option in options):
         raise placeholders.ValuesNeeded(*options)
     if value.literal is None and len(literals) == len(others) and value.kind is not Kind.TIME:
-        return _among_literals(context, value, literals, options)
+        with context.unchecked():
+            found = _among_literals(context, value, literals, options)
+        return check_literals(context, found, value, literals, is_order=False)
     are_numbers = all(one.kind is Kind.NUMBER for one in others)
     if are_numbers and not (value.kind is Kind.NUMBER or coercions.is_flexible(value)):
         return tree.one_of(value.node, options)
-    if are_numbers and (found := wide_numbers.among(context, value, others)):
-        return found
+    if are_numbers and (listed := wide_numbers.among(context, value, others)):
+        listed = context.check(listed, coercions.unreadable_number(context, value))
+        truth = _truth_as_number(value)
+        return _or_for_booleans(context, listed, tree.one_of(truth, options)) if truth else listed
     made = [compare_values(context, EQUAL, value, one) for one in others]
+    if _is_row(value) and value.type.is_plain and all(_is_plain_row(value, one) for one in others):
+        # A long list of rows is much faster than an OR, but takes NULL for a value.
+        is_whole = _lacks_nulls(context, value)
+        unknown = Case((When(is_whole, tree.FALSE),), tree.disjunction(made))
+        return NullForSomeFalse((And((is_whole, tree.one_of(value.node, options))), unknown))
     plain = [tree.comparison(EQUAL, value.node, option) for option in options]
     if made == plain and not wide_numbers.meet_floats(context, [value, *others]):
         return tree.one_of(value.node, options)
@@ -262,6 +470,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         return value
     if value.type.typed.kind is target.kind:
         value = coercions.narrow_type(value)
+    if target.kind is Kind.NUMBER and (number := spelled_number(value.literal or "")):
+        value = _number(number)
     if target.kind is Kind.LIST and (inner := target.element) is not None:
         listed = coercions.as_list(context, value)
         if listed.kind is not Kind.LIST:
@@ -285,7 +495,9 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         node = ordering.text_key(context, string, target.origins)
         return value if node is value.node else Value(node, types.TEXT)
     if target.kind is Kind.NUMBER and target.wide:
-        return wide_numbers.key(context, value, target)
+        found = wide_numbers.key(context, value, target)
+        problem = coercions.unreadable_number(context, value)
+        return replace(found, node=context.check(found.node, problem))
     if target.kind is Kind.NUMBER:
         return coercions.to(context, value, types.NUMBER)
     found = coercions.to(context, value, target)
@@ -310,10 +522,7 @@ def _equal_text(value: Value) -> Expression:
 
 def _order_mixed(context: Context, operator: str, left: Value, right: Value) -> Expression:
     """Orders as numbers if either value is one, lists and objects by elements, else as strings."""
-    if target := wide_numbers.comparison_type(context, left.type, right.type):
-        numbers = wide_numbers.compare_keys(context, operator, left, right, target)
-    else:
-        numbers = tree.comparison(operator, *map(coercions.number, (left, right)))
+    numbers = _compare_as_numbers(context, operator, left, right)
     if left.type.numeric or right.type.numeric:
         return numbers
     # In lists, strings that parse as numbers are ordered as numbers.
@@ -344,7 +553,6 @@ def _among_literals(
     has_booleans = any(_as_boolean(value, one) for one in texts)
     if value.type.explicit or sql_types.INTERVAL in value.parts or has_booleans:
         return tree.disjunction([_with_literal(context, EQUAL, value, one) for one in texts])
-    warn_of_epoch(context, value, texts)
     texts = time_zones.literals_for(context, value, texts)
     options = [tree.string(one) for one in texts]
     found = []
@@ -372,8 +580,13 @@ def _time_key(context: Context, value: Value, times: Sequence[str]) -> str:
     return text_times.key_sql("a0", spellings, local)
 
 
+def _with_checked_literal(context: Context, operator: str, value: Value, text: str) -> Expression:
+    with context.unchecked():
+        made = _with_literal(context, operator, value, text)
+    return check_literals(context, made, value, [text], not is_equality(operator))
+
+
 def _with_literal(context: Context, operator: str, value: Value, text: str) -> Expression:
-    warn_of_epoch(context, value, [text])
     [text] = time_zones.literals_for(context, value, [text])
     literal = tree.string(text)
     number, moment = spelled_number(text), text_times.key_of(text)

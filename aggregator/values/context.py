@@ -7,14 +7,16 @@ from functools import reduce
 from typing import Final
 
 from aggregator.statement.access import MemberRead
-from aggregator.statement.ambiguities import Ambiguity
 from aggregator.statement.bounded_functions import limit_sizes
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.scope import Bindings
-from aggregator.values.types import NULL, OTHER, Origin, Type, engine_type, list_of
+from aggregator.values.types import NULL, OTHER, UNKNOWN_ORIGIN, Origin, Type, engine_type, list_of
 from aggregator.values.value import Elements, Value
 from alder.catalog.field_types import quote
 from alder.catalog.sql_types import SqlType
+from alder.errors import Reason
+from alder_common.catalog import members
+from alder_common.sql.inner_strings import is_inner
 from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
@@ -37,6 +39,8 @@ class Context:
         """True in the query of an UPDATE, DELETE or ERASE, but not in the views that it reads."""
         self.guarded_coercions: list[Expression] | None = None
         """If set, a coercion must fail instead of giving NULL, and is added here."""
+        self.checks_values = True
+        """False while a string that can't be read is meant to be NULL."""
         self.evaluator = evaluator
         self._bindings = bindings
         self._definitions: dict[str, Value] = {}
@@ -81,6 +85,39 @@ class Context:
         finally:
             self.guarded_coercions = before
 
+    @contextmanager
+    def unchecked(self) -> Iterator[None]:
+        """While coercions are made that neither fail nor guard, because others are tried too."""
+        before, self.checks_values = self.checks_values, False
+        try:
+            with self.guarding(None):
+                yield
+        finally:
+            self.checks_values = before
+
+    def check(self, node: Expression, problem: Expression | None) -> Expression:
+        """An expression that fails in the rows where ``problem`` is a message."""
+        if problem is None or not self.checks_values:
+            return node
+        self.measure(problem)
+        return self._bindings.check(node, problem)
+
+    def may_have(self, value: Value, key_of: Callable[[str], str], flag: str) -> bool:
+        """False if leaves report that no string of a value has a flag of ``lookalikes``."""
+        known = value.type
+        if known.numeric or (known.tags and known.tags.isdisjoint({"string", members.OTHER})):
+            return False
+        origins = known.origins or known.text_origins or UNKNOWN_ORIGIN
+        if known.stored:  # Its other origins are those of stored times and JSON, not of strings.
+            origins = frozenset(one for one in origins if isinstance(one, tuple))
+        for origin in origins:
+            if not isinstance(origin, tuple) or is_inner(origin[1]) or members.is_member(origin[1]):
+                return True
+            flags = self._bindings.spellings(origin[0], key_of(origin[1]))
+            if flag in flags or flags >= ANY:
+                return True
+        return False
+
     def stored_spellings(self, value: Value) -> Spellings:
         """The spellings that a value's stored strings are known to have; none if unknown."""
         found = self.spellings(
@@ -112,14 +149,9 @@ class Context:
         fields = (one for reference in self._bindings.references for one in reference.columns)
         return any(one.sql.innermost.has_nanoseconds for one in fields)
 
-    def warn(self, message: str) -> None:
-        """Adds a warning to the statement's result."""
-        self._bindings.warn(message)
-
-    def warn_of_absent_field(self, message: str) -> None:
-        """Like :meth:`warn`, but views and saved queries are refused."""
-        self._bindings.ambiguities.add(Ambiguity.ABSENT, message)
-        self.warn(message)
+    def refuse(self, message: str, reason: Reason = Reason.WRONG_TYPE) -> None:
+        """Fails the statement once it is bound, because its result could be wrong."""
+        self._bindings.refuse(message, reason=reason)
 
     @property
     def omits_fields(self) -> bool:

@@ -45,7 +45,7 @@ def add_or_subtract(context: Context, call: Call) -> Value:
     days = Value(fill_template(_DAYS, coercions.number(other)), named_type(sql_types.INTEGER))
     if not _has_numbers(context, dated):
         if dated.kind is Kind.TEXT and not _has_only_dates(context, dated):
-            coercions.warn_of_times(context, dated)
+            coercions.refuse_times(context, dated)
         return Value(call.build([coercions.guard(context, dated, _as_date(dated)), days]), _DATE)
     with context.guarding(None):
         number = by_signature(context, call)

@@ -130,7 +130,7 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
 def has_order(context: Context, column: TableColumn) -> bool:
     """True for an enum. Warns if the database orders the values in a way that Alder does not."""
     if column.comparison_warning:
-        context.warn(column.comparison_warning)
+        context.refuse(column.comparison_warning)
     return bool(column.labels)
 
 

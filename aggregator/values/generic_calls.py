@@ -26,7 +26,7 @@ from aggregator.values import (
     types,
     wide_numbers,
 )
-from aggregator.values.bounds import warn_of_mismatch
+from aggregator.values.bounds import find_mismatch
 from aggregator.values.calls import Call, Rules, by_signature, finish_call, unless_null
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
@@ -191,6 +191,42 @@ def _by_extreme(context: Context, call: Call) -> Value:
 @_RULES.register("median quantile_disc")
 def _quantile(context: Context, call: Call) -> Value:
     call = call.having(*_unless_numbers(context, call.arguments[:1]))
+    value, *fractions = call.arguments
+    found = _quantile_of_one_kind(context, call)
+    if not (_has_numbers_and_strings(value) and (string := coercions.sent_string(value))):
+        return found
+    of_strings = _quantile_of_one_kind(context, call.having(string))
+    if any(one.kind is Kind.LIST for one in fractions):
+        lengths = Value(tree.function("strlen", string.node), types.BIGINT)
+        return Value(
+            _unless_only_strings(call, found.node, call.build([lengths, *fractions])), found.type
+        )
+    marks = found.node
+    if text_times.has_numbers(context.spellings(value.type.origins)):
+        # Strings count as numbers only beside numbers, as in `max`.
+        mark = tree.when(tree.disjunction(coercions.number_tests(value)), tree.integer(1))
+        marks = call.build([Value(mark, types.BIGINT), *fractions])
+    return _number_or_string(context, tree.operation("IS NOT NULL", marks), found, of_strings)
+
+
+def _has_numbers_and_strings(value: Value) -> bool:
+    known = value.type
+    is_stored = value.kind is Kind.MIXED and bool(known.stored)
+    return is_stored and known.may_hold(Kind.NUMBER) and known.may_hold(Kind.TEXT)
+
+
+def _number_or_string(
+    context: Context, has_number: Expression, number: Value, string: Value
+) -> Value:
+    is_string = tree.operation("NOT", has_number)
+    return coercions.either(
+        context,
+        Value(tree.when(has_number, number.node), number.type),
+        Value(tree.when(is_string, string.node), string.type),
+    )
+
+
+def _quantile_of_one_kind(context: Context, call: Call) -> Value:
     value = call.arguments[0]
     is_exact = call.name != "median" and value.kind is Kind.MIXED
     if is_exact and wide_numbers.is_wide(context, value.type):
@@ -234,9 +270,10 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
     value = call.arguments[0]
     if not text_times.has_times(context.spellings(value.type.origins)):
         return lower
-    time, least = (
-        time_zones.strip_conversion(coercions.time(context, one)) for one in (value, lower)
-    )
+    with context.unchecked():
+        time, least = (
+            time_zones.strip_conversion(coercions.time(context, one)) for one in (value, lower)
+        )
     no_time = Value(
         fill_template("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node),
         types.BIGINT,
@@ -292,7 +329,7 @@ def _sums(context: Context, call: Call) -> Value:
         return by_signature(context, call)
     number = coercions.to(context, value, types.NUMBER)
     json = value.parts.get(sql_types.JSON) or coercions.json(value)
-    truth = fill_template("CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END", json)
+    truth = fill_template(coercions.TRUTH_AS_NUMBER, json)
     counted = Value(tree.first_of([number.node, truth]), number.type, exact=number.exact)
     if counted.exact and wide_numbers.has_wide_forms(context, value):
         counted = replace(counted, exact=replace(counted.exact, is_wide=True))
@@ -320,9 +357,34 @@ def _interpolates(context: Context, call: Call) -> Value:
 @_RULES.register("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
     first, *others = call.arguments
+    found = _pick_one(context, call)
+    are_flexible = all(coercions.is_flexible(one) for one in call.arguments)
+    if are_flexible and any(map(_has_numbers_and_strings, call.arguments)):
+        found = _pick_number_or_string(context, call)
     for other in others:
-        warn_of_mismatch(context, first, other)
-        warn_of_mismatch(context, other, first)
+        for pair in ((first, other), (other, first)):
+            if problem := find_mismatch(context, *pair):
+                found = Value(context.check(found.node, problem), found.type)
+    return found
+
+
+def _pick_number_or_string(context: Context, call: Call) -> Value:
+    """Compares as numbers in the rows where an argument is one, and else as strings."""
+    values = call.arguments
+    is_wide = any(wide_numbers.is_wide(context, one.type) for one in values)
+    numbers = [
+        wide_numbers.as_numbers(context, one)
+        if is_wide
+        else coercions.to(context, one, types.NUMBER)
+        for one in values
+    ]
+    strings = [_keeping_origins(context, one, types.TEXT) for one in values]
+    tests = [test for one in values for test in coercions.number_tests(one)]
+    each = (_pick_one(context, call.having(*own)) for own in (numbers, strings))
+    return _number_or_string(context, tree.disjunction(tests), *each)
+
+
+def _pick_one(context: Context, call: Call) -> Value:
     values = _unless_numbers(context, call.arguments)
     kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
     if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):

@@ -55,7 +55,7 @@ def member(context: Context, value: Value, key: str) -> Value:
         return found
     if (schema := value.type.schema) and (schema.is_member or not value.type.fields()):
         if warning := schema.warning(key):
-            context.warn(warning)
+            context.refuse(warning)
         key, _ = schema.member(key)
         return replace(_extract_member(value, key, None), type=value.type.member(key))
     if is_map_of_members(value):

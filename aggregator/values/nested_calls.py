@@ -148,13 +148,25 @@ def _searches(context: Context, call: Call) -> Value:
     if len(call.arguments) != 2:
         return by_signature(context, call)
     listed, other = coercions.as_list(context, call.arguments[0]), call.arguments[1]
-    listed, other = wide_numbers.operands(context, listed, other)
     takes_list = call.name not in {"list_contains", "list_position", "contains"}
+    result = types.NUMBER if call.name == "list_position" else types.BOOLEAN
+    if listed.kind is Kind.LIST and not takes_list and coercions.can_repeat(other.node):
+        element = Elements.of(listed).read(element_example(Elements.of(listed).source).node)
+        if not comparisons.has_keys(context, "=", element, other):
+            tests = context.mapped(
+                listed,
+                lambda one: Value(
+                    comparisons.compare_values(context, "=", one, other), types.BOOLEAN
+                ),
+            )
+            wanted_test = tree.when(tree.operation("IS NOT NULL", other.node), tree.TRUE)
+            return Value(call.build([tests, Value(wanted_test, types.BOOLEAN)]), result)
+    listed, other = wide_numbers.operands(context, listed, other)
     wanted = other.type if takes_list else types.list_of(other.type)
     target = comparisons.comparison_type(context, listed.type, wanted, True)
     inner = target if takes_list else target.element or types.NULL
     keys = [comparisons.key(context, *one, True) for one in ((listed, target), (other, inner))]
-    return Value(call.build(keys), types.NUMBER if call.name == "list_position" else types.BOOLEAN)
+    return Value(call.build(keys), result)
 
 
 @RULES.register("list_distinct list_unique list_intersect")

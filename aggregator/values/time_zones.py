@@ -5,7 +5,6 @@ only which values are instants: stored timestamps, and strings with an offset. S
 without an offset are in UTC. Dates, literals and computed strings without an offset are local.
 """
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
@@ -28,9 +27,9 @@ _DATE_LENGTH: Final = len("2026-03-01")
 _SECONDS_LENGTH: Final = len("2026-03-01T08:00:00")
 _DATES: Final = text_times.spellings_of_text("2026-03-01")
 _IN_MICROSECONDS: Final = frozenset({"DATE", "TIMESTAMP", types.TIMESTAMPTZ.sql})
-_WITHOUT_ZONE: Final = frozenset({"TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"})
-_CLOCK: Final = re.compile(r"\d{4}-\d\d?-\d\d?[T ][\d:.]+")
-_SHOWN_LENGTH: Final = 80
+_WITHOUT_ZONE: Final = frozenset(
+    {"DATE", "TIME", "TIMESTAMP", "TIMESTAMP_S", "TIMESTAMP_MS", "TIMESTAMP_NS"}
+)
 _LOCAL_TYPES: Final = {
     **dict.fromkeys(("TIME", "TIMESTAMP_S", "TIMESTAMP_MS"), "TIMESTAMP"),
     "TIME_NS": "TIMESTAMP_NS",
@@ -126,17 +125,20 @@ def castable(context: Context, value: Value, target: Type) -> Value:
     return as_timestamptz(value) if is_timetz and has_nanoseconds(context, value) else value
 
 
-def warn_of_ignored_offset(context: Context, value: Value, target: Type) -> None:
-    """DuckDB and PostgreSQL drop the offset of a literal or parameter that becomes a TIMESTAMP."""
+def apply_offset(context: Context, value: Value, target: Type) -> Value:
+    """A literal with an offset as the time that it means, for a cast to a type without a zone.
+
+    DuckDB would drop the offset, and so give another time than for the same text in a field.
+    """
     text = value.literal
     if text is None or target.sql not in _WITHOUT_ZONE or not text_times.has_offset(text):
-        return
-    clock = _CLOCK.match(text)
-    if clock and (context.zone or text_times.key_of(text) != text_times.key_of(clock[0])):
-        context.warn(
-            f"the cast to {target.sql} ignores the offset of '{text[:_SHOWN_LENGTH]}'; cast it to "
-            "TIMESTAMPTZ, or leave the offset out"
-        )
+        return value
+    if not (moment := text_times.key_of(text)):
+        return value
+    if context.zone:
+        return instant_literal(text, moment)
+    in_utc = moment.replace("T", " ").rstrip("Z").rstrip("0").rstrip(".")
+    return replace(value, node=tree.string(in_utc), literal=in_utc)
 
 
 def _beside_nanoseconds(context: Context, values: Sequence[Value]) -> Sequence[Value]:

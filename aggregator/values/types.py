@@ -79,6 +79,7 @@ class Type:
     ``stored``: the types of the values, if they are the mixed values of a field; else empty.
     ``has_integers``: a DOUBLE that stands for values of which some were sent as integers.
     ``is_instant``: timestamps in UTC that come from a column declared with a time zone.
+    ``is_real``: a DOUBLE from a column declared as REAL.
 
     ``column``: the column of a database table whose own rules compare these values.
     ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
@@ -93,6 +94,7 @@ class Type:
     stored: frozenset[SqlType] = frozenset()
     has_integers: bool = False
     is_instant: bool = False
+    is_real: bool = False
     made: bool = False
     explicit: bool = False
     members: int = 0

@@ -23,9 +23,11 @@ class Value:
     ``as_days``: likewise, an interval between dates in strings as a number of days.
     ``source``: a cheaper value that this one was converted from without loss. ``ratio``: an
     integer and a positive divisor whose quotient this number is. ``exact``: the forms of a computed
-    number in which integers and decimals keep their types. ``sent``: the value as it was sent, if
-    it has been converted to a declared type that some values don't fit. ``narrowed``: returns one
+    number in which integers and decimals keep their types. ``omission``: for a column of `*`, the
+    message in the rows that have a field without a column. ``narrowed``: returns one
     column with the mixed values as numbers or as times; None if strings would have to be parsed.
+
+    ``bits``: returns the most bits that an integer among the values has.
 
     The others are for values in stored lists. ``typed``: the value in the SQL type ``type.scalar``.
     ``elements``: returns the member columns of a list's elements; None if there are none.
@@ -48,7 +50,8 @@ class Value:
     source: Value | None = None
     stored: Subtree | None = None
     exact: Exact | None = None
-    sent: Value | None = None
+    bits: Callable[[], int] | None = None
+    omission: Expression | None = None
     narrowed: Callable[[Kind], Expression | None] | None = None
 
     @property
@@ -97,6 +100,8 @@ class Value:
             present=self.present and move(self.present),
             stored=self.subtree and self.subtree.moved(move, node),
             exact=self.exact and self.exact.moved(move),
+            bits=self.bits,
+            omission=self.omission and move(self.omission),
         )
 
 

@@ -26,6 +26,7 @@ from alder_common.sql.integer_widths import WIDE_MIN, numbers_path
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Cast, Expression, Or
 
+DOUBLE_BITS: Final = 53
 _LONGEST: Final = frozenset({"UHUGEINT", "BIGNUM"})
 _DIGITS_MAX: Final = 4_300
 """As in Python. Converting longer integers takes quadratic time."""
@@ -49,6 +50,10 @@ _FRACTION: Final = (
     "WHEN a0 IS NOT NULL THEN coalesce(try_cast((a0 % 1)::VARCHAR AS DECIMAL(38,22)), 0) END"
 )
 _JSON_FRACTION: Final = f"CASE WHEN {_IS_NARROW} THEN try_cast(a1::VARCHAR AS DECIMAL(38,22)) END"
+_IF_WIDE: Final = (
+    f"CASE WHEN strlen(a0) > 15 AND abs(try_cast(a0 AS DOUBLE)) >= {WIDE_MIN} "
+    "AND NOT regexp_matches(a0, '[eE]') THEN a1 END"
+)
 _OF_KEY: Final = (
     "CASE WHEN a0['i'] = 0::BIGNUM "
     "OR (abs(a0['d']) > 1e19 AND a0['i'] = try_cast(a0['d'] AS BIGNUM)) THEN a0['d']::VARIANT "
@@ -297,16 +302,40 @@ def has_wide_forms(context: Context, value: Value) -> bool:
     return is_stored_long or (value.kind is Kind.MIXED and is_wide(context, known))
 
 
-def warn_of_rounding(context: Context, values: Sequence[Value]) -> None:
-    """Warns if arithmetic whose last digits matter reads wide integers as DOUBLE."""
+def has_wide_values(context: Context, value: Value) -> bool:
+    """Like :func:`has_wide_forms`, and also for integers in strings."""
+    is_text = value.kind in {Kind.TEXT, Kind.MIXED}
+    return has_wide_forms(context, value) or (is_text and is_wide(context, value.type))
+
+
+def refuse_rounding(context: Context, values: Sequence[Value]) -> None:
+    """Refuses a use of wide integers as DOUBLE in which their last digits matter."""
     for value in values:
-        is_rounded = coercions.is_flexible(value) and value.type.scalar != sql_types.BIGINT
-        if is_rounded and is_wide(context, value.type):
-            name = context.label(value) or "value"
-            context.warn(
-                f"{name} has strings or mixed types, so it is read as DOUBLE, which rounds its "
-                f"integers beyond 2^53; to keep their digits, write TRY_CAST({name} AS HUGEINT)"
-            )
+        if _is_read_as_double(value) and is_wide(context, value.type):
+            context.refuse(_rounding_message(context, value))
+
+
+def check_rounding(context: Context, result: Value, arguments: Sequence[Value]) -> Value:
+    """Like :func:`refuse_rounding`, but fails only on the rows that have a wide integer."""
+    for value in filter(_is_read_as_double, arguments):
+        is_unknown = value.kind is Kind.TEXT and context.has_wide_integers(value.type) is None
+        if is_unknown or is_wide(context, value.type):
+            message = tree.string(_rounding_message(context, value))
+            problem = fill_template(_IF_WIDE, coercions.text(value), message)
+            result = replace(result, node=context.check(result.node, problem))
+    return result
+
+
+def _is_read_as_double(value: Value) -> bool:
+    return coercions.is_flexible(value) and value.type.scalar != sql_types.BIGINT
+
+
+def _rounding_message(context: Context, value: Value) -> str:
+    name = context.label(value) or "value"
+    return (
+        f"{name} has strings or mixed types, so it is read as DOUBLE, which would round its "
+        f"integers beyond 2^53; to keep their digits, write TRY_CAST({name} AS HUGEINT)"
+    )
 
 
 def is_float(context: Context, value: Value) -> bool:

@@ -1,7 +1,8 @@
 """Converts stored values to the declared type of their column, when they are read.
 
-A value is converted only if that loses nothing; otherwise it is NULL. Nothing is converted when it
-is stored, so a declaration covers every source and all history, and can be changed.
+A number is rounded to the scale of a decimal, as by INSERT. Any other conversion must lose nothing,
+or else it gives NULL. Nothing is converted when it is stored, so a declaration covers every source
+and all history, and can be changed.
 
 Leaves report whether any value of a column fails to convert, and check that like spellings
 (:mod:`alder_common.sql.spellings`), under a key that no path can have.
@@ -16,7 +17,7 @@ from alder.catalog.field_types import EMPTY_LIST, declared_tags, single_sql_type
 from alder.catalog.sql_types import SqlType
 from alder_common.sql import text_times
 from alder_common.sql.integer_widths import WIDE_MIN
-from alder_common.sql.spellings import ANY, Spellings, layout_of
+from alder_common.sql.spellings import ANY, NUMERAL, Spellings, layout_of
 
 MISFIT: Final = "misfit"
 """Some value can't be converted."""
@@ -48,9 +49,9 @@ _OF_NUMBER: Final = (
 )
 _DECIMAL_OF_FLOAT: Final = (
     "CASE WHEN abs(try_cast(a0 AS {0})::DOUBLE - a0) <= abs(a0) * 1e-15 "
-    "THEN try_cast(a0 AS {0}) END"
+    "THEN try_cast(a0 AS {0}) ELSE try_cast(a0::VARCHAR AS {0}) END"
 )
-"""The last digits of a float are only noise, as in 0.30000000000000004."""
+"""A float is rounded by its digits, which is slower: in binary, 2.675 is just below the half."""
 
 
 def target_of(declared: str, tags: Set[str]) -> SqlType:
@@ -86,6 +87,8 @@ def conversion(source: SqlType, target: SqlType, spellings: Spellings = ANY) -> 
         return _of_text(target, spellings)
     if source.is_float and target.is_decimal:
         return _DECIMAL_OF_FLOAT.format(target)
+    if source.is_exact and target.is_decimal:
+        return f"try_cast(a0 AS {target})"
     if source.is_float and target.is_integer:
         # From there on, the float may have lost digits that were sent.
         return f"CASE WHEN abs(a0) < {WIDE_MIN} THEN {_OF_NUMBER.format(source, target)} END"
@@ -102,12 +105,7 @@ def _apply(template: str, argument: str) -> str:
 
 def _of_text(target: SqlType, spellings: Spellings) -> str:
     if target.is_decimal:
-        digits = rf"[+-]?[0-9]+([.][0-9]{{0,{target.scale}}}0*)?"
-        of_float = _apply(_DECIMAL_OF_FLOAT.format(target), "try_cast(a0 AS DOUBLE)")
-        return (
-            f"CASE WHEN regexp_full_match(a0, '{digits}') THEN try_cast(a0 AS {target}) "
-            f"WHEN abs(try_cast(a0 AS DOUBLE)) < {certain_below(target)} THEN {of_float} END"
-        )
+        return f"CASE WHEN regexp_full_match(a0, '{NUMERAL}') THEN try_cast(a0 AS {target}) END"
     if not (target.is_timestamp or target == sql_types.DATE):
         return _OF_TEXT.get(target, f"try_cast(a0 AS {target})")
     if not text_times.has_times(spellings):

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
-from alder_common.sql import declared_types, integer_widths
+from alder_common.sql import declared_types, integer_widths, lookalikes
 from alder_common.sql.spellings import DIGIT, NUMBER, Spellings, merged, spellings_of
 from alder_common.sql.time_formats import BYTES_MAX
 
@@ -57,8 +57,9 @@ def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
 
 
 def is_about_values(key: str) -> bool:
-    """True for a key whose flags are about the size of integers, a declared type, or maps."""
-    return integer_widths.is_key(key) or declared_types.is_key(key) or bool(maps_path(key))
+    """True for a key whose flags are about integers' sizes, declared types, lookalikes or maps."""
+    modules = integer_widths, declared_types, lookalikes
+    return any(module.is_key(key) for module in modules) or bool(maps_path(key))
 
 
 def maps_key(path: str) -> str:

@@ -20,7 +20,14 @@ LONG: Final[Spellings] = frozenset({"long"})
 
 _NUMBERS: Final = "\\#"
 _STRINGS: Final = "\\$"
-_TAGS: Final = {_NUMBERS: ("int", "list<int>", "decimal(38,0)"), _STRINGS: ("string",)}
+_BITS: Final = "\\^"
+_TAGS: Final = {
+    _NUMBERS: ("int", "list<int>", "decimal(38,0)"),
+    _STRINGS: ("string",),
+    _BITS: ("int",),
+}
+_BITS_STEP: Final = 4
+"""Each new flag makes plans obsolete, so growing integers must seldom get one."""
 _WIDE_TEXT: Final = r"^\s*[+-]?0*(9\d{15}|[1-9]\d{16,})(\.0*)?\s*$"
 
 
@@ -34,9 +41,30 @@ def strings_key(path: str) -> str:
     return _STRINGS + path
 
 
+def bits_key(path: str) -> str:
+    """The key for the size of a field's integers, which tells whether a product may be wide."""
+    return _BITS + path
+
+
+def is_bits_key(key: str) -> bool:
+    """True for a result of :func:`bits_key`."""
+    return key.startswith(_BITS)
+
+
+def bit_flags(low: int | None, high: int | None) -> Spellings:
+    """The flags under a :func:`bits_key` for integers between these bounds."""
+    bits = max(-(low or 0), high or 0, 0).bit_length()
+    return frozenset(f"over {count} bits" for count in range(0, bits, _BITS_STEP))
+
+
+def bits_max(flags: Spellings) -> int:
+    """The most bits that an integer with these :func:`bit_flags` has."""
+    return len(flags) * _BITS_STEP
+
+
 def is_key(key: str) -> bool:
-    """True for a result of :func:`numbers_key` or :func:`strings_key`."""
-    return key.startswith((_NUMBERS, _STRINGS))
+    """True for the keys of this module."""
+    return key.startswith(tuple(_TAGS))
 
 
 def numbers_path(key: str) -> str:

@@ -49,9 +49,9 @@ ANY: Final[Spellings] = frozenset({ANY_TIME, NUMBER})
 _NOT_TIMES: Final = frozenset({NUMBER, DIGIT})
 _DIGITS: Final = "0123456789"
 _SPACES: Final = BLANKS + "\f\v"
-_NUMBER: Final = rf"[{_SPACES}]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?[{_SPACES}]*"
+NUMERAL: Final = rf"[{_SPACES}]*[+-]?(?:\d+(?:\.\d*)?|\.\d+)(?:[eE][+-]?\d+)?[{_SPACES}]*"
 _DATE: Final = r"\d{4}-\d\d-\d\d"
-_IS_NUMBER: Final = re.compile(_NUMBER, re.ASCII).fullmatch
+_IS_NUMBER: Final = re.compile(NUMERAL, re.ASCII).fullmatch
 _IS_ISO: Final = re.compile(_DATE + ISO_CLOCK, re.ASCII).fullmatch
 _IS_DATED: Final = re.compile(_DATE, re.ASCII).match
 _TO_ZEROS: Final = str.maketrans(_DIGITS, "0" * 10)
@@ -273,7 +273,7 @@ def _has_number(strings: pa.Array, rows: NDArray[np.intp]) -> bool:
             is_long[is_long.copy()] = letters.view(np.uint64)[:, 0] != 0
             rows = rows[~is_long]
     strings = strings.take(rows)
-    return any(isfinite(float(one)) for one in _distinct(strings.filter(_match(strings, _NUMBER))))
+    return any(isfinite(float(one)) for one in _distinct(strings.filter(_match(strings, NUMERAL))))
 
 
 def _distinct(strings: pa.Array) -> Iterator[str]:

@@ -55,7 +55,8 @@ def convert_values(
     if target == sql_types.VARCHAR and tag in {"int", "float"}:
         return _as_numbers(values, tag) if operator in _EQUAL else None
     if target.is_decimal and tag in {"int", "float"}:
-        return (float(first) + _SIGNS[operator] * max(abs(float(first)) * _NOISE, 1e-300),)
+        margin = 10.0**-target.scale + abs(float(first)) * _NOISE  # Numbers are rounded.
+        return (float(first) + _SIGNS[operator] * margin,)
     if tag == "string" and target == sql_types.BIGINT and operator in _EQUAL:
         return tuple(f"{one}{end}" for one in values for end in INTEGER_ENDINGS)
     if tag == "string" and merged.is_declared and _is_time(target):

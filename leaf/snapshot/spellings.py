@@ -21,7 +21,7 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
-from alder_common.sql import declared_types, integer_widths
+from alder_common.sql import declared_types, integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
     MAPS,
     columns_of,
@@ -46,9 +46,11 @@ _PARSED: Final = frozenset({"json", EMPTY_LIST})
 _WIDTH: Final = "]"
 """An *aspect* says what to examine in a column: "" for its spellings, or this for its integers.
 
-Before an SQL type, it stands for the flags of a conversion to that type.
+Before an SQL type, it stands for the flags of a conversion to that type. Before a key of
+:mod:`alder_common.sql.lookalikes`, it stands for the flags under that key.
 """
 _MAPS: Final = "]{"
+_BITS: Final = "]^"
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _ASPECTS_MAX: Final = 65_536
@@ -78,6 +80,9 @@ class StoredSpellings:
         """The spellings or the structure under a key. Raises AlderError(CORRUPT)."""
         found: set[Spellings] = set()
         for view in views:
+            if integer_widths.is_bits_key(key):
+                found.update(self._bits(view, *integer_widths.columns_of(key)))
+                continue
             if integer_widths.is_key(key):
                 found.update(self._widths(view, key))
                 continue
@@ -89,6 +94,10 @@ class StoredSpellings:
                 continue
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
+            if lookalikes.is_key(key):
+                kind, path = lookalikes.split_key(key)
+                found.update(self._of_column(view, column_name("string", path), _WIDTH + kind))
+                continue
             if structure_path(key) or members.is_member(key):
                 found.update(_of_members(view, key))
                 continue
@@ -119,6 +128,10 @@ class StoredSpellings:
             is_small = path not in meta.lists and not segment.blocks.is_legacy
             if tag in ("string", "list<string>") or (tag == "json" and is_small):
                 notes[_note_of(column, "")] = segment.spellings(column)
+            if tag == "string":
+                for kind in (lookalikes.numbers_key(""), lookalikes.times_key("")):
+                    aspect = _WIDTH + kind
+                    notes[_note_of(column, aspect)] = self._of_segment(segment, column, aspect)
             if integer_widths.has_width(tag):
                 notes[_note_of(column, _WIDTH)] = self._width(segment, column)
             if tag in _PARSED:
@@ -140,6 +153,14 @@ class StoredSpellings:
             structures = _of_parts(view, structure_key(path), columns, _structure(path))
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
+
+    def _bits(self, view: ShardView, column: str) -> Iterator[Spellings]:
+        def of_segment(segment: Segment) -> Spellings:
+            bounds = segment.bounds(column)
+            return integer_widths.bit_flags(int(bounds.low or 0), int(bounds.high or 0))
+
+        yield from _of_segments(view, _note_of(column, _BITS), [column], of_segment)
+        yield from (one.spellings for one in self._of_tail(view, column, _BITS))
 
     def _conversions(self, view: ShardView, key: str) -> Iterator[Spellings]:
         path, target = declared_types.split_key(key)
@@ -203,8 +224,12 @@ class StoredSpellings:
 def _examined(column: str, values: pa.Array | pa.ChunkedArray, aspect: str) -> Spellings:
     if aspect == _WIDTH:
         return integer_widths.of_values(values)
+    if aspect == _BITS:
+        return integer_widths.bit_flags(*pc.min_max(values).as_py().values())
     if aspect == _MAPS:
         return MAPS if pc.any(pc.match_substring_regex(values, r'^\{\s*"')).as_py() else NONE
+    if lookalikes.is_key(key := aspect.removeprefix(_WIDTH)):
+        return lookalikes.find_flags(key, values)
     if aspect.startswith(_WIDTH):
         tag, target = split_column_name(column)[0], SqlType(aspect.removeprefix(_WIDTH))
         source = sql_types.JSON if tag in _PARSED else single_sql_type(tag)

@@ -23,7 +23,6 @@ from aggregator.commands.writes.insert import source_rows
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.statement.names import SYSTEM
-from aggregator.statement.scope import HARMLESS_WARNINGS, ONLY_DOTTED_KEY
 from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -167,15 +166,12 @@ async def query_of(
 
 
 async def matching_rows(run: Run, server: Server, collection: Collection, sql: str) -> pa.Table:
-    """Runs the statement's query from :func:`query_of`. Most warnings are errors."""
+    """Runs the statement's query from :func:`query_of`."""
     found = await source_rows(run, server, sql)
-    if doubts := [one for one in found.warnings if not one.startswith(HARMLESS_WARNINGS)]:
+    if found.warnings:
         # The warning may name fields that a view hides from the caller.
-        why = f"it reads {run.lent_by} in a doubtful way" if run.lent_by else doubts[0]
-        raise invalid(f"nothing was changed, because the statement may be a mistake: {why}")
-    for warning in found.warnings:
-        if not warning.startswith(ONLY_DOTTED_KEY):
-            run.warnings[warning.partition(" of ")[0] if run.lent_by else warning] = None
+        why = f"{run.lent_by} may lack rows" if run.lent_by else found.warnings[0]
+        raise invalid(f"nothing was changed, because the statement could miss rows: {why}")
     if found.rows.num_rows > ROWS_MAX:
         raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
     appends_patches = collection.settings.merge and not run.may_read_stored

@@ -54,7 +54,7 @@ from alder_common.fragments.derived_columns import Derivation, derived_column
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take, joined
 from alder_common.interfaces.tiers import LeafClient, TailerClient
 from alder_common.lru import LruCache
-from alder_common.sql import integer_widths
+from alder_common.sql import integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
     columns_of,
     is_inner,
@@ -210,6 +210,10 @@ class LeafModel(Streaming):
     def spellings(self, numbers: Iterable[int], key: str) -> Spellings:
         """The spellings for a path or an inner key in these shards."""
         rows = [self._physical(row[1]) for number in numbers for row in self.shards[number].rows]
+        if integer_widths.is_bits_key(key):
+            column = split_column_name(*integer_widths.columns_of(key))
+            integers = [row.get(column, 0) for row in rows]
+            return integer_widths.bit_flags(min(integers, default=0), max(integers, default=0))
         if integer_widths.is_key(key):
             columns = map(split_column_name, integer_widths.columns_of(key))
             stored = (
@@ -218,6 +222,9 @@ class LeafModel(Streaming):
             return frozenset().union(*map(integer_widths.of_values, stored))
         if self.overflow:
             return ANY
+        if lookalikes.is_key(key):
+            strings = [row.get(("string", lookalikes.split_key(key)[1])) for row in rows]
+            return lookalikes.find_flags(key, pa.array(strings, pa.string()))
         if structure_path(key) or members.is_member(key):
             path = members.field_path(structure_path(key) or key)
             values = (member_model.parsed(row, path) for row in rows)
