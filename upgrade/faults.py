@@ -7,12 +7,13 @@ A record in quarantine is not lost, so it is no fault, even if today's rules wou
 producer may have sent a corrected one since, so only the user can decide to redrive it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.model import DEBEZIUM_DELETED
@@ -63,10 +64,10 @@ def _has_snapshots(replica: StoredReplica) -> bool:
     return bool(settings.envelope) and precedes_commit(settings.version_path)
 
 
-def _has_unread_times(replica: StoredReplica) -> bool:
-    """True if today's rules find an event time in a row that has only the time of its arrival."""
+def _revised_times(replica: StoredReplica) -> Iterator[pa.ChunkedArray]:
+    """Yields what today's rules give instead for rows that have the time of their arrival."""
     if not replica.collection.time_path:
-        return False
+        return
     decoder = replica.documents(replica.collection, replica.view.schema.fields)
     parts = parts_of(replica.view)
     for done, part in enumerate(parts):
@@ -77,9 +78,16 @@ def _has_unread_times(replica: StoredReplica) -> bool:
             rows = rows[:: -(-len(rows) // _SAMPLED_ROWS)]
             texts = stored_column(SelectedRows(part, rows), "_doc").cast(pa.string())
             decoded, _ = decoder.columns(texts.combine_chunks(), log_times[rows])
-            if (decoded.column("_time").cast(pa.int64()).to_numpy() != log_times[rows]).any():
-                return True
-    return False
+            times = decoded.column("_time").cast(pa.int64())
+            yield times.filter(pc.not_equal(times, log_times[rows]).fill_null(True))
+
+
+def _has_unread_times(replica: StoredReplica) -> bool:
+    return any(times.null_count < len(times) for times in _revised_times(replica))
+
+
+def _has_invented_times(replica: StoredReplica) -> bool:
+    return any(len(times) for times in _revised_times(replica))
 
 
 UNEQUAL_KEYS: Final = Fault(
@@ -96,6 +104,10 @@ INEXACT_CHANGES: Final = Fault(
 UNREAD_TIMES: Final = Fault(
     "event times in some formats were not read, so rows have the time of their arrival",
     _has_unread_times,
+)
+INVENTED_TIMES: Final = Fault(
+    "rows whose event time is missing, unreadable or a leap second have the time of their arrival",
+    _has_invented_times,
 )
 HIDDEN_CHANGES: Final = Fault(
     "a snapshot hid the changes of transactions that were open during it", _has_snapshots

@@ -2,7 +2,8 @@
 
 DuckDB evaluates the expressions over whole batches, which is much faster than Python code for each
 row. Numbers keep all their digits, and JSON columns their layout. Times are written in ISO 8601
-(UTC) and bytes in base64. NaN and infinities, which JSON can't represent, become null.
+(UTC) and bytes in base64. JSON has no NaN and no infinities, so they are the strings ``"NaN"``,
+``"Infinity"`` and ``"-Infinity"``, as in PostgreSQL's and Protobuf's JSON.
 """
 
 import json
@@ -30,7 +31,7 @@ _BYTES: Final = (
     pa.types.is_fixed_size_binary,
 )
 _CSV_SPECIAL: Final = '[",\\r\\n]'
-_STRING_OR_NAN: Final = r'("(?:[^"\\]|\\.)*")|-?(?:NaN|Infinity)'
+_STRING_OR_NAN: Final = r'("(?:[^"\\]|\\.)*")|-?(NaN)|(-?Infinity)'
 _WITH_COMMAS: Final = ", ',', "
 
 
@@ -38,7 +39,8 @@ def json_object(schema: pa.Schema, columns: Iterable[str], stored: bool = False)
     """Returns an SQL expression that formats a row as a JSON object.
 
     ``columns`` holds the SQL expression of each column. Set the flag ``stored`` if the JSON will be
-    appended as a document; maps and unions are then formatted by DuckDB's ``to_json``.
+    appended as a document; maps and unions are then formatted by DuckDB's ``to_json``, and NaN,
+    which data frames use for a missing value, is null.
     """
     keys = [json.dumps(name, ensure_ascii=False) for name in unique_names(schema.names)]
     members = [
@@ -52,14 +54,19 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     """Returns an SQL expression that formats a column's values as JSON text. NULL stays NULL."""
     if is_json(data_type):
         # jsonl needs one document per line. In JSON, line breaks are only whitespace.
-        return f"translate({_without_nan(f'{column}::VARCHAR')}, chr(10) || chr(13), '  ')"
+        text = f"{column}::VARCHAR" if stored else _with_quoted_words(f"{column}::VARCHAR")
+        return f"translate({text}, chr(10) || chr(13), '  ')"
     if getattr(data_type, "extension_name", None) == "arrow.uuid":
         return f"to_json({column})::VARCHAR"
     data_type = plain_type(data_type)
     if pa.types.is_floating(data_type):
         # to_json widens a FLOAT to DOUBLE, which adds digits that the value doesn't have.
         text = column if pa.types.is_float32(data_type) else f"to_json({column})"
-        return f"CASE WHEN isfinite({column}) THEN {text}::VARCHAR END"
+        nan = "NULL" if stored else """'"NaN"'"""
+        return (
+            f"CASE WHEN isfinite({column}) THEN {text}::VARCHAR WHEN isnan({column}) THEN {nan} "
+            f"""WHEN {column} > 0 THEN '"Infinity"' WHEN {column} < 0 THEN '"-Infinity"' END"""
+        )
     if pa.types.is_decimal(data_type) and data_type.scale == data_type.precision:
         # DuckDB omits the zero before the decimal point, but JSON requires it.
         return f"replace({column}::VARCHAR, '.', '0.')"
@@ -70,11 +77,12 @@ def json_text(data_type: pa.DataType, column: str, stored: bool = False) -> str:
     return f"to_json({scalar_text(data_type, column)})::VARCHAR"
 
 
-def _without_nan(text: str) -> str:
+def _with_quoted_words(text: str) -> str:
     """DuckDB's JSON functions write NaN and the infinities as bare words, which parsers refuse."""
-    # The mark follows each string and replaces each word. No valid JSON contains it.
-    marked = f"regexp_replace({text}, '{_STRING_OR_NAN}', '\\1' || chr(1), 'g')"
-    repaired = f"replace(replace({marked}, '\"' || chr(1), '\"'), chr(1), 'null')"
+    # Marks enclose each word, and enclose nothing after a string. No valid JSON contains one.
+    marks = r"'\1' || chr(1) || '\2\3' || chr(1)"
+    marked = f"regexp_replace({text}, '{_STRING_OR_NAN}', {marks}, 'g')"
+    repaired = f"""replace(replace({marked}, chr(1) || chr(1), ''), chr(1), '"')"""
     has_words = f"contains({text}, 'NaN') OR contains({text}, 'Infinity')"
     return f"CASE WHEN {has_words} THEN {repaired} ELSE {text} END"
 

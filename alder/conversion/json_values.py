@@ -3,7 +3,8 @@
 Types that JSON lacks are written in a form that SQL can read. Times and UUIDs become strings, and a
 Decimal becomes a number with all its digits. Bytes are written in base64, and a duration as
 ``hours:minutes:seconds``. The missing values of pandas become null. A value that JSON can't hold
-exactly is refused, so no value changes silently.
+exactly is refused, so no value changes silently. Only infinities are written as the bare words
+``Infinity`` and ``-Infinity``, which Alder reads as floats.
 """
 
 import base64
@@ -41,7 +42,7 @@ class Record(Protocol):
 def encode(value: object) -> bytes:
     """Serializes a Python value as JSON. A mapping or a dataclass becomes a JSON object.
 
-    Raises DataError for NaN and infinities, keys that aren't strings, values without a JSON form,
+    Raises DataError for NaN, keys that aren't strings, values without a JSON form,
     and circular references.
     """
     try:
@@ -50,7 +51,7 @@ def encode(value: object) -> bytes:
         return _encoded_exactly(value)
     # orjson silently writes NaN and infinities as null.
     if b"null" in text and not _is_finite(value):
-        raise _not_finite()
+        return _encoded_exactly(value)
     return text
 
 
@@ -66,8 +67,8 @@ def _plain(value: Any) -> object:
     if is_missing(value):
         return None
     if isinstance(value, Decimal):
-        if not value.is_finite():
-            raise _not_finite()
+        if value.is_nan():
+            raise _nan_error()
         return orjson.Fragment(str(value))
     if isinstance(value, bytes | bytearray | memoryview):
         return base64.b64encode(value).decode()
@@ -86,7 +87,7 @@ def _plain_numpy(value: Any) -> object:
     kind = value.dtype.kind
     if kind in _NUMBERS:
         if kind == "f" and not np.isfinite(value).all():
-            raise _not_finite()
+            return orjson.Fragment(_written(value.tolist()))
         whole = np.ascontiguousarray(value) if isinstance(value, np.ndarray) else value
         return orjson.Fragment(orjson.dumps(whole, option=orjson.OPT_SERIALIZE_NUMPY))
     if kind == "M":
@@ -138,10 +139,10 @@ def _inside(value: Any) -> Iterable[object]:
 
 
 def _encoded_exactly(value: object) -> bytes:
-    """Serializes values that are valid in JSON but that orjson refuses.
+    """Serializes values that orjson refuses or would write as null.
 
-    Such values are very large integers, unpaired Unicode surrogates, keys whose type is a subclass
-    of str, and deeply nested values.
+    Such values are infinities, very large integers, unpaired Unicode surrogates, keys whose type is
+    a subclass of str, and deeply nested values.
     """
     try:
         return _written(value).encode("ascii")
@@ -163,8 +164,8 @@ def _written(value: Any) -> str:
         return "{" + ",".join(members) + "}"
     if isinstance(value, list | tuple):
         return "[" + ",".join([_written(one) for one in value]) + "]"
-    if isinstance(value, float) and not math.isfinite(value):
-        raise _not_finite()
+    if isinstance(value, float) and math.isnan(value):
+        raise _nan_error()
     if value is None or isinstance(value, str | int | float):
         return json.dumps(value)
     if isinstance(value, enum.Enum):
@@ -177,9 +178,9 @@ def _written(value: Any) -> str:
     return orjson.dumps(plain).decode() if isinstance(plain, orjson.Fragment) else _written(plain)
 
 
-def _not_finite() -> DataError:
+def _nan_error() -> DataError:
     return DataError(
         Reason.WRONG_TYPE,
-        "the value contains NaN or an infinity, which JSON can't represent; use None instead, or "
+        "the value contains NaN, which JSON can't represent; use None instead, or "
         "pass a data frame directly to append(), which stores NaN as null",
     )

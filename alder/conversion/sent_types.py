@@ -11,6 +11,8 @@ documents can declare the real types in one JSON object that maps paths to tags 
 
 Below a map, the key ``*`` stands for every key: ``{"prices":"json","prices.*":"decimal(9,2)"}``.
 Collections with earlier rules store a map as one JSON value, and ignore the types of its members.
+
+UPDATE may begin a declaration with :data:`ARRIVAL` and a number, which is not a type.
 """
 
 import re
@@ -28,6 +30,8 @@ from alder.catalog.arrow_types import is_json, is_list, map_entries, plain, scal
 SIZE_BYTES_MAX: Final = 256 << 10
 """The maximum size of a type declaration. It is enough for all columns of a collection."""
 BASE64: Final = "base64"
+ARRIVAL: Final = "\\arrival"
+"""The key of the time at which a document first arrived. It is not a valid path."""
 _ANY_KEY: Final = "*"
 _IN_JSON: Final = ("bool", "int", "string")
 _SCALAR: Final = re.compile(
@@ -49,6 +53,8 @@ def declared_types(text: str) -> Mapping[str, str]:
         raise ValueError(f"it is not JSON: {error}") from error
     if not isinstance(told, dict):
         raise ValueError("it is not a JSON object")
+    if not isinstance(told.pop(ARRIVAL, 0), int):
+        raise ValueError("its time of arrival is not an integer")
     for path, tag in told.items():
         if not isinstance(tag, str) or not is_declarable(tag):
             raise ValueError(f"{tag!r} at {path!r} is not a type that can be declared")

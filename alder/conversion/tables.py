@@ -17,7 +17,6 @@ from alder.conversion import json_rows, json_values
 from alder.conversion.json_type import JSON
 from alder.conversion.loaded import loaded
 from alder.conversion.sent_types import BASE64, types_of
-from alder.conversion.times import innermost
 from alder.dbapi_errors import DataError, invalid_argument
 from alder.errors import Reason
 
@@ -105,10 +104,7 @@ def documents_of(
     try:
         with database.cursor() if database else duckdb_engine.client_connection() as engine:
             for batch in batches:
-                columns = [
-                    _writable(name, _without_repeated_keys(column))
-                    for name, column in zip(batch.schema.names, batch.columns, strict=True)
-                ]
+                columns = [_writable(_without_repeated_keys(column)) for column in batch.columns]
                 types = [column.type for column in columns]
                 schema = pa.schema(list(zip(batch.schema.names, types, strict=True)))
                 names = json_rows.column_names(schema)
@@ -223,8 +219,8 @@ def _without_repeated_keys(column: pa.Array) -> pa.Array:
     return pa.ListArray.from_arrays(offsets, items)
 
 
-def _writable(name: str, column: pa.Array) -> pa.Array:
-    """Casts a column to a type that DuckDB formats exactly. Raises DataError for infinities."""
+def _writable(column: pa.Array) -> pa.Array:
+    """Casts a column to a type that DuckDB formats exactly."""
     kind = column.type
     if pa.types.is_dictionary(kind) and not pa.types.is_string(kind.value_type):
         column = decode_dictionary(column)
@@ -238,10 +234,4 @@ def _writable(name: str, column: pa.Array) -> pa.Array:
     elif pa.types.is_timestamp(kind) and kind.tz is not None and kind.unit == "ns":
         # DuckDB does not support nanoseconds in timestamps with a time zone.
         column = pc.strftime(column.cast(pa.timestamp("ns", "UTC")), "%Y-%m-%dT%H:%M:%SZ")
-    for values in innermost(column):
-        if pa.types.is_floating(values.type) and pc.any(pc.is_inf(values)).as_py():
-            raise DataError(
-                Reason.WRONG_TYPE,
-                f"the column {name!r} holds an infinity, which JSON can't represent; use None",
-            )
     return column

@@ -56,7 +56,7 @@ class DocumentColumns(Protocol):
         ...
 
     def columns(
-        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None = None
+        self, documents: pa.Array, arrivals_us: NDArray[np.int64], types: pa.Array | None = None
     ) -> tuple[pa.Table, bool]:
         """Converts JSON documents to a table with one row per document, including ``_time``.
 

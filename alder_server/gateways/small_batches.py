@@ -5,6 +5,7 @@ second. The values must equal those from ``row_text.lines``, because a row may b
 batch and removed in a small one.
 """
 
+import math
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from typing import Any, Final
@@ -16,7 +17,7 @@ from alder.conversion.json_type import is_json
 from alder.conversion.values import unique_names
 
 VALUES_MAX: Final = 1_000
-_UNCHANGED: Final = (pa.bool_(), pa.string(), pa.float64(), pa.date32())
+_UNCHANGED: Final = (pa.bool_(), pa.string(), pa.date32())
 _EPOCH: Final = datetime(1970, 1, 1)
 
 
@@ -42,6 +43,8 @@ def json_rows(rows: pa.Table, schema: pa.Schema) -> list[dict[str, object]] | No
 def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
     if is_json(kind):
         return _each(column, _json)
+    if kind == pa.float64():
+        return _each(column, _finite)
     if pa.types.is_decimal(kind):
         return _each(column, lambda one: orjson.Fragment(f"{one:f}"))
     if pa.types.is_timestamp(kind) and kind.unit == "us":
@@ -52,6 +55,12 @@ def _values(column: pa.ChunkedArray, kind: pa.DataType) -> list[object] | None:
 
 def _each(column: pa.ChunkedArray, convert: Callable[[Any], object]) -> list[object]:
     return [None if one is None else convert(one) for one in column.to_pylist()]
+
+
+def _finite(number: float) -> float:
+    if not math.isfinite(number):
+        raise OverflowError
+    return number
 
 
 def _json(text: str) -> orjson.Fragment:

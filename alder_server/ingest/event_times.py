@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Final, NamedTuple
 
-import numpy as np
 import pyarrow as pa
 
 from alder.catalog.field_types import split_column_name
@@ -24,7 +23,6 @@ SAMPLE_ROWS: Final = 100
 _SAMPLE_BYTES: Final = 1 << 20
 _PATHS_TRIED: Final = 200
 _PATHS_NAMED: Final = 8
-_NO_TIME: Final = np.iinfo(np.int64).min
 _TIME_NAME: Final = re.compile(r"(?i:time|date|epoch|created|(\b|_)(ts|at|t)$)|[a-z]At$")
 _OTHER_TIME_NAME: Final = re.compile("expir|until|deadline|birth|build|release", re.IGNORECASE)
 """Such a field has the time of something else than the event."""
@@ -81,12 +79,11 @@ def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
     ``auto`` comes first if the rows have their times under several of the usual names.
     """
     columns, engine = columns.slice(0, SAMPLE_ROWS), Engine()
-    missing = np.full(len(columns), _NO_TIME)
     tags = {path: tag for tag, path in map(split_column_name, columns.column_names)}
     usual, ranks, counts = usual_paths(paths), {}, {}
     for path in paths:
-        times = event_times(columns, path, missing, engine)
-        is_time, is_named = times != _NO_TIME, path in usual or bool(_TIME_NAME.search(path))
+        times, is_time = event_times(columns, path, engine)
+        is_named = path in usual or bool(_TIME_NAME.search(path))
         tag = tags.get(path, "")
         if not tag.startswith(("timestamp", "date")):
             is_time &= is_recent(times) & (is_named or tag == "string")
@@ -98,7 +95,7 @@ def time_paths(columns: pa.Table, paths: Sequence[str]) -> list[str]:
                 has_only_dates,
                 not is_named,
             )
-    found = (event_times(columns, AUTO, missing, engine) != _NO_TIME).sum()
+    found = event_times(columns, AUTO, engine)[1].sum()
     is_mixed = 2 * found > len(columns) and all(counts[path] < found for path in usual)
     return [AUTO] * bool(is_mixed) + sorted(ranks, key=ranks.__getitem__)
 
@@ -124,14 +121,21 @@ class TimeCheck:
         if not len(columns) or self._has_time(columns):
             return ""
         remedy = f"`alder rebuild {self._name} --time"
+        paths = {split_column_name(name)[1]: name for name in columns.column_names}
         if self._is_auto:
-            if (other := choose_time_path(documents)) == AUTO:
+            usual, other = usual_paths(paths), choose_time_path(documents)
+            start = "the first events have no time in a field with a usual name, so their _time is"
+            if other != AUTO:
+                return (
+                    f"{start} {'NULL' if usual else 'the time of ingest'}; to take it from "
+                    f"{other}, run {remedy} {shlex.quote(other)}`"
+                )
+            if not usual:
                 return ""
             return (
-                "the first events have no time in a field with a usual name, so their _time is the "
-                f"time of ingest; to take it from {other}, run {remedy} {shlex.quote(other)}`"
+                f"{start} NULL; if {usual[0]} is not their time, run {remedy} _log_time` to use "
+                "the time of ingest"
             )
-        paths = {split_column_name(name)[1]: name for name in columns.column_names}
         if self._path in paths:
             found = f"it has values like {columns[paths[self._path]].drop_null()[0].as_py()!r:.60}"
         else:
@@ -139,7 +143,7 @@ class TimeCheck:
             found = f"their fields include {', '.join(nearest) or 'none'}"
         return (
             f"the first events have no time at the collection's --time path {self._path!r} "
-            f"({found}), so their _time is the time of ingest; if the path is wrong, run "
+            f"({found}), so their _time is NULL; if the path is wrong, run "
             f"{remedy} PATH`"
         )
 
@@ -147,9 +151,8 @@ class TimeCheck:
         return _decode_sample(documents, self._decoder)
 
     def _has_time(self, columns: pa.Table) -> bool:
-        missing = np.full(len(columns), _NO_TIME)
-        times = event_times(columns, self._path, missing, self._engine)
-        return bool((times != _NO_TIME).any())
+        _, has_time = event_times(columns, self._path, self._engine)
+        return bool(has_time.any())
 
 
 def _decode_sample(documents: Sequence[Document], decoder: JsonDecoder) -> pa.Table:

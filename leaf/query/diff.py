@@ -51,7 +51,7 @@ class Changes:
         """A mask of the segments that may have a changed row. Reads no block."""
         segments, oldest_us = self.at.segments, self.except_at.oldest_us
         found = segments.any_after(self.except_at.ends) | segments.may_have(self.distinct)
-        return found if oldest_us is None else found | (segments.bounds("_time").lows < oldest_us)
+        return found if oldest_us is None else found | (segments.time_lows_us < oldest_us)
 
     def selected(self, part: MemtableChunk | Segment) -> SelectedRows:
         """The rows of a part of a shard that changed. Raises AlderError(CORRUPT)."""

@@ -48,7 +48,7 @@ def _possible(
         )
         return reduce(np.logical_or, masks), [path for own in paths for path in own]
     columns = {"_time": "timestamp"} if path == "_time" else columns_of(condition, scope)
-    if not columns or (operator in NULL_TESTS and (path == "_time" or len(columns) > 1)):
+    if not columns or (operator in NULL_TESTS and len(columns) > 1):
         return None
     possible, present, mixed = segments.none, False, len(columns) > 1
     for name, tag in columns.items():

@@ -38,7 +38,7 @@ from alder_common.records.key_count import key_count
 from alder_common.records.patch_modes import CREATE, MODES, REPLACE, UPDATE
 from leaf.rows.document_types import encode_types, types_after_patch, types_in
 from leaf.rows.key_map import UNNUMBERED, Mask, distinct_keys
-from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows
+from leaf.rows.pushed_rows import QUARANTINE_SCHEMA, PushedRows, times_of
 
 PUSH_DOCUMENT_BYTES_MAX: Final = 32 << 20
 """A push ends early once it has read and built so many bytes of documents.
@@ -213,19 +213,19 @@ def with_documents(
     The argument ``made`` is the decoder that turns documents into columns. ``rows`` must have no
     field columns yet: only system columns, and columns for the key and headers of a Kafka record.
     ``types`` has the declared types of the documents, if any. Returns the new rows, and a flag that
-    is True if some fields got no column.
+    is True if some fields got no column. The ``_time`` of a pushed patch is its time of arrival.
     """
     table = rows.table
     is_document = documents.is_valid()
-    log_times = table.column("_log_time").cast(pa.int64()).to_numpy()
+    arrivals, _ = times_of(table)
     alive = np.flatnonzero(is_document.to_numpy(zero_copy_only=False))
     types = None if types is None else types.filter(is_document)
-    columns, overflow = made.columns(documents.filter(is_document), log_times[alive], types)
+    columns, overflow = made.columns(documents.filter(is_document), arrivals[alive], types)
     places = np.full(len(documents), -1)
     places[alive] = np.arange(len(alive))
     if len(alive) < len(documents):
         columns = take_table_rows(columns, pa.array(places, mask=places < 0))
-    times = pc.coalesce(columns.column("_time").combine_chunks(), table.column("_log_time"))
+    times = pc.if_else(is_document, columns.column("_time"), table.column("_log_time"))
     found = {"_time": times, "_log_time": table.column("_log_time"), "_doc": documents}
     found["_key"] = table.column("_key")
     found.update({n: table.column(n) for n in table.column_names if n not in found})

@@ -226,7 +226,7 @@ def parse_rows(
     if table.column("_doc").null_count and not keyed:
         raise _refused("a row is a deletion (it has no document), but the collection has no key")
     if any(table.column(name).null_count for name in kept if name in _FULL):
-        raise _refused("the column _time, _log_time or _key is null in a row")
+        raise _refused("the column _log_time or _key is null in a row")
     for paths, _, values in (entries_of(table[name]) for name in packed_names(table)):
         if paths.null_count or values.null_count:
             raise _refused("a packed column has an entry without a path or a value")
@@ -257,7 +257,7 @@ def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
     return table
 
 
-_FULL: Final = frozenset({"_time", "_log_time", "_key"})
+_FULL: Final = frozenset({"_log_time", "_key"})
 
 
 @lru_cache(maxsize=128)
@@ -343,5 +343,7 @@ def is_deletion(table: pa.Table) -> NDArray[np.bool_]:
 
 
 def times_of(table: pa.Table) -> tuple[NDArray[np.int64], ...]:
-    """The event times and the log times of the rows, in microseconds."""
-    return tuple(table.column(name).cast(pa.int64()).to_numpy() for name in ("_time", "_log_time"))
+    """The times by which the rows expire, and their log times, in microseconds."""
+    log_times = table.column("_log_time")
+    both = table.column("_time").fill_null(log_times), log_times
+    return tuple(column.cast(pa.int64()).to_numpy() for column in both)

@@ -7,9 +7,10 @@ Those rows do not depend on how rows were batched, and they are stored in the sa
 partition's position.
 
 Two collection settings use this time. With ``retain``, a row expires once its event time is more
-than that period before the time at the cut. With ``history``, a cut is too old, and is rejected, if
-it ends before a row that is older than that period in log time. A row that is invisible at every
-permitted cut can't affect any result, so it can be removed at any time.
+than that period before the time at the cut; a row without an event time expires by its log time.
+With ``history``, a cut is too old, and is rejected, if it ends before a row that is older than that
+period in log time. A row that is invisible at every permitted cut can't affect any result, so it
+can be removed at any time.
 """
 
 from collections.abc import Sequence

@@ -150,12 +150,18 @@ class Segment(SegmentSummary):
         )
 
     def times(self) -> Rows:
-        """The event times of all rows, in microseconds. Raises AlderError(CORRUPT)."""
-        return self.blocks.cached(
-            _TIMES_KEY,
-            lambda: np.asarray(self.column("_time", None).cast(pa.int64())),
-            lambda array: array.nbytes,
-        )
+        """The times by which the rows expire, in microseconds: event time, or else log time.
+
+        Raises AlderError(CORRUPT).
+        """
+
+        def read() -> Rows:
+            times = self.column("_time", None)
+            if times.null_count:
+                times = times.fill_null(self.column("_log_time", None))
+            return np.asarray(times.cast(pa.int64()))
+
+        return self.blocks.cached(_TIMES_KEY, read, lambda array: array.nbytes)
 
     def has(self, column: str) -> bool:
         """True if at least one row of the segment has a value in the given column."""

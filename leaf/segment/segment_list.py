@@ -83,6 +83,16 @@ class Segments(tuple[Segment, ...]):
         return self.each("rows", attrgetter("rows"))
 
     @cached_property
+    def time_lows_us(self) -> Numbers:
+        """For each segment, a lower bound of the times by which its rows expire."""
+        return self.each("time low", attrgetter("time_low_us"))
+
+    @cached_property
+    def time_highs_us(self) -> Numbers:
+        """For each segment, an upper bound of the times by which its rows expire."""
+        return self.each("time high", attrgetter("time_high_us"))
+
+    @cached_property
     def rows_count(self) -> int:
         """The stored rows of all segments."""
         return int(self.rows.sum())
@@ -121,8 +131,6 @@ class Segments(tuple[Segment, ...]):
         kind = _BOUND_TYPES.get(column.partition(":")[0], int)
 
         def entry(segment: Segment) -> tuple[int, bool, Any, Any]:
-            if column == "_time":
-                return 0, True, segment.time_low_us, segment.time_high_us
             zone = segment.summary(column)
             if type(zone.low) is type(zone.high) is kind:
                 return zone.nulls, True, zone.low, zone.high

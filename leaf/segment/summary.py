@@ -48,9 +48,15 @@ class SegmentSummary:
         self._has_sparse = bool(meta.sparse)
         self.rows: Final = meta.rows
         """The number of rows, including deleted and replaced ones."""
-        times = meta.columns["_time"].bounds if "_time" in meta.columns else Zone(0, 0)
-        self.time_low_us, self.time_high_us = int(times.low or 0), int(times.high or 0)
-        """The oldest and the newest event time in the segment, in microseconds."""
+        self.event_times: Final = (
+            meta.columns["_time"].bounds if "_time" in meta.columns else Zone(self.rows, self.rows)
+        )
+        """The summary of ``_time``, which most queries need."""
+        self.time_low_us, self.time_high_us = _expiry_bounds(self.event_times, meta)
+        """Bounds of the times by which the rows expire, in microseconds.
+
+        They are exact if all rows have an event time. Other rows expire by their log time.
+        """
         self.last_row_ids: Final[RowIds] = np.asarray(meta.last_row_ids, np.int64)
         """The segment's largest row id from each source partition."""
         self.row_id_floors: Final[RowIds] = _row_id_floors(meta)
@@ -80,6 +86,8 @@ class SegmentSummary:
 
     def summary(self, column: str) -> Zone:
         """The row count, null count and bounds of any column. A sparse one has no bounds."""
+        if column == "_time":
+            return self.event_times
         if (found := self._column_meta(column)) is not None:
             return found.bounds
         tag, _, path = column.partition(":")
@@ -100,6 +108,14 @@ class SegmentSummary:
         if (meta := self._decoded()) is not None:
             return meta.columns.get(column)
         return decode_column(self._stored_meta, column, self.blocks.what("the metadata"))
+
+
+def _expiry_bounds(event_times: Zone, meta: SegmentMeta) -> tuple[int, int]:
+    zones = [event_times]
+    if event_times.nulls and "_log_time" in meta.columns:
+        zones.append(meta.columns["_log_time"].bounds)
+    bounds = [int(end) for zone in zones for end in (zone.low, zone.high) if end is not None]
+    return min(bounds, default=0), max(bounds, default=0)
 
 
 def _row_id_floors(meta: SegmentMeta) -> RowIds:

@@ -28,6 +28,7 @@ from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import TableColumns, concat_rows, packed_names
 from leaf.format.typed_documents import written_documents
 from leaf.format.zonemap import Zone, joined_zone, zone_of
+from leaf.rows.pushed_rows import times_of
 from leaf.rows.row_ids import last_row_ids
 from leaf.rows.tombstones import is_member
 from leaf.segment.members import Members
@@ -198,17 +199,17 @@ class MemtableChunk:
         return last_row_ids(self._row_ids)
 
     def times(self) -> NDArray[np.int64]:
-        """The event times of all rows, in microseconds."""
-        return np.asarray(self.table.column("_time").cast(pa.int64()))
+        """The times by which the rows expire, in microseconds: event time, or else log time."""
+        return times_of(self.table)[0]
 
     @cached_property
     def time_low_us(self) -> int:
-        """The oldest event time in the chunk, in microseconds."""
+        """The oldest of :meth:`times`."""
         return int(self.times().min())
 
     @cached_property
     def time_high_us(self) -> int:
-        """The newest event time in the chunk, in microseconds."""
+        """The newest of :meth:`times`."""
         return int(self.times().max())
 
 

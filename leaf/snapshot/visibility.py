@@ -83,7 +83,7 @@ class Visibility:
         if not segments:
             return found
         if self.oldest_us is not None:
-            found = found * (segments.bounds("_time").highs >= self.oldest_us)
+            found = found * (segments.time_highs_us >= self.oldest_us)
         return found * segments.any_before(self.ends)
 
     def rows_count(self) -> int:
@@ -111,7 +111,7 @@ class Visibility:
         for one in self._recent:
             partly = partly | segments.may_have(one.row_ids)
         if self.oldest_us is not None:
-            partly = partly | (segments.bounds("_time").lows < self.oldest_us)
+            partly = partly | (segments.time_lows_us < self.oldest_us)
         return (partly | (not self.is_current)) & (self.rows_max > 0)
 
     def of(self, part: MemtableChunk | Segment) -> SelectedRows:

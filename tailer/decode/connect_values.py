@@ -162,14 +162,33 @@ def convert_by_schemas(
     return values
 
 
-def types_by_schemas(schemas: pa.Array, parse: Callable[[str], Schema]) -> pa.Array | None:
+def types_by_schemas(
+    schemas: pa.Array, parse: Callable[[str], Schema], values: pa.Array | None = None
+) -> pa.Array | None:
     """Declares the types of each schema's fields (:mod:`alder.conversion.sent_types`).
 
     Returns None if no schema has any. A decimal's precision is always the highest, so that a field
-    keeps its type when its column is widened in the database.
+    keeps its type when its column is widened in the database. Floats are declared only for those of
+    ``values`` that may have NaN or an infinity as a string, because declared types cost time.
     """
+    types = _declarations(schemas, parse, with_floats=False)
+    if values is None or schemas.null_count == len(schemas):
+        return types
+    has_words = pc.match_substring_regex(values, '"(?:NaN|-?Infinity)"').fill_null(False)
+    if not has_words.true_count:
+        return types
+    own = _declarations(pc.if_else(has_words, schemas, None), parse, with_floats=True)
+    return own if types is None else types if own is None else pc.coalesce(own, types)
+
+
+def _declarations(
+    schemas: pa.Array, parse: Callable[[str], Schema], with_floats: bool
+) -> pa.Array | None:
     distinct = schemas.dictionary_encode()
-    found = [dict(_tags(parse(text), "")) for text in distinct.dictionary.to_pylist()]
+    found = [
+        {path: tag for path, tag in _tags(parse(text), "") if with_floats or "float" not in tag}
+        for text in distinct.dictionary.to_pylist()
+    ]
     if not any(found):
         return None
     texts = [orjson.dumps(types).decode() if types else None for types in found]
@@ -189,6 +208,7 @@ def _tags(schema: object, path: str, depth: int = 0) -> Iterator[tuple[str, str]
             yield from _tags(field, child(path, str(field.get("field"))), depth + 1)
     elif path and kind == "map":
         inside = list(_tags(schema.get(MAP_VALUES), child(path, "*"), depth + 1))
+        inside = [entry for entry in inside if "float" not in entry[1]]
         yield from [(path, "json"), *inside] if inside else ()
 
 
@@ -200,6 +220,8 @@ def _tag(schema: Schema) -> str:
     declared = schema.get(DECLARED)
     if isinstance(declared, str) and is_declarable(declared):
         return declared
+    if schema.get("type") in ("float", "double"):
+        return "float"
     return _TAGS.get(schema.get("name")) or _decimal_tag(schema)
 
 

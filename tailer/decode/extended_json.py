@@ -23,6 +23,8 @@ _BASE64: Final = r'"([A-Za-z0-9+/=]*)"'
 _SUBTYPE: Final = r'"([0-9A-Fa-f]{1,2})"'
 _NUMBER: Final = r"-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?"
 _DECIMAL: Final = rf'\{{\s*"\$numberDecimal"\s*:\s*"({_NUMBER})"\s*\}}'
+NEEDS_TYPE: Final = r'\$numberDecimal|\$numberDouble[\\":\s]+(?:NaN|-?Infinity)'
+"""Finds the numbers whose plain JSON does not show their type, also in escaped JSON."""
 _FINE_DECIMAL: Final = r'"\$numberDecimal"(\s*:\s*"-?\d+(?:\.\d{10}|[.\d]*[eE]-))'
 _DECIMAL_TAGS: Final = {"$numberDecimal": "decimal(38,9)", "$fineDecimal": "decimal(38,18)"}
 """MongoDB's decimals have no fixed scale. With only two scales, a field has at most two columns."""
@@ -53,7 +55,7 @@ _MARKED: Final = f"""IF(regexp_matches(v, '^[0-9A-Fa-f]+ '),
 def declare_types(
     texts: pa.Array, engine: Engine, has_dotted_keys: bool = False, with_dates: bool = False
 ) -> pa.Array:
-    """Declares the decimals of each document, and if wanted its dates; null if it has none.
+    """Declares the decimals and floats of each document, and if wanted its dates; null if none.
 
     The format is that of :mod:`alder.conversion.sent_types`. Each distinct structure is examined
     once, because documents have few.
@@ -61,7 +63,9 @@ def declare_types(
     texts = pc.replace_substring_regex(texts, _FINE_DECIMAL, r'"$fineDecimal"\1')
     structures = engine.map("IF(json_valid(v), json_structure(v), NULL)", texts)
     distinct = structures.cast(pa.string()).dictionary_encode()
-    wanted = _DECIMAL_TAGS | ({"$date": "timestamp"} if with_dates else {})
+    wanted = (
+        _DECIMAL_TAGS | {"$numberDouble": "float"} | ({"$date": "timestamp"} if with_dates else {})
+    )
     found = [
         _declaration(text, has_dotted_keys, wanted) for text in distinct.dictionary.to_pylist()
     ]

@@ -10,8 +10,11 @@ from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
+
+from alder.conversion.sent_types import declared_types
 
 RowIndices = npt.NDArray[np.int64]
 Mask = npt.NDArray[np.bool_]
@@ -63,6 +66,8 @@ class Decoded:
     paths that the decoder saw for the first time, even if all their values are null. ``repaired``
     has the valid JSON of each document that had to be repaired, by input index. ``templates`` has a
     value for each row of ``batch``; see :mod:`alder_common.records.template_hashes`.
+    ``float_paths`` has, by input index, the types to declare for the infinities of a repaired
+    document, which are strings in its text and in ``batch``.
     """
 
     batch: pa.Table
@@ -72,6 +77,23 @@ class Decoded:
     first_seen: tuple[NewPath, ...] = ()
     repaired: Mapping[int, str] = field(default_factory=dict)
     templates: npt.NDArray[np.int64] | None = None
+    float_paths: Mapping[int, Mapping[str, str]] = field(default_factory=dict)
+
+    def declarations(self, sent: pa.Array | None, count: int) -> pa.Array | None:
+        """The declared types of the ``count`` input documents, with those of their infinities."""
+        if not self.float_paths:
+            return sent
+        sent, rows = (
+            pa.nulls(count, pa.string()) if sent is None else sent,
+            sorted(self.float_paths),
+        )
+        texts = [
+            orjson.dumps({**declared_types(text or "{}"), **self.float_paths[row]}).decode()
+            for row, text in zip(rows, sent.take(rows).to_pylist(), strict=True)
+        ]
+        return pc.replace_with_mask(
+            sent, np.isin(np.arange(count), rows), pa.array(texts, sent.type)
+        )
 
     def texts(self, documents: pa.Array) -> pa.Array:
         """The decoder's input, with the repaired documents in place of the original ones."""

@@ -1,10 +1,14 @@
-"""Finds each row's event time: the value at the collection's time path, else the log time.
+"""Finds each row's event time: the value at the collection's time path.
 
-The result depends only on the document. Typed times are used as they are; strings and numbers are
-parsed. Any other value, or a time out of range, counts as missing.
+The result depends only on the record. Typed times are used as they are; strings and numbers are
+parsed. A row with any other value, with a time out of range or without the field has no event time.
+
+The time of arrival is used only where no field claims to be the time: without a time path, and
+under ``auto`` for a document that has none of the usual fields.
 """
 
 import logging
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Final
 
@@ -16,7 +20,7 @@ from numpy.typing import NDArray
 from alder.catalog import paths
 from alder.catalog.field_types import split_column_name
 from alder.catalog.time_paths import AUTO, PARTS, joins_parts, usual_paths
-from tailer.decode.engine import Engine
+from tailer.decode.engine import Engine, sql_text
 from tailer.decode.equal_values import text_at
 from tailer.rows.epochs import Times, database_times, epoch_times
 from tailer.rows.zoned_times import times_in_any_format
@@ -35,22 +39,21 @@ _NUMBER: Final = r"^\s*[+-]?\d+(\.\d*)?([eE][+-]?\d+)?\s*$"
 def event_times(
     columns: pa.Table,
     time_path: str,
-    log_times_us: TimesUs,
     engine: Engine,
     docs: pa.Array | None = None,
     zone: str = "",
     of_database: bool = False,
-) -> TimesUs:
-    """Returns the event time of each decoded row, in microseconds since 1970 UTC (int64).
+) -> Times:
+    """Returns each decoded row's time in microseconds since 1970 UTC, and which rows have one.
 
     ``docs`` has the JSON text of each row. Without it, typed times ignore ``zone``, which is the
     zone of times that have none. ``of_database`` is true if the rows come from change events.
     """
+    times, is_missing = np.zeros(len(columns), np.int64), np.ones(len(columns), np.bool_)
     if not time_path:
-        return log_times_us
+        return times, ~is_missing
     fields = [(*split_column_name(name), name) for name in columns.column_names]
     searches = time_path == AUTO
-    times, is_missing = log_times_us.copy(), np.ones(len(log_times_us), np.bool_)
     for wanted in usual_paths(path for _, path, _ in fields) if searches else [time_path]:
         is_open = is_missing.copy()
         own = [one for one in fields if one[1] == wanted]
@@ -77,7 +80,46 @@ def event_times(
         if searches:
             is_time = is_time & is_missing & _is_plausible("string", joined, found)
         times[is_time] = found[is_time]
-    return times
+        is_missing &= ~is_time
+    return times, ~is_missing
+
+
+def time_column(
+    found: Times,
+    time_path: str,
+    arrivals_us: TimesUs,
+    docs: pa.Array | None,
+    keys: Iterable[str],
+    engine: Engine,
+) -> pa.Array:
+    """Builds ``_time`` from the result of :func:`event_times`.
+
+    ``keys`` must include the top-level keys of the documents, even those whose value is null.
+    ``docs`` is None for the rows of a table, which all have all the keys.
+    """
+    times_us, has_time = found
+    if not time_path:
+        return pa.array(arrivals_us).view(pa.timestamp("us"))
+    if has_time.all():
+        return pa.array(times_us).view(pa.timestamp("us"))
+    is_null = ~has_time
+    if time_path == AUTO:
+        if not (names := usual_paths(keys)):
+            is_null[:] = False
+        elif docs is not None:
+            is_null[is_null] = _has_any_key(docs.filter(is_null), names, engine)
+        times_us = np.where(has_time, times_us, arrivals_us)
+    return pa.array(times_us, mask=is_null).view(pa.timestamp("us"))
+
+
+def _has_any_key(docs: pa.Array, keys: list[str], engine: Engine) -> NDArray[np.bool_]:
+    """Columns can't tell this, because null and an object have no column at their own path."""
+    # The usual names have no special characters, and most documents need not be parsed.
+    has_key = np.array(pc.match_substring_regex(docs, rf'"(?:{"|".join(keys)})"|\\u00[3-7]'))
+    if has_key.any():
+        test = f"list_has_any(json_keys(v), [{', '.join(map(sql_text, keys))}])"
+        has_key[has_key] = np.asarray(engine.map(test, docs.filter(has_key)))
+    return has_key
 
 
 def _joined_parts(columns: pa.Table, fields: list[tuple[str, str, str]]) -> pa.Array | None:
@@ -121,7 +163,7 @@ def warn_if_missing(columns: pa.Table, time_path: str, collection: str) -> None:
 @lru_cache(1_024)
 def _warn_once(time_path: str, collection: str) -> None:
     logger.warning(
-        "events of %s have no field %r, so their _time is the log time; check the --time path",
+        "events of %s have no field %r, so their _time is NULL; check the --time path",
         collection,
         time_path,
     )

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from alder_common.records.change_events import UPDATE
 from tailer.decode.engine import Engine
-from tailer.decode.extended_json import declare_types, plain_json
+from tailer.decode.extended_json import NEEDS_TYPE, declare_types, plain_json
 from tailer.rows.record_keys import document_keys
 
 
@@ -58,7 +58,7 @@ def _decimal_types(values: pa.Array, pointer: str, engine: Engine) -> pa.Array:
     is_update, types = pointer != "$", pa.nulls(len(values), pa.string())
     is_chosen = pc.starts_with(values, "{" if is_update else '"').fill_null(False)
     if is_chosen.true_count:
-        is_chosen = pc.and_kleene(is_chosen, pc.match_substring(values, "$numberDecimal"))
+        is_chosen = pc.and_kleene(is_chosen, pc.match_substring_regex(values, NEEDS_TYPE))
     if not is_chosen.true_count:
         return types
     texts = engine.map(f"v ->> '{pointer}'", values.filter(is_chosen)).cast(pa.string())

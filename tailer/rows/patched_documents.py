@@ -24,7 +24,7 @@ from tailer.decode.engine import Engine
 from tailer.decode.failures import is_temporary
 from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.key_forms import key_reader
-from tailer.rows.event_time import event_times
+from tailer.rows.event_time import event_times, time_column
 from tailer.rows.path_values import key_texts, shard_by_texts
 
 logger = logging.getLogger(__name__)
@@ -50,7 +50,7 @@ class MergedDocuments:
         self._engine = Engine()
 
     def columns(
-        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None = None
+        self, documents: pa.Array, arrivals_us: NDArray[np.int64], types: pa.Array | None = None
     ) -> tuple[pa.Table, bool]:
         """Decodes documents into a table with ``_time`` and the field columns.
 
@@ -59,7 +59,7 @@ class MergedDocuments:
         or if the limit on fields left a value without a column.
         """
         try:
-            return self._columns(documents, log_times_us, types)
+            return self._columns(documents, arrivals_us, types)
         except Exception as error:
             if is_temporary(error) or not len(documents):
                 raise
@@ -67,17 +67,17 @@ class MergedDocuments:
             if len(documents) == 1:
                 # Its patches are applied already, so it can't go to quarantine.
                 logger.exception("a patched document can't be decoded, and gets no columns")
-                return self._columns(pa.array(["{}"]), log_times_us, None)[0], True
+                return self._columns(pa.array(["{}"]), arrivals_us, None)[0], True
         middle = len(documents) // 2
         (first, lacks), (second, lacks_too) = (
-            self.columns(documents[at], log_times_us[at], None if types is None else types[at])
+            self.columns(documents[at], arrivals_us[at], None if types is None else types[at])
             for at in (slice(middle), slice(middle, None))
         )
         table = pa.concat_tables([first, second], promote_options="default").combine_chunks()
         return table.select(["_time", *sorted(table.column_names[1:])]), lacks or lacks_too
 
     def _columns(
-        self, documents: pa.Array, log_times_us: NDArray[np.int64], types: pa.Array | None
+        self, documents: pa.Array, arrivals_us: NDArray[np.int64], types: pa.Array | None
     ) -> tuple[pa.Table, bool]:
         decoded = self._decoder.decode(documents)
         if types is not None:
@@ -88,19 +88,10 @@ class MergedDocuments:
             places = np.full(len(documents), -1)
             places[decoded.kept] = np.arange(len(decoded.kept))
             fields = take_table_rows(fields, pa.array(places, mask=places < 0))
-        times = event_times(
-            fields,
-            self._time_path,
-            log_times_us,
-            self._engine,
-            documents,
-            self._zone,
-            self._of_database,
-        )
-        table = pa.table(
-            [pa.array(times).view(pa.timestamp("us")), *fields.columns],
-            names=["_time", *fields.column_names],
-        )
+        path, engine, keys = self._time_path, self._engine, self._decoder.top_level_keys
+        found = event_times(fields, path, engine, documents, self._zone, self._of_database)
+        times = time_column(found, path, arrivals_us, documents, keys, engine)
+        table = pa.table([times, *fields.columns], names=["_time", *fields.column_names])
         return table, decoded.overflow or len(decoded.kept) < len(documents)
 
     def slot_texts(self, rows: pa.Table) -> pa.Array:

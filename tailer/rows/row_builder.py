@@ -24,6 +24,7 @@ from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.records import patch_modes
+from alder_common.records.arrival_times import split_arrivals
 from alder_common.records.change_events import CHANGE, DECLARED_TYPES, PLACEHOLDERS
 from alder_common.records.row_layout import LAYOUTS
 from alder_common.records.sparse_columns import unpack
@@ -37,7 +38,7 @@ from tailer.decode.typed.layouts import row_layouts
 from tailer.rows.composite_keys import missing_shard_key, paired_keys, shard_values_in
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
-from tailer.rows.event_time import event_times, warn_if_missing
+from tailer.rows.event_time import event_times, time_column, warn_if_missing
 from tailer.rows.flat_changes import (
     HAS_PLACEHOLDER,
     OTHER_KEY,
@@ -142,10 +143,14 @@ class RowBuilder:
         """Decodes a batch and adds time, key and slot to each row."""
         split = self._split(self._with_types(raw))
         quarantined = [*raw.quarantined, *split.refused]
-        raw = split.raw
+        raw, arrivals_us = split.raw, split.raw.log_times_us
+        if raw.types is not None:
+            types, arrivals_us = split_arrivals(raw.types, arrivals_us)
+            raw = replace(raw, types=types)
+            split = replace(split, raw=raw)
         decoded, docs = self._decode(raw)
         quarantined.extend(self._rejected(raw, decoded, split.originals))
-        table = self._table(raw, decoded, docs)
+        table = self._table(raw, decoded, docs, arrivals_us[decoded.kept])
         hashed = shard_by_texts(self._sharding, decoded.batch, docs, self._engine)
         if self._spec.key_path:
             table, hashed, refused_rows = self._with_keys(table, decoded, docs, split, hashed)
@@ -178,7 +183,7 @@ class RowBuilder:
         """
         table = raw.records
         if raw.schemas is not None and not self._spec.envelope:
-            return replace(raw, types=types_by_schemas(raw.schemas, value_schema))
+            return replace(raw, types=types_by_schemas(raw.schemas, value_schema, raw.records))
         if not isinstance(table, pa.Table) or not len(table):
             return raw
         if not (self._spec.merge or any(map(has_maps, table.schema.types))):
@@ -248,8 +253,9 @@ class RowBuilder:
             docs = docs.take(pa.array(decoded.kept))
         docs = docs.cast(pa.string())
         # With patches, the leaf decodes the merged document, and applies the types.
-        if raw.types is not None and not spec.merge:
-            decoded = with_sent_types(decoded, docs, raw.types, self._engine)
+        types = decoded.declarations(raw.types, len(raw.records))
+        if types is not None and not spec.merge:
+            decoded = with_sent_types(replace(decoded, templates=None), docs, types, self._engine)
         if raw.columns is not None:
             decoded = replace(decoded, batch=_beside(decoded, raw.columns))
         return decoded, docs
@@ -283,26 +289,26 @@ class RowBuilder:
             return _one_array(self._tables.documents(records), pa.string()).take(rows)
         return _one_array(self._tables.documents(chosen), pa.string())
 
-    def _table(self, raw: RawBatch, decoded: Decoded, docs: pa.Array) -> pa.Table:
+    def _table(
+        self, raw: RawBatch, decoded: Decoded, docs: pa.Array, arrivals_us: TimesUs
+    ) -> pa.Table:
         """Returns the table of rows without its key columns."""
         spec, columns = self._spec, decoded.batch
         offsets, log_times = raw.offsets[decoded.kept], raw.log_times_us[decoded.kept]
-        times = event_times(
-            columns,
-            spec.time_path,
-            log_times,
-            self._engine,
-            docs,
-            spec.time_zone,
-            bool(spec.envelope),
-        )
-        if spec.time_path and len(times) and not self._has_rows and not spec.merge:
+        # A leaf finds the event time of a merged document, and needs only the time of arrival.
+        path = "" if spec.merge else spec.time_path
+        found = event_times(columns, path, self._engine, docs, spec.time_zone, bool(spec.envelope))
+        if isinstance(raw.records, pa.Table):
+            texts, keys = None, raw.records.column_names
+        else:
+            texts, keys = docs, self._decoder.top_level_keys
+        if path and len(offsets) and not self._has_rows:
             self._has_rows = True
-            if spec.time_path != AUTO:
-                warn_if_missing(columns, spec.time_path, spec.collection)
+            if path != AUTO:
+                warn_if_missing(columns, path, spec.collection)
         system: dict[str, pa.Array] = {
             "_offset": pa.array(offsets),
-            "_time": _timestamps(times),
+            "_time": time_column(found, path, arrivals_us, texts, keys, self._engine),
             "_log_time": _timestamps(log_times),
             "_doc": docs,
         }
@@ -350,7 +356,7 @@ class RowBuilder:
         added = {"_key": keys}
         if split.changes is not None:
             added[CHANGE] = split.changes.take(kept)
-        types = self._leaf_types(split, kept)
+        types = self._leaf_types(split, decoded)
         if types is not None and types.null_count < len(types):
             added[DECLARED_TYPES] = types
         if split.numbers is not None:
@@ -379,14 +385,14 @@ class RowBuilder:
             return table.filter(is_whole), hashed.filter(is_whole), refused
         return table, hashed, refused
 
-    def _leaf_types(self, split: Split, kept: pa.Array) -> pa.Array | None:
+    def _leaf_types(self, split: Split, decoded: Decoded) -> pa.Array | None:
         """The declared types of the rows from which a leaf builds documents."""
         spec, raw = self._spec, split.raw
-        types = raw.types if spec.merge else split.types
+        types = decoded.declarations(raw.types, len(raw.records)) if spec.merge else split.types
         if raw.types is not None and self._is_flat_change():
             lacks = pc.match_substring_regex(raw.records, PLACEHOLDERS.pattern)
             types = pc.if_else(lacks, raw.types, None)
-        return None if types is None else types.take(kept)
+        return None if types is None else types.take(pa.array(decoded.kept))
 
     def _is_flat_change(self) -> bool:
         return self._spec.deleted_path == DEBEZIUM_DELETED and not self._spec.merge

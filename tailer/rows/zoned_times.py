@@ -31,6 +31,8 @@ _OTHER_MEANINGS: Final = (
 The machine's zone database would also tell, but replicas must not depend on their machines.
 """
 _HAS_WORD: Final = r":\d\d([.,]\d+)?( [+-]\d{4})? ?[A-Za-z]{2}"
+_LEAP: Final = r"(\d:(?:29|44|59):|[T ]\d\d(?:29|44|59))60(?:[.,]\d+)?(\D|$)"
+"""Second 60 of a minute that is the last one of an hour in UTC, in a zone of any usual offset."""
 _PARTS: Final = (
     r"^(?P<date>.*?[ T:])(?P<hour>\d\d?)(?P<minutes>:\d\d(?::\d\d(?:[.,]\d+)?)?)"
     r"(?: ?(?P<half>[AaPp])[Mm])?(?P<offset> ?[+-]\d\d(?::?\d\d)?)?(?: ?(?P<name>[A-Za-z]+))?"
@@ -51,7 +53,22 @@ def times_in_zone(texts: pa.Array, engine: Engine, zone: str = "") -> pa.Array:
 
 
 def times_in_any_format(texts: pa.Array, engine: Engine, zone: str = "") -> pa.Array:
-    """Like :func:`times_in_zone`, but also for every format that is found in the lines of logs."""
+    """Like :func:`times_in_zone`, but also for every format that is found in the lines of logs.
+
+    A leap second is the last microsecond of its minute, which keeps its date and its order.
+    """
+    times = _times_without_leaps(texts, engine, zone)
+    if times.null_count == texts.null_count:
+        return times
+    is_leap = pc.and_(times.is_null(), pc.match_substring_regex(texts, _LEAP).fill_null(False))
+    if not is_leap.true_count:
+        return times
+    earlier = pc.replace_substring_regex(texts.filter(is_leap), _LEAP, r"\159\2")
+    found = pc.add(_times_without_leaps(earlier, engine, zone), 999_999)
+    return pc.replace_with_mask(times, is_leap, found)
+
+
+def _times_without_leaps(texts: pa.Array, engine: Engine, zone: str) -> pa.Array:
     times = times_in_zone(texts, engine, zone)
     if times.null_count == texts.null_count:
         return times

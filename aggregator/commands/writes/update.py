@@ -27,13 +27,14 @@ from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.time_paths import time_sources
+from alder.catalog.time_paths import AUTO, is_usual, time_sources
 from alder.common_errors import invalid, unsupported
 from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder_common.catalog.sharding import Sharding
+from alder_common.records.arrival_times import with_arrival
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Constant, Expression, Select
@@ -150,7 +151,7 @@ class Update:
         )
         values = [*written]
         kept = KeptTypes.of(fields.schema, changed)
-        system = (tree.column(SYSTEM, name) for name in ("_doc", "_log_time"))
+        system = (tree.column(SYSTEM, name) for name in ("_doc", "_time", "_log_time"))
         guards = (
             Overwrite(
                 tree.column(SYSTEM, "_doc", *paths.split(path)),
@@ -249,15 +250,26 @@ class _Changes:
             old, new = _decoded(own["_doc"].combine_chunks()), _decoded(texts)
             if self.collection.settings.merge:
                 old = list(map(self._with_own_key, old, own["_id"].to_pylist(), strict=True))
-            for before, kept, row, text in zip(
-                old, self.kept.of_rows(own, old), new, declared, strict=True
+            times_us = own["_time"].cast(pa.int64()).to_pylist()
+            for before, kept, row, text, time_us in zip(
+                old, self.kept.of_rows(own, old), new, declared, times_us, strict=True
             ):
-                after = orjson.dumps(self._changed(before, keys, row))
-                if kept or text:
-                    types = orjson.dumps({**kept, **new_types[text]})
-                    yield TypedDocument(after.decode(), types.decode())
-                else:
-                    yield after
+                after = before
+                for path, value in zip(keys, row.values(), strict=True):
+                    after = _with(after, path, value)
+                types = orjson.dumps({**kept, **new_types[text]}).decode() if kept or text else ""
+                if time_us is not None and self._lacks_time_field(after):
+                    types = with_arrival(types, time_us)
+                if self.collection.settings.merge:
+                    after = self._as_patch(before, after, keys)
+                record = orjson.dumps(after)
+                yield TypedDocument(record.decode(), types) if types else record
+
+    def _lacks_time_field(self, document: Mapping[str, Any]) -> bool:
+        """True if the copy's ``_time`` would be its time of arrival."""
+        if self.collection.time_path != AUTO:
+            return not self.collection.time_path
+        return all(document[key] is None for key in filter(is_usual, document))
 
     def _with_own_key(self, document: dict[str, Any], key: str) -> dict[str, Any]:
         """A patch removes null members, also from an object that is the key. Puts them back."""
@@ -277,14 +289,10 @@ class _Changes:
             types[".".join([changed, *map(paths.escape, inside)])] = tag
         return types
 
-    def _changed(
-        self, before: dict[str, Any], keys: Sequence[list[str]], new: Mapping[str, Any]
+    def _as_patch(
+        self, before: dict[str, Any], after: dict[str, Any], keys: Sequence[list[str]]
     ) -> dict[str, Any]:
-        after, collection = before, self.collection
-        for own, value in zip(keys, new.values(), strict=True):
-            after = _with(after, own, value)
-        if not collection.settings.merge:
-            return after
+        collection = self.collection
         needed = *collection.required_paths, collection.time_path
         times = time_sources(collection.time_path, after)
         sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]

@@ -12,7 +12,7 @@ from alder.catalog.field_types import quote
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import next_name
 from alder.catalog.positions import PositionVector, cut
-from alder.catalog.time_paths import stored_time_path
+from alder.catalog.time_paths import AUTO, stored_time_path
 from alder.cli.connecting import connect
 from alder.cli.options import (
     index_settings_value,
@@ -151,10 +151,11 @@ def _check_shard_key(connection: Connection, name: str, path: str) -> None:
 
 def _check_event_times(connection: Connection, name: str, time_path: str) -> None:
     """Warns of a path that is probably misspelled, if the user may query the collection."""
-    sql = f"SELECT count(*) > 0 AND bool_and(_time = _log_time) FROM {quote(name)}"
+    sql = f"SELECT bool_and(_time IS NULL OR _time = _log_time) FROM {quote(name)}"
     with suppress(Error):
         if connection.execute(sql).fetchall() == [(True,)]:
-            message = f"no event has a time at {time_path!r}, so _time is the time of arrival"
+            instead = "NULL or the time of arrival" if time_path == AUTO else "NULL"
+            message = f"no event has a time at {time_path!r}, so _time is {instead}"
             click.echo(f"warning: {message}", err=True)
 
 

@@ -3,7 +3,7 @@
 DuckDB converts one whole batch at a time to JSON or CSV. This is much faster than Python code for
 each row, and the whole result never has to fit into memory. Numbers keep all their digits. JSON
 columns stay unchanged, but in CSV and tables a JSON string loses its quotes. Times are written in
-ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities become null.
+ISO 8601 (UTC) and bytes in base64. In JSON, NaN and infinities are strings.
 """
 
 import re

@@ -1,6 +1,7 @@
 """Converts OTLP's lists of keys and values to plain JSON objects."""
 
 import base64
+import math
 import secrets
 from collections.abc import Sequence
 from operator import attrgetter
@@ -43,6 +44,10 @@ def plain(value: AnyValue, depth: int = 0) -> Any:
         return {one.key: plain(one.value, depth + 1) for one in value.kvlist_value.values}
     if kind == "bytes_value":
         return base64.b64encode(value.bytes_value).decode()
+    if kind == "double_value" and math.isinf(number := value.double_value):
+        return orjson.Fragment(
+            "Infinity" if number > 0 else "-Infinity"
+        )  # orjson would write null.
     return getattr(value, kind) if kind else None
 
 

@@ -71,9 +71,10 @@ class JsonDecoder:
         """Decodes a binary or string column with one JSON document per row.
 
         A bad document raises no error, but is listed in the result's ``rejected``. Raises TypeError
-        for a column of another type. With ``repairs``, documents with NaN or a repeated key are
-        accepted, and the caller must use their new texts (:meth:`Decoded.texts`). With ``packs``,
-        the result may have packed columns (:mod:`alder_common.records.sparse_columns`).
+        for a column of another type. With ``repairs``, documents with NaN, an infinity or a
+        repeated key are accepted, and the caller must use their new texts and types
+        (:meth:`Decoded.texts`, :meth:`Decoded.declarations`). With ``packs``, the result may have
+        packed columns (:mod:`alder_common.records.sparse_columns`).
         With ``templates``, it has the hashes of the documents' templates.
         """
         self._tree.overflow = False
@@ -81,6 +82,7 @@ class JsonDecoder:
         reasons: dict[int, str] = {}
         first_seen: list[NewPath] = []
         repaired: dict[int, str] = {}
+        float_paths: dict[int, dict[str, str]] = {}
         start, hashes = 0, np.zeros(len(values), np.int64) if templates else None
         for piece, is_scanned in self._pieces(values):
             reference, cells = Reference(self._parser, self._tree, piece, start, repairs), None
@@ -100,12 +102,20 @@ class JsonDecoder:
             parts.append(Part(kept + start if start else kept, columns.by_name()))
             reasons |= reference.reasons
             repaired |= reference.repaired
+            float_paths |= reference.float_paths
             first_seen += reference.first_seen
             start += len(piece)
         kept, table = join_parts(parts)
         rejected, overflow = rejected_rows(reasons), self._tree.overflow
         hashes = None if hashes is None else hashes[kept]
-        return Decoded(table, kept, rejected, overflow, tuple(first_seen), repaired, hashes)
+        return Decoded(
+            table, kept, rejected, overflow, tuple(first_seen), repaired, hashes, float_paths
+        )
+
+    @property
+    def top_level_keys(self) -> Iterable[str]:
+        """The top-level keys of all documents so far, within the limit on fields."""
+        return self._tree.nodes[0].children
 
     @cached_property
     def _scanner(self) -> Scanner:

@@ -16,12 +16,14 @@ from typing import Any
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog import paths
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name
 from alder_common.records.sparse_columns import RARE_COLUMNS_MIN, Entries, is_rare, spread
 from tailer.decode.json.columns import Columns
 from tailer.decode.json.key_tree import KeyTree, Node
 from tailer.decode.json.stored_text import stored_text
 from tailer.decode.json.strict_parser import (
+    Infinity,
     Members,
     Number,
     RefusedError,
@@ -40,6 +42,7 @@ class Reference:
     ) -> None:
         self.reasons: dict[int, str] = {}
         self.repaired: dict[int, str] = {}
+        self.float_paths: dict[int, dict[str, str]] = {}
         self.first_seen: list[NewPath] = []
         self._parser = parser
         self._tree = tree
@@ -99,8 +102,12 @@ class Reference:
             if not self._repairs:
                 raise
         members = self._parser.repair(text)
-        self.repaired[index] = text_of(members)
-        return members
+        self.repaired[index] = repaired = text_of(members)
+        if 'Infinity"' not in repaired:
+            return members
+        if declared := dict(_infinite_paths(members, "")):
+            self.float_paths[index] = declared
+        return self._parser.parse(repaired)
 
     def _walk(self, parent: Node, members: Members, row: int, new: set[Node]) -> None:
         """Keeps the values of an object, and adds the paths that have their first to ``new``."""
@@ -119,6 +126,19 @@ class Reference:
             if value is not None:
                 tag, typed = ("string", value) if type(value) is str else _typed(value)
                 self._values[tag, node][row] = typed
+
+
+def _infinite_paths(members: Members, parent: str) -> Iterator[tuple[str, str]]:
+    """Yields the paths whose infinities are floats, each with the type to declare for it."""
+    for key, value in members:
+        if type(value) is Members:
+            yield from _infinite_paths(value, paths.child(parent, key))
+        elif type(value) is Infinity:
+            yield paths.child(parent, key), "float"
+        elif type(value) is list and Infinity in map(type, value):
+            others: list[Any] = [one for one in value if type(one) is not Infinity]
+            if {Number, type(None)}.issuperset(map(type, others)) and _numbers([b"0.0", *others]):
+                yield paths.child(parent, key), "list<float>"
 
 
 def _leaves(parent: Node | None, members: Members) -> Iterator[Node | None]:

@@ -17,6 +17,12 @@ Number = bytes
 """The text of a JSON number. A subclass of str would need over 100 bytes for each."""
 
 
+class Infinity(str):
+    """``Infinity`` or ``-Infinity`` in a repaired document. JSON has it only as a string."""
+
+    __slots__ = ()
+
+
 class Members(list[tuple[str, "Json"]]):
     """The members of an object in order, duplicate keys included."""
 
@@ -62,7 +68,7 @@ class StrictParser:
             object_pairs_hook=lambda pairs: self._members(list(dict(pairs).items())),
             parse_int=str.encode,
             parse_float=str.encode,
-            parse_constant=lambda _: None,
+            parse_constant=lambda name: None if name == "NaN" else Infinity(name),
         )
 
     def check(self, document: bytes) -> str:
@@ -95,7 +101,10 @@ class StrictParser:
         return self._parse(text, self._decoder)
 
     def repair(self, text: str) -> Members:
-        """Like :meth:`parse`, but NaN and infinities are null, and a key's last value wins."""
+        """Like :meth:`parse`, but NaN is null, infinities pass, and a key's last value wins.
+
+        Programs write NaN for a missing value, and it would make every total NaN.
+        """
         return self._parse(text, self._repairing)
 
     def _parse(self, text: str, decoder: json.JSONDecoder) -> Members:

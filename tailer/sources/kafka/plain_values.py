@@ -93,7 +93,7 @@ class ConnectValues:
             return replace(_texts(given, payloads, _NOT_CONNECT), schemas=schemas)
         schemas = pc.if_else(pc.equal(payloads, ""), None, schemas)
         payloads = convert_by_schemas(payloads, schemas, value_schema, engine)
-        types = types_by_schemas(schemas, value_schema)
+        types = types_by_schemas(schemas, value_schema, payloads)
         return replace(_texts(given, payloads, _NOT_CONNECT), types=types)
 
 

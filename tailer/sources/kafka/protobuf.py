@@ -7,7 +7,6 @@ has its default value. Confluent's decimals become strings of digits.
 """
 
 import base64
-import math
 import re
 from collections.abc import Mapping, Sequence
 from importlib import import_module
@@ -29,6 +28,7 @@ from google.protobuf.descriptor_pb2 import FileDescriptorProto
 from google.protobuf.message import DecodeError, Message
 
 from tailer.decode.connect_values import decimal_text
+from tailer.sources.json_floats import with_floats_named
 from tailer.sources.kafka.registry import (
     HEADER_BYTES,
     PayloadDecoder,
@@ -184,8 +184,8 @@ def _converted(value: object, names: Names | None) -> object:
         return _plain(value)
     if isinstance(value, bytes):
         return base64.b64encode(value).decode()
-    if isinstance(value, float) and not math.isfinite(value):
-        return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+    if isinstance(value, float):
+        return with_floats_named(value)
     if isinstance(value, Mapping):
         return {_key(key): _converted(inner, names) for key, inner in value.items()}
     if isinstance(value, Sequence) and not isinstance(value, str):

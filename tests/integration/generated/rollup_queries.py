@@ -54,9 +54,10 @@ def event(chance: random.Random, key: int, minute: int) -> dict:
     def some(value):
         return None if chance.random() < 0.2 else value
 
+    time = f"{(BEGIN + timedelta(minutes=minute - minute % 10)).isoformat()}Z"
     return {
         "id": key,
-        "t": f"{(BEGIN + timedelta(minutes=minute - minute % 10)).isoformat()}Z",
+        "t": "unknown" if key % 53 == 7 else time,
         "kind": some(chance.choice(["a", "b", "it's"])),
         "status": some(chance.choice([200, 404, 500])),
         "word": some(f"w{chance.randrange(30)}"),

@@ -145,10 +145,10 @@ class Reader:
             as_text = pa.string() if kind == _INTERVAL else pa.list_(pa.string())
             return _intervals(name, self._converted(name, column, as_text, oid_of(kind)))
         values = self._converted(name, column, kind)
-        if pa.types.is_floating(kind) and pc.is_finite(values).false_count:
+        if pa.types.is_floating(kind) and pc.is_nan(values).true_count:
             raise PgError(
                 State.INVALID_TEXT,
-                f"column {name!r} has NaN or an infinity, which JSON can't represent",
+                f"column {name!r} has NaN, which JSON can't represent; use NULL",
             )
         is_list = pa.types.is_list(kind)
         if not pa.types.is_timestamp(kind.value_type if is_list else kind):

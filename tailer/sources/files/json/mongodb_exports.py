@@ -9,7 +9,7 @@ import pyarrow.compute as pc
 
 from alder.catalog.model import Collection
 from tailer.decode.engine import Engine
-from tailer.decode.extended_json import declare_types, plain_json
+from tailer.decode.extended_json import NEEDS_TYPE, declare_types, plain_json
 from tailer.decode.key_forms import keys_have_wrappers
 from tailer.sources.model import RawBatch
 
@@ -50,7 +50,7 @@ def without_wrappers(batch: RawBatch, engine: Engine) -> RawBatch:
     converted = pc.if_else(
         pc.starts_with(plain, "{").fill_null(False), plain.cast(pa.binary()), given
     )
-    is_typed = pc.match_substring_regex(texts, r"\$(?:numberDecimal|date)")
+    is_typed = pc.match_substring_regex(texts, rf"\$date|{NEEDS_TYPE}")
     types = None
     if is_typed.true_count:
         declared = declare_types(pc.if_else(is_typed, texts, None), engine, with_dates=True)

@@ -36,6 +36,11 @@ _FACILITIES: Final = (
 )  # fmt: skip
 _JAVA_LEVEL: Final = r"^\n(?P<level>SEVERE|WARNING|INFO|CONFIG|FINE|FINER|FINEST): "
 """java.util.logging writes it on the line after the time."""
+_TIME_FIELDS: Final = {"zeek": "ts"} | dict.fromkeys(
+    ("access", "slowlog", "syslog", "w3c"), "timestamp"
+)
+"""The formats in which every record has a time. A malformed record gets null in that field, so that
+``--time auto`` does not take its time of arrival. In a container's stream, the envelope has one."""
 _Converted = Iterator[tuple[RowIndices, pa.Array]]
 
 
@@ -60,7 +65,10 @@ def documents(records: Records, written_us: int) -> tuple[pa.Array, Counter[str]
         return texts[0].cast(pa.binary()), counts
     left = pc.binary_join_element_wise(records.heads, records.tails, "").filter(is_left)
     counts["text"] = len(left)
-    texts.append(json_values.objects({"message": escaped(left)}))
+    values = {"message": escaped(left)}
+    if (name := _TIME_FIELDS.get(log.name)) and not log.is_stream:
+        values[name] = pa.repeat("null", len(left))
+    texts.append(json_values.objects(values, _TIME_FIELDS.values()))
     order = np.argsort(np.concatenate([*rows, np.flatnonzero(is_left)]), kind="stable")
     return pa.concat_arrays(texts).take(order).cast(pa.binary()), +counts
 

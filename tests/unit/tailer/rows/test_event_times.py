@@ -18,6 +18,7 @@ from tailer.settings import TailerSettings
 from tailer.sources.model import RawBatch
 
 ARRIVAL = "1970-01-01 00:00:00"
+NO_TIME = "None"
 BERLIN = "Europe/Berlin"
 STRINGS = {
     "": {
@@ -37,8 +38,16 @@ STRINGS = {
         "2026-03-01 08:00:00 GMT+3": "2026-03-01 05:00:00",
         "Sun Mar  1 08:00:00 CET 2026": "2026-03-01 07:00:00",
         "Sun, 1 Mar 2026 08:00:00 JST": "2026-02-28 23:00:00",
-        "2026-03-01 08:00:00 soon": ARRIVAL,
-        "12:30 PM": ARRIVAL,
+        "2026-03-01 08:00:00 soon": NO_TIME,
+        "12:30 PM": NO_TIME,
+        "2016-12-31T23:59:60Z": "2016-12-31 23:59:59.999999",
+        "2017-01-01 05:29:60,5 +05:30": "2016-12-31 23:59:59.999999",
+        "20161231T235960Z": "2016-12-31 23:59:59.999999",
+        "Sat, 31 Dec 2016 23:59:60 GMT": "2016-12-31 23:59:59.999999",
+        "Dec 31, 2016 11:59:60 PM": "2016-12-31 23:59:59.999999",
+        "2016-12-31T23:10:60Z": NO_TIME,
+        "2016-12-31T23:59:61Z": NO_TIME,
+        "2016-02-30T23:59:60Z": NO_TIME,
     },
     BERLIN: {
         "2026-03-01 08:00:00 Asia/Tokyo": "2026-02-28 23:00:00",
@@ -92,7 +101,10 @@ def test_the_first_usual_field_with_a_plausible_time_wins():
         ({"timestamp": "0001-01-01T00:00:00Z", "eventTime": "1985-01-01"}, "1985-01-01 00:00:00"),
         ({"Timestamp": 1772352000000, "auto": 1}, "2026-03-01 08:00:00"),
         ({"auto": "2022-01-01", "@timestamp": "2021-01-01"}, "2022-01-01 00:00:00"),
-        ({"time": "150", "born": "2001-01-01"}, ARRIVAL),
+        ({"time": "150", "born": "2001-01-01"}, NO_TIME),
+        ({"ts": None}, NO_TIME),
+        ({"TS": {"seconds": 1772352000}}, NO_TIME),
+        ({"inner": {"ts": None}, "word": "ts"}, ARRIVAL),
     ]
     documents, expected = map(list, zip(*cases, strict=True))
     assert times(collection("auto"), documents) == expected
@@ -111,7 +123,7 @@ def test_only_typed_times_without_a_zone_get_that_of_the_collection(unit):
     moment = datetime(2026, 7, 1, 8, tzinfo=UTC)
     for zone, expected in ((None, "2026-07-01 06:00:00"), ("UTC", "2026-07-01 08:00:00")):
         table = pa.table({"time": pa.array([moment, None], pa.timestamp(unit, zone))})
-        assert times(collection("auto", BERLIN), table) == [expected, ARRIVAL]
+        assert times(collection("auto", BERLIN), table) == [expected, NO_TIME]
 
 
 def test_the_formats_of_logs_are_event_times_unless_their_date_is_in_doubt():
@@ -121,12 +133,12 @@ def test_the_formats_of_logs_are_event_times_unless_their_date_is_in_doubt():
         "2026.03.01-08.00.00.5": "2026-03-01 07:00:00.500000",
         "20260301-8:0:0:25": "2026-03-01 07:00:00.025000",
         "1 March 2026 08:00:00 Asia/Tokyo": "2026-02-28 23:00:00",
-        "01/02/2026 08:00:00": ARRIVAL,
-        "13/02/2026 08:00:00": ARRIVAL,
-        "260301 08:00:00": ARRIVAL,
-        "Mar  1 08:00:00": ARRIVAL,
-        "Feb 30, 2026 08:00:00": ARRIVAL,
-        "Mar 1, 2026 25:00:00": ARRIVAL,
+        "01/02/2026 08:00:00": NO_TIME,
+        "13/02/2026 08:00:00": NO_TIME,
+        "260301 08:00:00": NO_TIME,
+        "Mar  1 08:00:00": NO_TIME,
+        "Feb 30, 2026 08:00:00": NO_TIME,
+        "Mar 1, 2026 25:00:00": NO_TIME,
     }
     documents = [{"t": text} for text in cases]
     assert times(collection("t", BERLIN), documents) == list(cases.values())
@@ -137,7 +149,7 @@ def test_a_time_means_the_same_in_a_field_as_in_the_line_of_a_log():
     lines = [line(name, "up") for name in names if name != "no zone"]
     _, parts, _ = split_header(pa.array(lines), rf"^.*?(?P<whole>{DATED_TIME})\W")
     in_lines = times(collection("timestamp"), rows("\n".join(lines)))
-    assert ARRIVAL not in in_lines
+    assert NO_TIME not in in_lines
     assert times(collection("t"), [{"t": text} for text in parts["whole"].to_pylist()]) == in_lines
 
 
@@ -148,7 +160,7 @@ def test_a_date_and_a_time_of_day_in_two_fields(path):
         {"Date": "Mar 1, 2026", "Time": "8:00:00 PM"},
         {"date": "2026-03-01", "time": "fast"},
     ]
-    alone = "2026-02-28 23:00:00" if path == "date" else ARRIVAL
+    alone = "2026-02-28 23:00:00" if path == "date" else NO_TIME
     expected = ["2026-03-01 07:00:01.500000", "2026-03-01 19:00:00", alone]
     assert times(collection(path, BERLIN), documents) == expected
     sparse = [{f"f{n}": n} for n in range(400)] + documents
@@ -160,6 +172,16 @@ def test_a_date_and_a_time_of_day_in_two_fields(path):
 def test_a_whole_time_is_preferred_to_one_in_two_fields():
     document = {"date": "2026-03-01", "time": "09:00:00", "eventtime": 1772352000}
     assert times(collection("auto"), [document]) == ["2026-03-01 08:00:00"]
+
+
+def test_a_malformed_line_of_a_format_with_times_has_no_time():
+    text = (
+        "#Fields: date time cs-uri-stem\n2026-03-01 08:00:00 /a\n2026-03-01 08:00:01 /b c\n"
+        "2026-03-01 08:00:02 /d\n"
+    )
+    expected = ["2026-03-01 08:00:00", NO_TIME, "2026-03-01 08:00:02"]
+    assert times(collection("auto"), rows(text)) == expected
+    assert times(collection("auto"), rows("just some words\n")) == [ARRIVAL]
 
 
 def test_the_runtime_gives_the_time_of_a_containers_text():

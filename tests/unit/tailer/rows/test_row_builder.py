@@ -127,8 +127,8 @@ def test_event_time_is_read_from_the_value_alone(value: object, expected: int | 
     documents = [json.dumps({"t": value}).encode(), b'{"t":"2020-02-02"}', b'{"t":1}', b"{}"]
     rows = build(raw(*documents), time="t")
     first, *others = rows.table.column("_time").cast(pa.int64()).to_pylist()
-    assert first == (LOG_TIME_US if expected is None else expected)
-    assert others == [1_580_601_600_000_000, 1_000_000, LOG_TIME_US + 3]
+    assert first == expected
+    assert others == [1_580_601_600_000_000, 1_000_000, None]
 
 
 def test_event_times_of_typed_columns() -> None:
@@ -141,7 +141,7 @@ def test_event_times_of_typed_columns() -> None:
             "decimal(10,2):t": pa.array([None, None, None, 5], pa.decimal128(10, 2)),
         }
     )
-    times = event_times(columns, "t", np.full(4, 9), ENGINE)
+    times, _ = event_times(columns, "t", ENGINE)
     midnight = EXPECTED_US - 5 * 3_600_000_000
     assert times.tolist() == [EXPECTED_US + 7, -1, midnight, 5_000_000]
 

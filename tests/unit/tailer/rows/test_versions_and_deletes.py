@@ -105,7 +105,7 @@ def test_envelopes_are_documents_and_deletions(wrapped: bool) -> None:
         '{"b":3}',
         *[None] * 4,
     ]
-    assert rows.table.column("_time").cast(pa.int64()).to_pylist()[:2] == [9_000_000, 1_001]
+    assert rows.table.column("_time").cast(pa.int64()).to_pylist()[:2] == [9_000_000, None]
 
 
 BROKEN: dict[str, tuple[object, str]] = {
