@@ -19,13 +19,13 @@ from aggregator.values import coercions
 from aggregator.values.context import Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
-from alder_common.sql.text_search import BREAKS, SEPARATORS
+from alder_common.sql.text_search import BREAKS, COLOUR_CODE, SEPARATORS
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
 _DELIMITER: Final = r"""[\s"'`()\[\]{}<>,;:=|?!&#]"""
-_TOKEN: Final = rf"(?:^|{_DELIMITER})%s\.*(?:{_DELIMITER}|$)"
-_WORD: Final = f"(?:^|[{BREAKS}])%s(?:[{BREAKS}]|$)"
+_TOKEN: Final = rf"(?:^|{_DELIMITER}|{COLOUR_CODE})%s\.*(?:{_DELIMITER}|\x1b|$)"
+_WORD: Final = f"(?:^|[{BREAKS}]|{COLOUR_CODE})%s(?:[{BREAKS}]|$)"
 _IN_TOKEN_OR_WORD: Final = (
     "CASE WHEN NOT regexp_matches(a0, a1) THEN false WHEN regexp_matches(a0, a2) "
     "THEN true ELSE len(list_filter(regexp_extract_all(a0, a3), "

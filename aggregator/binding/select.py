@@ -18,6 +18,7 @@ from aggregator.statement.guards import guard_matches
 from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, ordering, time_zones
 from aggregator.values.value import Value
+from alder.catalog import sql_types
 from alder.errors import AlderError, Reason
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
@@ -174,8 +175,12 @@ class SelectBinder:
         return tree.column(self._query.export(column.value.node, column.name, optional=False))
 
     def _is_json(self, value: Value) -> bool:
-        """True for a DOUBLE that a statement stores as JSON, so that its integers stay integers."""
-        if not (self._node.is_stored and coercions.has_hidden_forms(value)):
+        """True for a value that a statement stores as JSON, because its SQL type would change it.
+
+        A DOUBLE would make floats of its integers, and a VARIANT of long fractions in JSON.
+        """
+        rounds_json = value.type.sql == sql_types.VARIANT and sql_types.JSON in value.parts
+        if not (self._node.is_stored and (rounds_json or coercions.has_hidden_forms(value))):
             return False
         return not value.type.sql.is_exact and coercions.can_repeat(value.node)
 

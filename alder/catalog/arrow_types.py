@@ -1,5 +1,6 @@
 """Maps Arrow types to Alder's field type tags, and removes Arrow encodings from columns."""
 
+from decimal import Decimal
 from typing import Final
 
 import numpy as np
@@ -65,6 +66,27 @@ def has_maps(kind: pa.DataType) -> bool:
     if pa.types.is_struct(kind) or is_list(kind):
         return any(has_maps(kind.field(index).type) for index in range(kind.num_fields))
     return bool(pa.types.is_map(kind))
+
+
+def is_wide_fraction(kind: pa.DataType) -> bool:
+    """True for decimals with a fraction and more digits than SQL's DECIMAL has.
+
+    Documents have them as strings, because a JSON number would be read as a float.
+    """
+    return bool(pa.types.is_decimal(kind) and kind.scale > 0 and scalar_tag(kind) is None)
+
+
+def varies_by_row(kind: pa.DataType) -> bool:
+    """True if the paths or types of the values depend on the row: for maps and wide fractions."""
+    if pa.types.is_struct(kind) or is_list(kind):
+        return any(varies_by_row(kind.field(index).type) for index in range(kind.num_fields))
+    return bool(pa.types.is_map(kind)) or is_wide_fraction(kind)
+
+
+def fraction_text(number: Decimal) -> str:
+    """All digits of a decimal, without an exponent and without zeros at the end of the fraction."""
+    text = f"{number:f}"
+    return text.rstrip("0").rstrip(".") if "." in text else text
 
 
 def scalar_tag(kind: pa.DataType) -> str | None:

@@ -7,7 +7,8 @@ documents can declare the real types in one JSON object that maps paths to tags 
 - ``base64``: binary data in Base64, while ``binary`` is escaped as in SQL (``\\xFF``).
 - ``float``: for NaN and infinities, which are written as strings.
 - ``interval``: a string such as ``1 year 2 months -3 days 04:05:06.5``; each part is optional.
-- ``json``: for a map, and for an empty list where other documents have lists of objects.
+- ``json``: for a map, and for an empty list where other documents have lists of objects. Also
+  for a list of objects or lists whose long fractions must keep their digits.
 
 Below a map, the key ``*`` stands for every key: ``{"prices":"json","prices.*":"decimal(9,2)"}``.
 Collections with earlier rules store a map as one JSON value, and ignore the types of its members.
@@ -25,7 +26,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog import paths
-from alder.catalog.arrow_types import is_json, is_list, map_entries, plain, scalar_tag
+from alder.catalog.arrow_types import (
+    is_json,
+    is_list,
+    is_wide_fraction,
+    map_entries,
+    plain,
+    scalar_tag,
+)
+from alder.conversion.times import innermost
 
 SIZE_BYTES_MAX: Final = 256 << 10
 """The maximum size of a type declaration. It is enough for all columns of a collection."""
@@ -40,6 +49,9 @@ _SCALAR: Final = re.compile(
 )
 _LIST: Final = re.compile(r"list<(.+)>")
 _DIGITS_MAX: Final = 38
+_WIDE_SCALE_MAX: Final = 18
+"""The scale for decimals of more than 38 digits. A value that does not fit stays a string."""
+_FLOAT_DIGITS: Final = 15
 KeyPattern = tuple[str | None, ...]
 """The keys of a declared path, with None for "every key"."""
 
@@ -135,6 +147,8 @@ def _scalar_tag(values: pa.Array, binary: str, intervals: bool) -> str | None:
     """Returns the type tag to declare for these values; None if their JSON form shows the type."""
     if pa.types.is_map(values.type):
         return "json"
+    if is_wide_fraction(values.type):
+        return f"decimal({_DIGITS_MAX},{min(values.type.scale, _WIDE_SCALE_MAX)})"
     if pa.types.is_time(values.type):
         return "time"
     if intervals and pa.types.is_interval(values.type):
@@ -159,6 +173,9 @@ def _list_tag(lists: pa.Array, binary: str, intervals: bool) -> str | None:
     values = plain(lists.flatten())
     tag = None if pa.types.is_map(values.type) else _scalar_tag(values, binary, intervals)
     if tag is None:
+        kinds = [one.type for one in innermost(values)]
+        if any(pa.types.is_decimal(one) and one.precision > _FLOAT_DIGITS for one in kinds):
+            return "json"
         if not values.null_count and pc.min(pc.list_value_length(lists)).as_py():
             return None
         tag = "int" if pa.types.is_uint64(values.type) else scalar_tag(values.type)

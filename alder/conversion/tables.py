@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.arrow_take import decode_dictionary
-from alder.catalog.arrow_types import has_maps, map_entries
+from alder.catalog.arrow_types import fraction_text, has_maps, is_wide_fraction, map_entries
 from alder.conversion import json_rows, json_values
 from alder.conversion.json_type import JSON
 from alder.conversion.loaded import loaded
@@ -229,6 +229,9 @@ def _writable(column: pa.Array) -> pa.Array:
         column = column.cast(pa.list_(kind.value_type))
     elif pa.types.is_float16(kind):
         column = column.cast(pa.float32())
+    elif is_wide_fraction(kind):
+        texts = (None if one is None else fraction_text(one) for one in column.to_pylist())
+        column = pa.array(texts, pa.string())
     elif pa.types.is_decimal256(kind):
         column = pa.ExtensionArray.from_storage(JSON, column.cast(pa.string()))
     elif pa.types.is_timestamp(kind) and kind.tz is not None and kind.unit == "ns":

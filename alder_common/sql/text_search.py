@@ -1,9 +1,9 @@
 """The words of text search, and the SQL that finds and counts them.
 
-White space, control characters, punctuation and symbols separate words. In scripts that are
-written without spaces, each character with its marks counts as a word, and a search looks for
-adjacent characters. Words are compared after folding (:mod:`alder_common.sql.text_folding`). So
-`L'École` has the words `l` and `ecole`.
+White space, control characters, punctuation, symbols and a terminal's colour codes separate words.
+In scripts written without spaces, each character with its marks counts as a word, and a search
+looks for adjacent characters. Words are compared after folding
+(:mod:`alder_common.sql.text_folding`). So `L'École` has the words `l` and `ecole`.
 
 DuckDB has no function that folds in this way. So indexes fold the distinct words that DuckDB has
 split off, and a condition is a regular expression that accepts every variant of each letter. Both
@@ -24,13 +24,16 @@ from typing import Final
 
 from alder_common.sql.text_folding import ACCENTS, COMPOSED, folded, variants
 
-VERSION: Final = 2
+VERSION: Final = 3
 """The version of the rules for words, stored with every index of words."""
-OPERATOR: Final = f"match v{VERSION}"
+OPERATOR: Final = "match v2"
 """The name of the filter operator that tests whether a text contains any of several phrases.
 
-A leaf ignores operators that it does not know, so it never looks up words of other rules.
+A leaf ignores operators that it does not know, so it never looks up words of other rules. The name
+changes only if the words of a query do, which they last did in version 2.
 """
+COLOUR_CODE: Final = r"\x1b(?:\[[0-?]*[@-~]|\(B)"
+"""A terminal's control sequence. It ends in a letter, which is no part of the next word."""
 
 
 def _ranges(text: str) -> str:
@@ -77,7 +80,7 @@ _EXPANSION_MAX: Final = 3
 
 def query_words(text: str) -> list[str]:
     """The folded words of a search term. Adjacent characters of unspaced scripts stay together."""
-    plain = folded(unicodedata.normalize("NFC", text))
+    plain = folded(unicodedata.normalize("NFC", re.sub(COLOUR_CODE, " ", text)))
     if plain.isascii():
         return re.findall("[0-9a-z]+", plain)
     return re.findall(f"[^{BREAKS}]+|(?![{_MARKS}])[{_UNSPACED}]+", plain)
@@ -154,9 +157,9 @@ def separator(words: Sequence[str]) -> str:
 
 
 def string_filter(words: Sequence[str], prefix: bool) -> str:
-    """A short regular expression that finds a phrase in ASCII strings, and accepts all others."""
+    """A short regular expression that finds a phrase in plain ASCII, and accepts all others."""
     phrase = "[^0-9a-z]+".join(map(re.escape, words)) + ("" if prefix else "(?:[^0-9a-z]|$)")
-    return rf"(?i:(?:^|[^0-9a-z]){phrase})|[^\x00-\x7f]"
+    return rf"(?i:(?:^|[^0-9a-z]){phrase})|[^\x00-\x1a\x1c-\x7f]"
 
 
 def json_filter(words: Sequence[str]) -> str:
@@ -204,7 +207,7 @@ def _expanded() -> list[str]:
 
 def _composed_sql(text: str) -> str:
     # DuckDB's normalization would drop everything after a NUL character.
-    return f"nfc_normalize(replace({text}, chr(0), ' '))"
+    return rf"nfc_normalize(regexp_replace({text}, '\x00|{COLOUR_CODE}', ' ', 'g'))"
 
 
 def expanded_sql(text: str, words: Sequence[str], prefix: bool) -> str:
@@ -217,7 +220,8 @@ def expanded_sql(text: str, words: Sequence[str], prefix: bool) -> str:
 
 def expansion_filter(words: Sequence[str], prefix: bool) -> str:
     """A regular expression that accepts at least the texts that need :func:`expanded_sql`."""
-    return "|".join([f"[^{_ranges(COMPOSED)}]", *(one for one, _ in expansions(words, prefix))])
+    expanded = (one for one, _ in expansions(words, prefix))
+    return "|".join([f"[^{_ranges(COMPOSED)}]", r"\x1b", *expanded])
 
 
 def phrase_pattern(words: Sequence[str], prefix: bool) -> str:

@@ -8,7 +8,7 @@ import click
 import pyarrow as pa
 
 from alder.catalog import paths
-from alder.catalog.arrow_types import has_maps
+from alder.catalog.arrow_types import varies_by_row
 from alder.catalog.field_types import split_column_name, sql_type
 from alder.cli.errors import CommandError
 from alder.cli.options import print_table
@@ -77,7 +77,7 @@ def show(file: DocumentInput) -> None:
 
 
 def _decode(records: pa.Array | pa.Table, refused: list[str], documents_max: int) -> Sample:
-    if isinstance(records, pa.Table) and any(map(has_maps, records.schema.types)):
+    if isinstance(records, pa.Table) and any(map(varies_by_row, records.schema.types)):
         decoder, (documents, declared) = JsonDecoder(), TableDecoder().typed_documents(records)
         decoded = decoder.decode(documents, repairs=True)
         documents = decoded.texts(documents).take(decoded.kept)

@@ -11,6 +11,7 @@ from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder_common.arrays.buffers import numbers_of
@@ -20,6 +21,7 @@ from leaf.compiled import loops
 
 RUN_BYTES: Final = 1 << 20
 """Strings are hashed in runs of about this size, whose arrays stay in the processor's cache."""
+_ESCAPE: Final = 0x1B
 Hashes = NDArray[np.uint64]
 
 
@@ -47,6 +49,8 @@ def runs_of(strings: pa.Array) -> Iterator[tuple[int, pa.Array]]:
 def word_hashes(strings: pa.Array) -> WordHashes:
     """Hashes the words of at least one string."""
     offsets, data = padded(strings)
+    if _ESCAPE in data:
+        offsets, data = padded(pc.replace_substring_regex(strings, text_search.COLOUR_CODE, " "))
     edges, firsts, hashes, is_foreign = loops.hash_words(offsets, data)
     if not len(pieces := np.flatnonzero(is_foreign)):
         return WordHashes(hashes, firsts, hashes[:0], firsts[:0])

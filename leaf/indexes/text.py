@@ -121,8 +121,8 @@ def decides(phrase: Sequence[str]) -> bool:
 
 
 def is_outdated(index: IndexMeta) -> bool:
-    """True for a text index that was built with earlier tokenization rules."""
-    return index.kind is Index.TEXT and index.details[_VERSION] < text_search.VERSION
+    """True for a text index or a word filter that was built with earlier tokenization rules."""
+    return index.kind in {Index.TEXT, Index.WORDS} and index.details[_VERSION] < text_search.VERSION
 
 
 @dataclass(frozen=True, slots=True)

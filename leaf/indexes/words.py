@@ -20,6 +20,7 @@ from leaf.indexes.text import evaluated
 
 Mask = NDArray[np.bool_]
 _WORDS_CACHED: Final = 64
+_ESCAPE: Final = 0x1B
 
 
 def holds(values: pa.Array, phrase: str) -> Mask:
@@ -60,9 +61,12 @@ def _with_word(texts: pa.Array, word: str) -> NDArray[np.int64]:
 
 
 def _with_phrase(texts: pa.Array, words: Sequence[str], prefix: bool) -> Mask:
-    if string_parts(texts)[1].max(initial=0) < 0x80:
+    data = string_parts(texts)[1]
+    has_codes = _ESCAPE in data
+    if data.max(initial=0) < 0x80 and not has_codes:
         return _matches(texts, text_search.string_filter(words, prefix))
     changes = ~true_mask(pc.string_is_ascii(texts).fill_null(True))
+    changes |= has_codes
     changes[changes] = _matches(texts.filter(changes), text_search.expansion_filter(words, prefix))
     if changes.any():
         expanded = evaluated(text_search.expanded_sql("t", words, prefix), texts.filter(changes))

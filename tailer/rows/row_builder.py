@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog.arrow_types import has_maps
+from alder.catalog.arrow_types import varies_by_row
 from alder.catalog.baseline import KeyForm
 from alder.catalog.field_types import split_column_name
 from alder.catalog.model import DEBEZIUM_DELETED
@@ -179,14 +179,14 @@ class RowBuilder:
         """Declares the types that the records have in their source.
 
         A table becomes documents if its fields can differ from row to row. That is so for the
-        members of maps, and for documents that result from patches.
+        members of maps, for wide decimals, and for documents that result from patches.
         """
         table = raw.records
         if raw.schemas is not None and not self._spec.envelope:
             return replace(raw, types=types_by_schemas(raw.schemas, value_schema, raw.records))
         if not isinstance(table, pa.Table) or not len(table):
             return raw
-        if not (self._spec.merge or any(map(has_maps, table.schema.types))):
+        if not (self._spec.merge or any(map(varies_by_row, table.schema.types))):
             return raw
         texts, declared = self._tables.typed_documents(table)
         types = None if declared is None else pa.repeat(declared, len(texts))

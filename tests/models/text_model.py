@@ -17,6 +17,7 @@ QUERY_WORDS = [
     *["日本", "日", "本日", "ハ", "ハ\u309a", "ก", "กิก"],
 ]
 SEPARATORS = [" ", "  ", ", ", "-", "\n", "!", "…", "\u00a0", "\0", "'", '"', "*", "("]
+SEPARATORS += ["\x1b[0m", "\x1b[1;31m"]
 
 
 def texts() -> st.SearchStrategy[str]:

@@ -191,22 +191,6 @@ def as_seen_decimals(values: pa.ChunkedArray, source: str, target: Target) -> pa
     return values
 
 
-def is_rounded(source: str, field: Target) -> str:
-    """SQL that is true if a declared decimal lacks digits of ``a0``; "" if that can't happen.
-
-    A scale is often implied, as by CREATE TABLE AS. The last digits of a float are only noise.
-    """
-    decimal, own = field.sql.innermost, SqlType(source)
-    if not (field.is_declared and decimal.is_decimal) or own == field.sql or own.is_integer:
-        return ""
-    given = f"try_cast({_JSON_TEXT if source == 'JSON' else 'a0'} AS DOUBLE)"
-    differs = f"abs({given} - ({conversion(source, field)})::DOUBLE) > abs({given}) * 1e-14"
-    if own.is_float and not field.sql.is_list:
-        return differs
-    has_more = rf"regexp_matches(a0::VARCHAR, '\.\d{{{decimal.scale}}}\d*[1-9]\d*([^\deE]|$)')"
-    return has_more if field.sql.is_list else f"({has_more} OR {differs})"
-
-
 def lacks_offset(source: str, field: Target) -> str:
     """SQL that is true if ``a0`` may be a stored time in UTC that its conversion takes as local."""
     is_time = field.is_declared and field.sql.is_timestamp and not field.sql.is_list

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from functools import cache
 from itertools import starmap
-from typing import Final
 
 import duckdb
 import numpy as np
@@ -11,7 +10,8 @@ import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from aggregator.commands.writes.literals import DIGITS_MAX, is_float
+from aggregator.commands.writes.json_types import MEMBER_TYPES, long_fraction_types
+from aggregator.commands.writes.literals import LONG_DIGITS
 from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.common_errors import invalid, over_limit
@@ -21,8 +21,6 @@ from alder.errors import AlderError, Reason
 from alder.sql import duckdb_engine
 from alder_common.engine.spill_files import batches_of, note_read
 from alder_common.records.lengths import check_lengths
-
-_LONG_FRACTION: Final = r"^-?[0-9.]{17,}$"
 
 
 def batches(rows: pa.Table) -> Iterator[documents.Batch]:
@@ -86,9 +84,10 @@ def as_documents(rows: pa.Table) -> Iterator[tuple[pa.Array, list[str]]]:
     try:
         for batch in tables.batches_of(rows) or ():
             _refuse_nan(batch)
+            _refuse_lost_types(batch)
             begin = 0
             for texts, declared in tables.documents_of([batch], _database()):
-                yield texts, _with_long_decimals(batch.slice(begin, len(texts)), declared or "")
+                yield texts, _with_json_types(batch.slice(begin, len(texts)), declared or "")
                 begin += len(texts)
             note_read(batch.nbytes)
     except AlderError:
@@ -109,25 +108,23 @@ def _refuse_nan(batch: pa.RecordBatch) -> None:
                 raise AlderError(Reason.WRONG_TYPE, message)
 
 
-def _with_long_decimals(batch: pa.RecordBatch, declared: str) -> list[str]:
-    """Also declares the numbers of JSON columns that a float would round."""
+def _with_json_types(batch: pa.RecordBatch, declared: str) -> list[str]:
+    """Also declares the members of copied objects, and fractions that a float would round."""
+    copied = {
+        f"{paths.join([field.name])}.{member}": tag
+        for field in batch.schema
+        for member, tag in orjson.loads((field.metadata or {}).get(MEMBER_TYPES, b"{}")).items()
+    }
+    if copied:
+        declared = orjson.dumps(orjson.loads(declared or "{}") | copied).decode()
     types = [declared] * batch.num_rows
     for name, column in zip(batch.schema.names, batch.columns, strict=True):
         if not json_type.is_json(column.type):
             continue
-        texts = column.storage
-        is_long = pc.and_(
-            pc.match_substring_regex(texts, _LONG_FRACTION), pc.match_substring(texts, ".")
-        )
+        is_long = pc.match_substring_regex(column.storage, LONG_DIGITS)
         for row in np.flatnonzero(np.asarray(is_long.fill_null(False))).tolist():
-            if is_float(text := texts[row].as_py()):
-                continue
-            before, _, after = text.lstrip("-0").partition(".")
-            if len(before) + len(after) > DIGITS_MAX:
-                message = f"a number in {name} has more than {DIGITS_MAX} digits; round it"
-                raise AlderError(Reason.OUT_OF_RANGE, message)
-            own = {paths.join([name]): f"decimal({DIGITS_MAX},{len(after)})"}
-            types[row] = orjson.dumps(orjson.loads(types[row] or "{}") | own).decode()
+            if own := long_fraction_types(column.storage[row].as_py(), paths.join([name]), copied):
+                types[row] = orjson.dumps(orjson.loads(types[row] or "{}") | own).decode()
     return types
 
 
@@ -151,18 +148,24 @@ def check_required(collection: Collection, rows: pa.Table, are_whole: bool = Tru
             raise invalid(f"every row of {collection.name} needs a value for {name}")
 
 
-def lost_types(rows: pa.Table) -> list[str]:
-    """Warns of values that become strings in lists of objects or lists, which are plain JSON."""
-    warnings = set()
-    for at, name in enumerate(() if _are_documents(rows) else rows.column_names):
-        for batch in batches_of(rows.select([at])):
-            present = [one for one in _stored_as_json(batch[0]) if one.null_count < len(one)]
-            if any(pa.types.is_temporal(one.type) or one.type == pa.binary() for one in present):
-                warnings.add(
-                    f"values of {name} became strings, as a list of objects or lists has only "
-                    "JSON's types"
+def _refuse_lost_types(batch: pa.RecordBatch) -> None:
+    """Refuses values that would become strings: a list of objects or lists is plain JSON."""
+    for name, column in zip(batch.schema.names, batch.columns, strict=True):
+        for values in _stored_as_json(column):
+            if _lacks_json_type(values):
+                raise AlderError(
+                    Reason.WRONG_TYPE,
+                    f"nothing was written, because a list of objects or lists has only JSON's "
+                    f"types, and {name} has a date, a time, bytes or an infinity in one; cast "
+                    "those values to VARCHAR, or write to_json(...) around the list",
                 )
-    return sorted(warnings)
+
+
+def _lacks_json_type(values: pa.Array) -> bool:
+    if pa.types.is_floating(values.type):
+        return bool(pc.is_inf(values).true_count)
+    is_typed = pa.types.is_temporal(values.type) or values.type == pa.binary()
+    return bool(is_typed and values.null_count < len(values))
 
 
 def _stored_as_json(values: pa.Array) -> Iterator[pa.Array]:

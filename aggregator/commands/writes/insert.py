@@ -7,6 +7,7 @@ from functools import partial
 from itertools import islice
 from typing import ClassVar, Final
 
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -22,7 +23,7 @@ from aggregator.commands.writes.appending import (
     read_end,
 )
 from aggregator.commands.writes.attempts import repeated, until_stored
-from aggregator.commands.writes.kept_types import NOT_IN_JSON
+from aggregator.commands.writes.json_types import MEMBER_TYPES, copied_types
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
 from aggregator.statement import parameters
@@ -99,8 +100,8 @@ class Insert:
             listed = source.rows.column_names if self.by_name else self.listed
             keys = fields.keys_of(listed, source.rows.num_columns)
             targets = fields.of_keys(keys)
-        rows, rounded = await converted(run, server, source.rows, keys, targets)
-        records = Records.of_rows(collection, rows, [*source.warnings, *rounded])
+        rows = await converted(run, server, source.rows, keys, targets)
+        records = Records.of_rows(collection, rows, source.warnings)
         await records.check(run, server, collection, collection.keyed and bool(read_end(run)))
         return await commit(run, server, collection, records)
 
@@ -165,17 +166,10 @@ async def converted(
     rows: pa.Table,
     names: Sequence[str],
     targets: Sequence[columns.Target],
-) -> tuple[pa.Table, list[str]]:
-    """The rows with the names and types of their fields, and warnings of changed values.
-
-    Raises AlderError(WRONG_TYPE).
-    """
-    warnings = set()
-    if "JSON" in map(columns.sql_type, rows.schema) and _reads_typed_members(run):
-        warnings.add(
-            "a copied object has only JSON's types, so its dates became strings and its decimals "
-            "floats; to keep them, list its members, as in {'day': o.day}"
-        )
+) -> pa.Table:
+    """The rows with the names and types of their fields. Raises AlderError(WRONG_TYPE)."""
+    query = run.node or (await server.queries.statement(run.sql)).statement.node
+    copied = copied_types(run, query, rows.schema)
     for at, (field, target) in enumerate(zip(rows.schema, targets, strict=True)):
         if target == columns.VALID_JSON:
             rows = rows.set_column(at, field.with_metadata({SQL_TYPE_KEY: b"JSON"}), rows[at])
@@ -183,24 +177,27 @@ async def converted(
     items, tests = [], []
     for (column, source), name, target in zip(sources.items(), names, targets, strict=True):
         items.append(columns.conversion(source, target).replace("a0", column))
-        if test := columns.is_rounded(source, target):
-            warning = f"values of {name} were rounded to its declared type {target.sql_type}"
-            tests.append((test.replace("a0", column), warning))
         if run.zone and (test := columns.lacks_offset(source, target)):
-            warning = (
-                f"times without an offset were read in {run.zone} for {name}, but stored ones are "
-                "in UTC; cast them to TIMESTAMPTZ in the statement"
-            )
-            tests.append((test.replace("a0", column), warning))
+            tests.append((test.replace("a0", column), name))
     if items != list(sources):
         table = Input("inserted", tuple(sources.items()), rows.rename_columns(list(sources)))
         sql = f"SELECT {', '.join([*items, *(test for test, _ in tests)])} FROM inserted"
         rows = await server.queries.combined(sql, [table], run.zone)
-    outcomes = zip(tests, rows.columns[len(items) :], strict=True)
-    warnings |= {warning for (_, warning), rounded in outcomes if pc.any(rounded).as_py()}
+    for (_, name), lacks_offset in zip(tests, rows.columns[len(items) :], strict=True):
+        if pc.any(lacks_offset).as_py():
+            raise AlderError(
+                Reason.WRONG_TYPE,
+                f"nothing was written, because a string for {name} has no offset, so its time may "
+                f"be in UTC or in {run.zone}; cast it to TIMESTAMPTZ for {run.zone}, or add "
+                "|| '+00' for UTC",
+            )
     for name, field in zip(names if run.zone else (), rows.schema, strict=False):
         if _LOCAL_TIME.search(columns.sql_type(field)):
-            warnings.add(f"the timestamps in {name} were read as UTC; cast them to TIMESTAMPTZ")
+            raise AlderError(
+                Reason.WRONG_TYPE,
+                f"nothing was written, because the timestamps in {name} would be read as UTC "
+                f"instead of {run.zone}; cast them to TIMESTAMPTZ",
+            )
     values = map(
         columns.as_seen_decimals,
         with_json_types(rows).columns,
@@ -209,21 +206,11 @@ async def converted(
         strict=False,
     )
     arrays = list(values)
-    schema = pa.schema(zip(names, (one.type for one in arrays), strict=True))
-    return table_of(arrays, schema), sorted(warnings)
-
-
-def _reads_typed_members(run: Run) -> bool:
-    """True if the statement's query has read a whole object with a member such as a date."""
-    assert run.prepared is not None
-    at = run.prepared.at
-    for read in run.prepared.plan.reads:
-        objects = tuple(f"{one.path}." for one in read.fragment.columns)
-        fields = at.states[at.collections[read.collection].collection_id].schema.fields
-        inside = (tags for path, tags in fields.items() if path.startswith(objects))
-        if any(NOT_IN_JSON.search(tag) for tags in inside for tag in tags):
-            return True
-    return False
+    schema = pa.schema(
+        pa.field(name, array.type, metadata={MEMBER_TYPES: orjson.dumps(types)} if types else None)
+        for name, array, types in zip(names, arrays, copied, strict=True)
+    )
+    return table_of(arrays, schema)
 
 
 def with_json_types(rows: pa.Table) -> pa.Table:

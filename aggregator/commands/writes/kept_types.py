@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import repeat
 from typing import Any, Final
 
+import orjson
 import pyarrow as pa
 
 from aggregator.statement.names import STORED_AS
@@ -79,14 +80,14 @@ class KeptTypes:
 def _encoding(tag: str, path: str, value: object, document: Any) -> str:
     """Clients write bytes in Base64, and the readers of files escape them as SQL does.
 
-    Of JSON values, only maps and empty lists need their type; the others get "".
+    Of JSON values, only maps and lists need their type, which keeps their long fractions too.
     """
     if "binary" not in tag and tag != "json":
         return tag
     for key in paths.split(path):
         document = document.get(key) if isinstance(document, dict) else None
     if tag == "json":
-        return tag if isinstance(document, dict) or document == [] else ""
+        return tag if isinstance(document, dict | list | orjson.Fragment) else ""
     return tag.replace("binary", BASE64) if document == _in_base64(value) else tag
 
 

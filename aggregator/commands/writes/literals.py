@@ -34,6 +34,8 @@ Rows = Sequence[Sequence[Expression]]
 _NULL: Final = "null"
 _FORMS_MAX: Final = 100
 DIGITS_MAX: Final = 38
+LONG_DIGITS: Final = r"[0-9.]{17}"
+"""Finds at least the fractions that a float would round."""
 
 
 def is_float(text: str) -> bool:

@@ -202,7 +202,8 @@ def _uuid(value: Value, zone: str) -> Json:
 
 
 def _container(value: Value, zone: str) -> Json:
-    """An object or a list in JSON text. A single number would need a check of its digits."""
+    """An object or a list in JSON text. A single number or a long one may need a declared type."""
+    _require(not re.search(literals.LONG_DIGITS, value.text))
     _require(value.kind == "STRING" and value.text[:1] in {"{", "["})
     _require("\\u0000" not in value.text)
     try:

@@ -26,6 +26,7 @@ from aggregator.execution.model import Run
 from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.catalog import paths
+from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.time_paths import AUTO, is_usual, time_sources
 from alder.common_errors import invalid, unsupported
@@ -111,21 +112,20 @@ class Update:
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
         if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")
-        values, warnings = await converted(
-            run, server, rows.select(range(count)), changed, plan.targets
-        )
+        values = await converted(run, server, rows.select(range(count)), changed, plan.targets)
         named = [".".join(paths.split(path)) for path in changed]
         documents.check_required(collection, values.rename_columns(named), are_whole=False)
-        warnings += documents.lost_types(values)
-        warnings += [
-            f'some documents have {path} as the key "{other}", which stays as it is; set that too'
+        other_spellings = [
+            (path, other)
             for path in changed
             for other in fields.other_spellings(path)
             if other not in changed
         ]
-        rows = pa.table([*values.columns, *rows.columns[count:]], names=rows.column_names)
-        make = partial(_Changes(collection, changed, plan.kept).parts, rows)
-        records = appending.Records(make, warnings)
+        renamed = values.rename_columns(rows.column_names[:count]).schema
+        both = pa.schema([*renamed, *list(rows.schema)[count:]])
+        rows = pa.Table.from_arrays([*values.columns, *rows.columns[count:]], schema=both)
+        make = partial(_Changes(collection, changed, plan.kept, other_spellings).parts, rows)
+        records = appending.Records(make)
         await records.check(run, server, collection, with_keys=collection.keyed)
         version = collection.settings.version_path
         if version and len(rows) and any(_overlap(path, version) for path in changed):
@@ -222,11 +222,15 @@ async def _check_versions(
 
 @dataclass(frozen=True, slots=True)
 class _Changes:
-    """Makes the records of an UPDATE."""
+    """Makes the records of an UPDATE.
+
+    ``other_spellings`` pairs a changed path with one that queries read under the same name.
+    """
 
     collection: Collection
     changed: Sequence[str]
     kept: KeptTypes
+    other_spellings: Sequence[tuple[str, str]]
 
     def parts(self, rows: pa.Table) -> Iterator[appending.Part]:
         """Without a key, the deletion of old rows precedes their copies: no cut has both."""
@@ -254,6 +258,7 @@ class _Changes:
             for before, kept, row, text, time_us in zip(
                 old, self.kept.of_rows(own, old), new, declared, times_us, strict=True
             ):
+                self._check_spellings(before)
                 after = before
                 for path, value in zip(keys, row.values(), strict=True):
                     after = _with(after, path, value)
@@ -264,6 +269,19 @@ class _Changes:
                     after = self._as_patch(before, after, keys)
                 record = orjson.dumps(after)
                 yield TypedDocument(record.decode(), types) if types else record
+
+    def _check_spellings(self, document: dict[str, Any]) -> None:
+        """Refuses a document that would keep its old value under a key with dots."""
+        for path, other in self.other_spellings:
+            value: Any = document
+            for key in (keys := paths.split(other)):
+                value = value.get(key) if isinstance(value, dict) else None
+            if value is not None:
+                name = ".".join(map(quote, keys))
+                raise invalid(
+                    f"nothing was changed, because a document has {path} under the key {name}, "
+                    f"which would keep its old value; set {name} too"
+                )
 
     def _lacks_time_field(self, document: Mapping[str, Any]) -> bool:
         """True if the copy's ``_time`` would be its time of arrival."""

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import EMPTY_LIST, arrow_type, column_name, split_column_name
-from alder.catalog.paths import split
+from alder.catalog.paths import json_pointer, split
 from alder.conversion.sent_types import BASE64, KeyPattern, declared_types, key_patterns
 from alder_common.records.sparse_columns import (
     entries_of,
@@ -25,7 +25,8 @@ from alder_common.records.sparse_columns import (
     packed_tag,
     unpack,
 )
-from tailer.decode.engine import Engine, one_array
+from alder_common.sql import long_fractions
+from tailer.decode.engine import Engine, one_array, sql_text
 from tailer.decode.json.sent_decimals import decimals
 from tailer.decode.model import Decoded, Mask, make_table
 
@@ -58,6 +59,7 @@ _IN_LIST: Final = _READ | {
     "bool": "try_cast({0} AS BOOLEAN)",
     "string": "{0}",
 }
+_LONG_DIGITS: Final = r"[0-9.]{17}"
 _FROM_JSON: Final = "from_json(IF(json_type(v) = 'ARRAY', v, NULL), '[\"VARCHAR\"]')"
 _TEXTS: Final = {EMPTY_LIST: _FROM_JSON, "json": _FROM_JSON, "list<string>": "v"}
 """For each column type of a decoded JSON list, the SQL that returns it as a list of strings."""
@@ -153,6 +155,8 @@ def _typed_columns(
         if path not in by_path:
             continue
         stored = tag.replace(BASE64, "binary")
+        if tag == "json" and (name := by_path[path].get(tag)):
+            held[name] = _with_all_digits(held[name], rows, documents, path, engine)
         found = {
             kind: _only(held[name], rows) for kind, name in by_path[path].items() if kind != stored
         }
@@ -167,6 +171,19 @@ def _typed_columns(
         held[name] = pc.coalesce(made, held[name]) if name in held else made
     names = sorted(name for name, column in held.items() if column.null_count < len(column))
     return make_table(names, [held[name] for name in names], columns.num_rows)
+
+
+def _with_all_digits(
+    texts: pa.Array, rows: Mask, documents: pa.Array, path: str, engine: Engine
+) -> pa.Array:
+    """Restores the long fractions in a JSON column, which the decoder has rounded to floats."""
+    rows = rows & np.asarray(texts.is_valid())
+    rows[rows] = np.asarray(pc.match_substring_regex(documents.filter(rows), _LONG_DIGITS))
+    if not rows.any():
+        return texts
+    sql = long_fractions.extract("v", sql_text(json_pointer(split(path))))
+    exact = engine.map(sql, documents.filter(rows).cast(pa.string())).cast(texts.type)
+    return pc.replace_with_mask(texts, rows, pc.coalesce(exact, texts.filter(rows)))
 
 
 def _declared(types: pa.Array) -> Iterator[tuple[str, KeyPattern, str, Mask]]:

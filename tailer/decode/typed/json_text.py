@@ -17,6 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.arrow_types import fraction_text, is_wide_fraction
 from alder_common.records.sparse_columns import spread
 from tailer.decode.engine import Engine
 
@@ -114,6 +115,8 @@ def _text(value: pa.Scalar) -> str:
         return "{" + ",".join(members) + "}"
     if isinstance(value, pa.ListScalar | pa.LargeListScalar | pa.FixedSizeListScalar):
         return "[" + ",".join(_text(element) for element in value.values) + "]"
+    if is_wide_fraction(value.type):
+        return f'"{fraction_text(value.as_py())}"'
     return _scalar_text(_python_value(value))
 
 

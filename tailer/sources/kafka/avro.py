@@ -2,7 +2,7 @@
 
 Numbers and strings stay as they are. Types that JSON lacks become strings: times and dates in
 ISO 8601, decimals with all their digits, UUIDs, enumerations by name, bytes in base64, and the
-floats "NaN", "Infinity" and "-Infinity". A value of a union is written without its type's name.
+float "NaN". A value of a union is written without its type's name.
 """
 
 import base64

@@ -14,6 +14,7 @@ from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
 from alder_server.serve.standalone import StandaloneSettings
+from controller.collections import requests
 from leaf.settings import LeafSettings
 
 BEGIN = datetime(2026, 3, 1)
@@ -113,7 +114,8 @@ def test_queries_agree_with_duckdb(admin, cluster_by):
 
 
 @pytest.mark.parametrize("size", [10, BATCH])
-def test_rows_without_a_time_expire_by_their_log_time(admin, size):
+def test_rows_without_a_time_expire_by_their_log_time(admin, monkeypatch, size):
+    monkeypatch.setattr(requests, "PERIOD_US_MIN", 1)
     name = create(admin, time_path="t", settings=CollectionSettings(retain_us=3 * 10**6))
     later = datetime.now(UTC) + timedelta(hours=1)
     times = ["unknown", "2001-01-01", later, "unknown", None]

@@ -381,3 +381,16 @@ def test_constant_conditions_do_not_change_the_plan(
 def test_constant_conditions_follow_their_parameters(admin: Connection) -> None:
     for value, expected in (1, [1, 2, 3, 4]), (2, []), (None, []), (1, [1, 2, 3, 4]):
         assert grouped(admin, "events", "$1 = 1 AND id > 0", value) == expected
+
+
+@pytest.mark.parametrize(("count", "indexes"), [(3, ()), (900, ()), (901, ("msg=text",))])
+def test_colour_codes_hide_no_word(admin: Connection, count: int, indexes: tuple[str, ...]) -> None:
+    name, coloured = f"colours{count}", "\x1b[1;31mFailed\x1b[0m \x1b[2mtwice\x1b[m"
+    # Long distinct texts get a word filter.
+    documents = [{"msg": " ".join(f"w{n}x{at}" for at in range(80))} for n in range(count)]
+    documents[:3] = {"msg": coloured}, {"lines": [coloured]}, {"steps": [{"out": coloured}]}
+    load(admin, name, documents, *indexes)
+    expected = {"failed": 3, '"failed twice"': 3, "fail*": 3, "msg:f?iled": 1, "31mfailed": 0}
+    for query, matches in expected.items():
+        found = admin.execute(f"SELECT count(*) FROM {name} WHERE search(?)", [query]).fetchall()
+        assert found == [(matches,)], query

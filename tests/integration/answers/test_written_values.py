@@ -1,13 +1,16 @@
 """Every awkward value that INSERT or UPDATE writes reads back equal, whatever its field has."""
 
 import json
+import math
 import random
+from datetime import date
 from decimal import Decimal
 
 import awkward
 import pytest
 from listening_server import listening
 
+import alder
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 
 FIELDS = awkward.SCALARS | awkward.DECIMALS | awkward.LISTS | awkward.NAMES
@@ -94,13 +97,14 @@ def test_one_value_at_a_time_beside_those_of_its_field(connection, field, option
 
 
 @pytest.mark.parametrize(
-    ("options", "value", "warns"),
+    ("options", "value", "is_refused"),
     [
         ("", "DATE '2020-01-02'", False),
         ("", "{'on': [DATE '2020-01-02']}", False),
         ("", "[{'on': NULL::DATE, 'n': 1}]", False),
         ("", "[{'on': DATE '2020-01-02'}]", True),
         ("", "{'all': [['a'::BLOB]]}", True),
+        ("", "[{'f': 'inf'::DOUBLE}]", True),
         ("", "MAP {'took': INTERVAL 1 DAY}", False),
         ("", "MAP {'all': [{'on': DATE '2020-01-02'}]}", True),
         (", merge = true", "NULL::DATE", False),
@@ -108,15 +112,20 @@ def test_one_value_at_a_time_beside_those_of_its_field(connection, field, option
         (", merge = true", "[{'on': DATE '2020-01-02'}]", True),
     ],
 )
-def test_a_value_that_becomes_a_string_gets_a_warning(connection, options, value, warns):
+def test_a_value_that_would_become_a_string_is_refused(connection, options, value, is_refused):
+    create = f"CREATE OR REPLACE TABLE lost WITH (key = 'id'{options}) AS SELECT 1 AS id"
+    connection.execute(create)
     for sql in (
-        f"CREATE OR REPLACE TABLE lost WITH (key = 'id'{options}) AS SELECT 1 AS id, {value} AS v",
-        f"INSERT INTO lost (id, v) VALUES (2, {value})",
-        f"UPDATE lost SET v = {value}",
+        create + ", {} AS v",
+        "INSERT INTO lost (id, v) VALUES (2, {})",
+        "UPDATE lost SET v = {}",
     ):
-        (cursor := connection.execute(sql)).fetchall()
-        warnings = cursor.trailer.warnings
-        assert ["values of v became strings" in one for one in warnings] == [True] * warns, sql
+        if is_refused:
+            with pytest.raises(alder.Error, match="only JSON's types, and v has"):
+                connection.execute(sql.format(value))
+        cursor = connection.execute(sql.format(f"to_json({value})" if is_refused else value))
+        assert cursor.fetchall()[0][0]
+        assert not cursor.trailer.warnings
 
 
 def test_a_copied_table_has_the_same_keys(connection):
@@ -130,51 +139,82 @@ def test_a_copied_table_has_the_same_keys(connection):
 
 
 @pytest.mark.parametrize(
-    ("column", "value", "warns"),
+    ("column", "value", "stored"),
     [
-        ("p", "1234567890123456789.125", True),
-        ("p", "1234567890123456789.120", False),
-        ("p", "1.2345e2", False),
-        ("p", "1e-25", True),
-        ("p", "0.1::DOUBLE + 0.2::DOUBLE", False),
-        ("l", "[1.5, 0.125]", True),
-        ("l", "'{1.5,0.125}'", True),
-        ("l", "[1.5, 0.120, NULL]", False),
+        ("p", "1234567890123456789.125", Decimal("1234567890123456789.13")),
+        ("p", "1e-25", 0),
+        ("l", "'{1.5,0.125}'", [Decimal("1.5"), Decimal("0.13")]),
     ],
 )
-def test_a_declared_decimal_warns_of_each_digit_that_it_drops(connection, column, value, warns):
+def test_a_declared_decimal_rounds_to_its_scale(connection, column, value, stored):
     connection.execute("CREATE OR REPLACE TABLE prices (p DECIMAL(30, 2), l DECIMAL(9, 2)[])")
     (cursor := connection.execute(f"INSERT INTO prices ({column}) VALUES ({value})")).fetchall()
-    assert ["were rounded" in one for one in cursor.trailer.warnings] == [True] * warns
+    assert not cursor.trailer.warnings
+    assert connection.execute(f"SELECT {column} FROM prices").fetchall() == [(stored,)]
 
 
-def test_a_copied_object_or_a_nested_local_time_gets_a_warning(connection):
-    def warnings(sql):
-        (cursor := connection.execute(sql)).fetchall()
-        return " ".join(cursor.trailer.warnings)
+def test_a_copied_object_keeps_the_types_of_its_members(connection):
+    members = "{'day': DATE '2020-01-02', 'deep': {'p': 1.50::DECIMAL(9, 2), 'f': 'inf'::DOUBLE}}"
+    connection.execute(f"CREATE TABLE own AS SELECT {members} AS o, {{'s': '2020-01-02'}} AS p")
+    connection.execute("CREATE TABLE own_copy AS FROM own")
+    connection.execute("INSERT INTO own_copy (o, p) SELECT t.o AS renamed, p FROM own t")
+    connection.execute("UPDATE own_copy SET inside.other = o")
+    expected = (date(2020, 1, 2), Decimal("1.50"), math.inf, "2020-01-02")
+    for name in ("o", "inside.other"):
+        sql = f"SELECT {name}.day, {name}.deep.p, {name}.deep.f, p.s FROM own_copy"
+        assert repr(connection.execute(sql).fetchall()) == repr([expected] * 2)
+    with pytest.raises(alder.Error, match=r"o\.d.* would lose its type in a copy of o"):
+        connection.execute("UPDATE own SET other = coalesce(o, p)")
+    connection.execute("UPDATE own SET other = to_json(o), q = p")
+    assert connection.execute("SELECT other.day FROM own").fetchall() == [("2020-01-02",)]
+    connection.execute("INSERT INTO own (o) VALUES ({'day': 'unknown'})")
+    with pytest.raises(alder.Error, match=r"o\.day would lose its type"):
+        connection.execute("INSERT INTO own_copy (o) SELECT o FROM own")
 
-    assert not warnings("CREATE TABLE own AS SELECT {'on': DATE '2020-01-02'} AS o, {'n': 1} AS p")
-    assert "a copied object" in warnings("CREATE TABLE own_copy AS FROM own")
-    assert "a copied object" in warnings("UPDATE own SET other = o")
-    assert not warnings("UPDATE own SET other = {'on': o.on}, q = p")
-    local = "TIMESTAMP '2020-01-01 05:00'"
-    connection.execute("SET timezone = 'Asia/Tokyo'")
+
+@pytest.mark.parametrize(
+    "value", ["[{}, 1.5]", "[{{'p': {}}}]", "[[{}]]", "{{'l': [{}]}}", "'[\"a\",{}]'::JSON"]
+)
+@pytest.mark.parametrize(("other", "items"), [("NULL", "v, w"), ("'word'", "_doc")])
+def test_copies_and_updates_keep_long_fractions_in_lists(connection, value, other, items):
+    digits = "0.12345678901234567891"
+    connection.execute("CREATE OR REPLACE TABLE long AS SELECT 1 AS id")
+    connection.execute(f"INSERT INTO long (id, v) VALUES (2, {other}), (3, {value.format(digits)})")
+    connection.execute("UPDATE long SET w = v")
+    connection.execute("CREATE OR REPLACE TABLE long_copy (id BIGINT)")
+    connection.execute("INSERT INTO long_copy BY NAME FROM long")
+    for name in ("long", "long_copy"):
+        rows = connection.execute(f"SELECT {items} FROM {name} WHERE id = 3").fetchall()
+        assert str(rows).count(digits) == 2, rows
+
+
+def test_update_refuses_to_leave_the_old_value_under_a_dotted_key(connection):
+    connection.execute("CREATE COLLECTION dotted")
+    connection.append("dotted", [{"id": 1, "a": {"b": 1}}, {"id": 2, "a.b": 1}])
+    connection.execute("UPDATE dotted SET a.b = 2 WHERE id = 1")
+    with pytest.raises(alder.Error, match=r'set "a\.b" too'):
+        connection.execute("UPDATE dotted SET a.b = 3")
+    connection.execute('UPDATE dotted SET a.b = 4, "a.b" = 4 WHERE id = 2')
+    assert connection.execute("SELECT a.b FROM dotted ORDER BY id").fetchall() == [(2,), (4,)]
+
+
+def test_a_time_whose_zone_is_in_doubt_is_refused(connection):
+    run, local = connection.execute, "TIMESTAMP '2020-01-01 05:00'"
+    run("CREATE TABLE local AS SELECT 1 AS id")
+    run("SET timezone = 'Asia/Tokyo'")
     try:
-        assert not warnings(f"UPDATE own SET t = {local}, o = {{'t': {local}::TIMESTAMPTZ}}")
-        assert not warnings("UPDATE own SET o = {'t': t}")
-        assert "in o were read as UTC" in warnings(
-            f"UPDATE own SET t = {local}, o = {{'t': {local}}}"
-        )
-        assert "in n were read as UTC" in warnings(
-            f"INSERT INTO own (n) VALUES ({local}::TIMESTAMP_NS)"
-        )
-        assert not warnings("INSERT INTO own (n) SELECT n FROM own")
-        warnings("CREATE TABLE zoned (w TIMESTAMPTZ)")
-        assert not warnings(
-            "INSERT INTO zoned (w, s) VALUES ('2020-01-01 05:00', '2020-01-01 05:00')"
-        )
-        assert "stored ones are in UTC" in warnings("UPDATE zoned SET w = s")
-        for value in ("s::TIMESTAMPTZ", "s || ':00+02'", "'2020-01-01 06:00'"):
-            assert not warnings(f"UPDATE zoned SET w = {value}")
+        run(f"UPDATE local SET t = {local}, o = {{'t': {local}::TIMESTAMPTZ}}")
+        run("UPDATE local SET o = {'t': t}")
+        with pytest.raises(alder.Error, match="in o would be read as UTC"):
+            run(f"UPDATE local SET t = {local}, o = {{'t': {local}}}")
+        with pytest.raises(alder.Error, match="in n would be read as UTC"):
+            run(f"INSERT INTO local (n) VALUES ({local}::TIMESTAMP_NS)")
+        run("CREATE TABLE zoned (w TIMESTAMPTZ)")
+        run("INSERT INTO zoned (w, s) VALUES ('2020-01-01 05:00', '2020-01-01 05:00')")
+        with pytest.raises(alder.Error, match="may be in UTC or in Asia/Tokyo"):
+            run("UPDATE zoned SET w = s")
+        for value, hour in (("s || '+00'", 14), ("s || ':00+02'", 12), ("'2020-01-01 06:00'", 6)):
+            run(f"UPDATE zoned SET w = {value}")
+            assert run("SELECT hour(w) FROM zoned").fetchall() == [(hour,)]
     finally:
-        connection.execute("RESET timezone")
+        run("RESET timezone")

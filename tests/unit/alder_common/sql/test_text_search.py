@@ -33,6 +33,7 @@ def evaluated(sql: str, values: list[str | None]) -> list:
         ("กินข้าว2จาน", ["กิ", "น", "ข้", "า", "ว", "2", "จ", "า", "น"]),
         ("é\0b \u2764\ufe0f", ["e", "b"]),
         ("a\0b\nc", ["a", "b", "c"]),
+        ("\x1b[1;31mERROR\x1b(B\x1b[m:é\x1b[0mb \x1b[", ["error", "e", "b"]),
         (" … ", []),
         ("", []),
     ],
@@ -86,7 +87,7 @@ def test_the_words_of_every_character_are_those_of_the_stored_version() -> None:
     values = [f"ก{chr(code)}Y" for code in range(1, 0x20000) if not 0xD800 <= code < 0xE000]
     found = [folded(" ".join(row)) for row in evaluated(text_search.words_sql("t"), values)]
     digest = hashlib.sha256("\n".join(found).encode()).hexdigest()
-    assert (text_search.VERSION, digest[:16]) == (2, "99af4d86b3dadd14")
+    assert (text_search.VERSION, digest[:16]) == (3, "99af4d86b3dadd14")
 
 
 @given(st.lists(texts(), min_size=1, max_size=20), ROWS, st.booleans())

@@ -65,9 +65,10 @@ export function seriesOf(result, { kind, x, y, by }) {
   const all = groups.flatMap(([group, members]) => values.map((name) => ({ group, members, name })));
   if (all.length > SERIES_MAX) notes.push(`the first ${SERIES_MAX} of ${count(all.length)} series`);
   const xOf = { time: timeOf, bars: textOf }[kind] ?? numberOf;
+  const drawable = (number) => (Number.isFinite(number) ? number : null);
   const series = all.slice(0, SERIES_MAX).map(({ group, members, name }) => ({
     label: by ? group + (values.length > 1 ? ` ${name}` : "") : name,
-    data: members.map((row) => ({ x: xOf(row[x]), y: numberOf(row[name]) })),
+    data: members.map((row) => ({ x: xOf(row[x]), y: drawable(numberOf(row[name])) })),
   }));
   // Sorted, so that a series keeps its colour when a refresh brings the rows in another order.
   if (by) series.sort((a, b) => a.label.localeCompare(b.label));

@@ -15,7 +15,9 @@ function keyOf(value, column) {
   const text = textOf(value);
   // A double can't tell large integers apart. The decimals of a column all have the same scale.
   if (isNumeric(column) && !["FLOAT", "DOUBLE"].includes(column.type)) return { rank: 0, key: BigInt(text.replace(".", "")) };
-  if (typeof value === "number" || JSON.isRawJSON(value)) return { rank: 0, key: Number(text) };
+  // An infinite float arrives as a string. So does NaN, which sorts after the numbers, as in SQL.
+  const isInfinite = isNumeric(column) && text.endsWith("Infinity");
+  if (typeof value === "number" || JSON.isRawJSON(value) || isInfinite) return { rank: 0, key: Number(text) };
   // With its Z, a whole second would follow its own fractions.
   return { rank: 1, key: column.type.startsWith("TIMESTAMP") ? text.replace("Z", "") : text };
 }
