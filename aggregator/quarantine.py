@@ -68,7 +68,9 @@ class Quarantine:
             collection_id=self.collection.collection_id,
             records=positions,
         )
-        return await self.directory.tailer(tailers[0].node_id).redrive(asked, self.timeout_s)
+        response = await self.directory.tailer(tailers[0].node_id).redrive(asked, self.timeout_s)
+        await self._refresh_counts()
+        return response
 
     async def drop(
         self, request: quarantine_pb2.QuarantineRequest
@@ -94,8 +96,13 @@ class Quarantine:
         answers = await gather(
             [self.directory.leaf(leaf).drop_quarantined(asked, self.timeout_s) for leaf in by_leaf]
         )
+        await self._refresh_counts()
         dropped = _in_order(record for answer in answers for record in answer.records)
         return quarantine_pb2.DropQuarantinedResponse(records=dropped)
+
+    async def _refresh_counts(self) -> None:
+        """Makes the next result report the new count, also for the shards that its query skips."""
+        await self.queries.scatter.survey(self.collection)
 
     async def _page(
         self, collection: Collection, request: quarantine_pb2.QuarantineRequest

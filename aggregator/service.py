@@ -426,10 +426,7 @@ class Aggregator:
 
     async def _answer(self, run: Run, command: Command | None) -> Answer:
         if command is not None:
-            answer = await command.run(run, self._server)
-            if run.warnings:
-                return replace(answer, warnings=[*answer.warnings, *run.warnings])
-            return answer
+            return await command.run(run, self._server)
         return Answer.of_query(await self._queries.answer(run))
 
 
@@ -488,4 +485,9 @@ def _trailer(run: Run, answer: Answer) -> query_pb2.ExecuteTrailer:
         now_us=run.prepared.plan.now_us if run.prepared and not run.lent_by else None,
         inserted=run.inserted,
         parts=answer.parts,
+        quarantined={
+            name: count
+            for name, count in run.quarantined.items()
+            if count and IDENTITY.get().may(Right.QUERY, name)
+        },
     )

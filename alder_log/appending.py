@@ -3,7 +3,7 @@
 A payload is a batch of records for one partition.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import chain, groupby
 from operator import attrgetter
@@ -16,6 +16,7 @@ from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import invalid, over_limit
 from alder.conversion import log_records
 from alder.conversion.documents import MESSAGE_RECORDS_MAX, SMALL_BYTES_MAX
+from alder.conversion.rejections import Rejections, to_proto
 from alder.errors import AlderError
 from alder.v1 import common_pb2, log_pb2
 from alder_log.budget import ByteBudget
@@ -24,6 +25,10 @@ from alder_log.settings import LogSettings
 from alder_log.topics import Partition
 
 ANY_PARTITION: Final = -1
+Inspection = Awaitable[Mapping[int, str]]
+"""Results in the reason for each record of a payload that will go to quarantine, by its index."""
+Inspector = Callable[[str, pa.Table | list[bytes]], Inspection | None]
+"""Starts to inspect the content of a payload for a topic. Returns None if it rejects nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +80,22 @@ class AppendCall:
         self.error: AlderError | None = None
         self._records = self._repeated = 0
         self._next_offsets: dict[int, int] = {}
+        self._inspected = 0
+        self._inspection: tuple[int, Inspection] | None = None
+        """The running inspection, after the index of its first record in the call."""
+        self._rejections = Rejections()
+
+    async def inspect(self, inspection: Inspection | None, records: int) -> None:
+        """Notes the inspection of the next ``records`` records, and waits for the previous one.
+
+        So inspections run while the records are written, and keep few of them in memory.
+        """
+        previous, first = self._inspection, self._inspected
+        self._inspection = None if inspection is None else (first, inspection)
+        self._inspected += records
+        if previous is not None:
+            reasons = await previous[1]
+            self._rejections.add(previous[0], reasons, len(reasons))
 
     def committed(self, ends: Mapping[int, int], records: int, repeated: int = 0) -> None:
         """Notes that a batch of records is durable.
@@ -102,9 +123,13 @@ class AppendCall:
 
     def response(self) -> log_pb2.AppendResponse:
         """Builds the response to the append call. Call it once all records are durable."""
-        return log_pb2.AppendResponse(
+        response = log_pb2.AppendResponse(
             token=token_of(self._next_offsets), records=self._records, repeated=self._repeated
         )
+        if self._rejections.count:
+            response.quarantined = self._rejections.count
+            response.rejections.extend(to_proto(self._rejections.listed))
+        return response
 
 
 def token_of(ends: Mapping[int, int]) -> common_pb2.PositionVector:

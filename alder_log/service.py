@@ -27,6 +27,7 @@ from alder_common.telemetry.latency import LATENCIES, Timed
 from alder_log.appending import (
     ANY_PARTITION,
     AppendCall,
+    Inspector,
     Payload,
     Submission,
     payloads,
@@ -97,6 +98,8 @@ class EmbeddedLog:
         self.on_reader, self.on_writer = self._disk.read, self._disk.write
         self.before_delete: Callable[[Topic], Awaitable[None]] | None = None
         """Called with a topic that is about to be deleted."""
+        self.inspector: Inspector | None = None
+        """Finds the appended records that will go to quarantine. The log itself decodes none."""
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
         self.starts = (
             None if self._place.is_shared else Starts(self._disk, self.reads, self.exclusively)
@@ -401,6 +404,7 @@ class EmbeddedLog:
             await self._submit(call, topic, request)
         await call.budget.emptied()
         call.check()
+        await call.inspect(None, 0)
         return call.response()
 
     async def _statement(
@@ -459,6 +463,10 @@ class EmbeddedLog:
                 raise
             self._committer.submit(entry)
             sequence += payload.records
+            # A connector has no sender to report to.
+            if self.inspector and state is None:
+                inspection = self.inspector(topic.spec.name, payload.content)
+                await call.inspect(inspection, payload.records)
 
     async def _check_repeats(self, entry: Submission, name: str) -> None:
         """Compares the records that the commit will skip, including those stored meanwhile."""

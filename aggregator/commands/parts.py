@@ -113,7 +113,9 @@ async def _plan_parts(
         parts = [Part()] if table is None else await _divide(run, queries, prepared.at, table)
         cut = PinnedCut.of(prepared.at, allowed, run.now_us or 0)
         planned = query_pb2.PlannedParts(cut=texts.encode(cut), parts=map(texts.encode, parts))
-        return Answer(rows, warnings=Answered(prepared, (), rows).warnings(), parts=planned)
+        unread = Answered(prepared, (), rows)
+        run.quarantined.update(unread.quarantined())
+        return Answer(rows, warnings=unread.warnings(), parts=planned)
 
     run.request.plan_class = PlanClass.GATHER
     return await queries.with_plan(run, allowed, plan, runs=False)

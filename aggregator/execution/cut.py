@@ -235,16 +235,9 @@ class CutSelector:
                 positions[name] = whole.positions
                 warnings += [old_commit_warning(covered[name])] * (not whole.is_known)
             check_in_copy(covered[name], positions[name], as_of_cuts[name].except_at)
-        earlier = frozenset(
-            name
-            for name in chosen_by_user
-            if positions[name] != newest[covered[name].collection_id]
-        )
         shares = all(map(self.scatter.shares_memory, covered.values()))
         late = () if run.writes_to else _unindexed(positions, inserted)
-        at = Cut(
-            covered, routes, states, positions, missing, lags_us, own_end, earlier, shares, late
-        )
+        at = Cut(covered, routes, states, positions, missing, lags_us, own_end, shares, late)
         return (
             at if is_final and not warnings else replace(at, warnings=(*warnings,), is_final=False)
         )

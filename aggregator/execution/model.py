@@ -34,6 +34,7 @@ from alder_common.sql.zone_names import checked_zone
 from alder_common.syntax.nodes import Query
 
 _SHARD: Final = attrgetter("shard")
+_SHARD_AND_QUARANTINED: Final = attrgetter("shard", "quarantined")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,8 +112,8 @@ class Run:
     """The value of now(); None for the current time."""
     shape_id: int = 0
     """Equal for statements that differ only in their values; set when the statement is planned."""
-    warnings: dict[str, None] = field(default_factory=dict)
-    """The warnings of the query that selects the rows of a write, which did not stop the write."""
+    quarantined: dict[str, int] = field(default_factory=dict)
+    """The records in quarantine, by the name of each collection that the statement has read."""
     sorted_numbers: frozenset[str] | None = None
     """The fields that had numbers among their sorted rows in earlier attempts.
 
@@ -172,14 +173,14 @@ class Cut:
     include an AS OF; the other fields are keyed by collection id. Each entry of ``collections``
     lists only the shards that are read; ``missing`` has the other shards, by shard number.
     ``lags_us``: how far the cut is behind the end of the log; set only if the query's policy limits
-    the lag. ``log_end``: set if a statement reads the collection that it writes to. ``earlier``:
-    the tables that a query reads AS OF an earlier position than the newest. ``shares_memory``: all
-    leaves are in this process. ``unindexed``: the tables that lack rows of an acknowledged INSERT,
-    because the query could not wait any longer. ``narrowed``: the collections of which only the
-    shards that can match are listed, each with the number of all its shards. ``assumed``: the
-    collections whose cut the first fragment confirms or chooses; that also updates ``positions``.
-    ``warnings``: about the commits of Delta and Iceberg tables that it lacks. ``is_final``: false
-    if selecting it again may give another result although no leaf has changed.
+    the lag. ``log_end``: set if a statement reads the collection that it writes to.
+    ``shares_memory``: all leaves are in this process. ``unindexed``: the tables that lack rows of
+    an acknowledged INSERT, because the query could not wait any longer. ``narrowed``: the
+    collections of which only the shards that can match are listed, each with the number of all its
+    shards. ``assumed``: the collections whose cut the first fragment confirms or chooses; that also
+    updates ``positions``. ``warnings``: about the commits of Delta and Iceberg tables that it
+    lacks. ``is_final``: false if selecting it again may give another result although no leaf has
+    changed.
     """
 
     collections: Mapping[str, Collection]
@@ -189,7 +190,6 @@ class Cut:
     missing: Mapping[int, Mapping[int, Missing]] = field(default_factory=dict)
     lags_us: Mapping[int, float] = field(default_factory=dict)
     log_end: LogEnd | None = None
-    earlier: frozenset[str] = frozenset()
     shares_memory: bool = False
     unindexed: tuple[str, ...] = ()
     narrowed: Mapping[int, int] = field(default_factory=dict)
@@ -258,26 +258,27 @@ class Answered:
     notes: tuple[str, ...] = ()
 
     def warnings(self) -> Sequence[str]:
-        """The plan's warnings, and one if later values may have changed the type of a field.
-
-        A schema does not say when each type arrived. No field is named, as a view may hide it.
-        """
+        """The warnings of the plan, and those about the state of its collections."""
         plan, at = self.prepared.plan, self.prepared.at
-        found = [*plan.warnings, *copy_warnings(at.collections, at.positions, at.states)]
+        found = [*plan.warnings, *copy_warnings(at.collections, at.positions)]
         found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
-        found += [*map(unindexed_warning, at.unindexed), *at.warnings]
-        if not at.earlier:
-            return found
-        reads = (read for read in plan.reads if read.collection in at.earlier)
-        columns = (column for read in reads for column in read.fragment.columns)
-        if not any(len(column.types) + len(column.other_types) > 1 for column in columns):
-            return found
-        return [
-            *found,
-            "AS OF uses the current types of fields, and this query reads a field with several "
-            "types; if one of them arrived after that position, the result may differ from the "
-            "original one",
-        ]
+        return [*found, *map(unindexed_warning, at.unindexed), *at.warnings]
+
+    def quarantined(self) -> dict[str, int]:
+        """The number of records in quarantine, by the name of each collection of the query.
+
+        A query that takes one round of calls has only remembered counts, so those of its scans
+        take precedence.
+        """
+        at = self.prepared.at
+        by_shard = {
+            collection.name: dict(at.states[collection.collection_id].quarantined)
+            for collection in at.collections.values()
+        }
+        for read, answer in zip(self.prepared.plan.reads, self.answers, strict=False):
+            counts = by_shard[at.collections[read.collection].name]
+            counts.update(map(_SHARD_AND_QUARANTINED, answer.scans))
+        return {name: sum(counts.values()) for name, counts in by_shard.items()}
 
     def reads(self) -> list[query_pb2.CollectionRead]:
         """Builds the trailer's ``collections``: an entry for each collection that was read.

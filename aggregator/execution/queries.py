@@ -52,7 +52,7 @@ from aggregator.protection.poison_statements import PoisonStatements
 from aggregator.protection.running import Stage
 from aggregator.reads.plan import Plan, State
 from aggregator.statement import published, sorted_numbers, views
-from aggregator.statement.ambiguities import Ambiguity, ambiguous_definition, find_refused
+from aggregator.statement.ambiguities import ambiguous_definition, find_refused
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.names import Keys, Names
 from alder.catalog.definitions import BoundTable, Version
@@ -186,8 +186,6 @@ class Queries:
         its existing bindings.
         """
         prepared, columns = await self._dry_run(replace(run, sql=version.sql, version=version))
-        if absent := dict(prepared.plan.ambiguities).get(Ambiguity.ABSENT):
-            raise AlderError(Reason.UNKNOWN_COLUMN, absent)
         at = prepared.at
         statement = await self._statements.statement(version.sql)
         if not version.number:
@@ -372,6 +370,7 @@ class Queries:
                 None,
                 **({BEFORE_HISTORY_KEY: "true"} if BEFORE_HISTORY_KEY in error.metadata else {}),
             ) from None
+        run.quarantined.update(answered.quarantined())
         if not (run.zone or prepared.plan.instants):
             return answered
         result = in_zone(answered.result, prepared.plan.instants, run.zone)

@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Mapping
 from typing import Final
 
-from aggregator.reads.plan import State
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import BEFORE_HISTORY_KEY
@@ -26,9 +25,7 @@ def check_in_copy(collection: Collection, *cuts: PositionVector | None) -> None:
 
 
 def copy_warnings(
-    collections: Mapping[str, Collection],
-    positions: Mapping[str, PositionVector],
-    states: Mapping[int, State],
+    collections: Mapping[str, Collection], positions: Mapping[str, PositionVector]
 ) -> Iterator[str]:
     """Warns of each table whose rows at these positions are not those of the database."""
     for name, collection in collections.items():
@@ -46,8 +43,3 @@ def copy_warnings(
             )
         elif positions[name][_LOG] < table.exact_from:
             yield f"numbers that did not fit their column of {collection.name} are NULL here"
-        if count := states[collection.collection_id].quarantined:
-            yield (
-                f"{collection.name} has {count:,} records in quarantine, so rows may be missing; "
-                f"see `alder quarantine`"
-            )

@@ -41,7 +41,8 @@ class LastSeen:
     is_quiet: bool = False
     """Their positions had not changed since the responses before."""
     rows_stored: dict[int, int] = field(default_factory=dict)
-    quarantined: dict[int, int] = field(default_factory=dict)
+    quarantined: Mapping[int, int] = field(default_factory=dict)
+    """By shard, the records in quarantine. Running queries share it, so it is never changed."""
     _positions: dict[int, tuple[float, PositionVector]] = field(default_factory=dict)
 
     def note_reports(
@@ -64,7 +65,7 @@ class LastSeen:
             )
         for one in entries:
             self.rows_stored[one.shard] = one.rows_stored
-            self.quarantined[one.shard] = one.quarantined
+        self.quarantined = {**self.quarantined, **{one.shard: one.quarantined for one in entries}}
 
     def note_positions(self, positions: Mapping[int, PositionVector], asked_s: float) -> None:
         """Stores the positions from the responses to requests that were sent together."""

@@ -135,7 +135,8 @@ class Scatter:
                 {own.shard: one.leaf for one in reported for own in one.answer.shards}
             )
             route = replace(route, reported=positions)
-        parts = self._note(collection, reported, asked_s).schemas.parts
+        seen = self._note(collection, reported, asked_s)
+        parts = seen.schemas.parts
         if route.missing:  # Otherwise the fields of skipped shards count too.
             parts = tuple(one.schema for one in reported)
         return route, State(
@@ -147,7 +148,7 @@ class Scatter:
             self.spellings.of(collection.collection_id),
             {entry.shard: entry.rewrites for entry in entries if entry.rewrites},
             all(entry.only_appended for entry in entries),
-            sum(entry.quarantined for entry in entries),
+            seen.quarantined,
         )
 
     async def survey(self, collection: Collection) -> None:
@@ -177,7 +178,7 @@ class Scatter:
             self.schemas.union(collection, seen.schemas.parts),
             rows_stored=sum([seen.rows_stored.get(one, 0) for one in shards]),
             spellings=self.spellings.of(key),
-            quarantined=sum(seen.quarantined.values()),
+            quarantined=seen.quarantined,
         )
 
     def seen_route(self, collection: Collection) -> Route:

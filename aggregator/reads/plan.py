@@ -238,7 +238,8 @@ class State:
     ``missing``: shards that the query skips. ``rows_stored``: an upper bound for the number of rows
     at any cut. ``incomplete``: by shard, why the replica can't serve queries yet. ``spellings``:
     what is remembered of the collection's strings; None if a plan may assume nothing about them.
-    ``rewrites`` by shard, ``only_appended``, ``quarantined``: see ShardPositions in ``leaf.proto``.
+    ``rewrites`` by shard, ``only_appended``: see ShardPositions in ``leaf.proto``. ``quarantined``:
+    the records in quarantine by shard, also for the shards that the query does not need.
     """
 
     positions: Mapping[int, PositionVector]
@@ -249,4 +250,4 @@ class State:
     spellings: KnownSpellings | None = None
     rewrites: Mapping[int, int] = field(default_factory=dict)
     only_appended: bool = False
-    quarantined: int = 0
+    quarantined: Mapping[int, int] = field(default_factory=dict)

@@ -42,6 +42,7 @@ from alder.client.values import (
 )
 from alder.client.writer import AsyncWriter, Writer
 from alder.conversion.documents import TruncatedDocument
+from alder.conversion.rejections import Rejection
 from alder.dbapi_errors import (
     DatabaseError,
     DataError,
@@ -95,6 +96,7 @@ __all__ = [
     "QuarantinedRecord",
     "RecordPosition",
     "Redriven",
+    "Rejection",
     "ResultInfo",
     "RunningQuery",
     "Settings",

@@ -6,27 +6,32 @@ meanwhile are queued, and sent together in the next RPC. If no RPC is in flight,
 at once.
 """
 
+import logging
 import math
 import os
 import threading
+import time
 from collections import defaultdict, deque
 from collections.abc import Iterable
 from concurrent.futures import Future
 from dataclasses import dataclass, field
-from itertools import accumulate, chain, islice
+from itertools import accumulate, chain, islice, pairwise
 from typing import Final
 
 from alder.catalog.positions import PositionVector
 from alder.client.append_stream import timed_out
 from alder.client.channel import Channel, deadline_of, left_s
 from alder.client.producers import InDoubt, Limit, Producer
-from alder.client.token import Token
+from alder.client.token import Token, for_documents
 from alder.conversion import documents
 from alder.conversion.documents import SMALL_BYTES_MAX, Batch, Document, Target
 from alder.conversion.tables import Table
 from alder.dbapi_errors import Error
 from alder.errors import Reason
 
+logger = logging.getLogger(__name__)
+WARNING_INTERVAL_S: Final = 60.0
+"""The shortest time between two log messages about the rejections of one collection."""
 _REFUSALS: Final = (Reason.INVALID_ARGUMENT, Reason.LIMIT)
 """The error reasons with which the log rejects a whole message because of one bad record.
 
@@ -64,11 +69,34 @@ class Appends:
         """
         self._idle: defaultdict[str, list[tuple[Producer, int]]] = defaultdict(list)
         """For each collection: the producers not in use, and how many records each has sent."""
+        self._next_warning_s: dict[str, float] = {}
 
     def append(
         self, target: Target, docs: Iterable[Document] | Table, timeout_s: float | None
     ) -> Token:
         """Appends documents and waits until they are on the server's disk. Raises Error."""
+        token = self._append(target, docs, timeout_s)
+        if token.quarantined:
+            self._warn(target.collection, token)
+        return token
+
+    def _warn(self, collection: str, token: Token) -> None:
+        """Logs rejections now and then, because many programs never look at a token."""
+        now_s = time.monotonic()
+        if now_s >= self._next_warning_s.get(collection, now_s):
+            self._next_warning_s[collection] = now_s + WARNING_INTERVAL_S
+            logger.warning(
+                "%s of the documents appended to %s will go to quarantine (%s); see `alder "
+                "quarantine %s list`",
+                f"{token.quarantined:,}",
+                collection,
+                token.rejections[0].reason,
+                collection,
+            )
+
+    def _append(
+        self, target: Target, docs: Iterable[Document] | Table, timeout_s: float | None
+    ) -> Token:
         batches = documents.batches(docs)
         head = list(islice(batches, 2))
         if not head:
@@ -153,13 +181,18 @@ class Appends:
                 raise
             return [None] * len(group)
         (partition, end), *others = token.positions[target.collection].offsets.items()
+        bounds = list(accumulate((len(waiting.batch.values) for waiting in group), initial=0))
+        tokens = [for_documents(token, *own) for own in pairwise(bounds)]
         if others:  # the response to a retry may not identify the records' partition
-            return [token] * len(group)
-        counts = (len(waiting.batch.values) for waiting in group)
+            return [*tokens]
         begin = end - len(batch.values)
         return [
-            Token({target.collection: PositionVector({partition: begin + count})})
-            for count in accumulate(counts)
+            Token(
+                {target.collection: PositionVector({partition: begin + count})},
+                quarantined=own.quarantined,
+                rejections=own.rejections,
+            )
+            for own, count in zip(tokens, bounds[1:], strict=True)
         ]
 
     def _send(self, target: Target, batch: Batch, limit: Limit) -> Token:

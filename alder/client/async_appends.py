@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from alder.client.channel import deadline_of, left_s
 from alder.client.connection import Connection
 from alder.client.producers import InDoubt
-from alder.client.token import Token
+from alder.client.token import Token, for_documents
 from alder.client.write_buffer import Serialized, serialize, size_of
 from alder.conversion.documents import MESSAGE_BYTES_MAX, SMALL_BYTES_MAX, Document, Target
 from alder.conversion.tables import Table
@@ -101,9 +101,12 @@ class AsyncAppends:
                     for waiting in group:
                         if not waiting.token.done():
                             waiting.token.set_exception(error)
+            begin = 0
             for waiting in group:
+                end = begin + len(waiting.documents)
                 if not waiting.token.done():
-                    waiting.token.set_result(token)
+                    waiting.token.set_result(token and for_documents(token, begin, end))
+                begin = end
         del self._queues[route]
 
     def _end_sender(self, route: _Route, sender: asyncio.Task[None]) -> None:

@@ -250,6 +250,9 @@ class Connection(CollectionCalls, QuarantineCalls):
         chooses the partitions. To make a query see all these documents, pass the returned position
         token to the query as ``min_positions``.
 
+        A document that can't be indexed, such as one without its key, raises no error. The token's
+        ``quarantined`` and ``rejections`` say which ones go to quarantine, and a warning is logged.
+
         If the connection breaks or the log is unavailable, the append is retried until
         ``timeout_s`` expires, or for 30 seconds without a timeout. Retries store no duplicates. If
         this method raises an error, some documents may have been appended.

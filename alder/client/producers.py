@@ -21,6 +21,7 @@ from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.documents import Batch, Document, Target
 from alder.conversion.log_records import request_bytes
+from alder.conversion.rejections import Rejections
 from alder.conversion.tables import Table
 from alder.dbapi_errors import Error, OperationalError
 from alder.errors import Reason
@@ -110,6 +111,7 @@ class Producer:
         """Like :meth:`append`, but takes documents that are already packed into batches."""
         messages = self._numbered(batches, first, Target(self._collection, partition))
         ends: PositionVector | None = None
+        rejections = Rejections()
         self.repeated = 0
         for message in messages:
             window = _Window(message, messages)
@@ -117,9 +119,12 @@ class Producer:
             if window.failure is not None:
                 raise window.failure
             self.repeated += response.repeated
+            rejections.add_response(window.first - first, response)
             reached = PositionVector.from_proto(response.token)
             ends = reached if ends is None else ends.merged(reached)
-        return Token() if ends is None else Token({self._collection: ends})
+        if ends is None:
+            return Token()
+        return Token({self._collection: ends}, (), rejections.count, tuple(rejections.listed))
 
     def _numbered(
         self, batches: Iterable[Batch], sequence: int, target: Target

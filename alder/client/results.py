@@ -6,8 +6,8 @@ docs/internals/architecture.md).
 """
 
 import io
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain
 from typing import Final
@@ -143,6 +143,9 @@ class ResultInfo:
     ``stale_s`` is normally 0. If the server's writer process is unresponsive, rows appended in the
     last ``stale_s`` seconds may be missing from the result.
 
+    ``quarantined`` has, by collection, how many records are in quarantine and so in no result. It
+    lists only the collections of the statement that have some, and that the user may query.
+
     ``warnings`` describe probable mistakes in the statement, such as a misspelt member.
     A reader who may query only a view gets ``opaque_cut`` in place of ``collections``.
     """
@@ -158,6 +161,7 @@ class ResultInfo:
     stale_s: float = 0.0
     warnings: tuple[str, ...] = ()
     opaque_cut: str = ""
+    quarantined: Mapping[str, int] = field(default_factory=dict, hash=False)
 
     @property
     def plan_class_name(self) -> str:
@@ -201,7 +205,17 @@ class ResultInfo:
             stale_s=trailer.stale_us * _SECONDS_PER_US,
             warnings=tuple(trailer.warnings),
             opaque_cut=trailer.opaque_cut,
+            quarantined=dict(sorted(trailer.quarantined.items())),
         )
+
+
+def describe_quarantined(counts: Mapping[str, int]) -> list[str]:
+    """A sentence for each collection in the ``quarantined`` of a result."""
+    return [
+        f"{name} has {count:,} {'record' if count == 1 else 'records'} in quarantine, so the "
+        f"result may lack rows; see `alder quarantine {name} list`"
+        for name, count in sorted(counts.items())
+    ]
 
 
 class ResultStream:
@@ -237,7 +251,8 @@ class ResultStream:
         """Reads the response to a request that plans parts. Returns these and the warnings."""
         if sum(map(len, self._batches)) or self._trailer is None or not self._trailer.parts.parts:
             raise self._broken()
-        return self._trailer.parts, tuple(self._trailer.warnings)
+        trailer = self._trailer
+        return trailer.parts, (*trailer.warnings, *describe_quarantined(trailer.quarantined))
 
     def __iter__(self) -> Iterator[pa.RecordBatch]:
         return (with_schema(batch, self.schema) for batch in self._batches)

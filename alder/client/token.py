@@ -5,19 +5,23 @@ program can read its own writes. A token can be sent to other processes as text.
 keeps the later position of each partition; the order of merging does not matter.
 """
 
+from bisect import bisect_left
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any, Final
 
 import orjson
 
 from alder.catalog.positions import PositionVector, vectors_of_text, vectors_text
+from alder.conversion.rejections import Rejection
 from alder.dbapi_errors import ProgrammingError, invalid_argument
 from alder.errors import AlderError
 from alder.v1 import query_pb2
 
 _OPAQUE: Final = "opaque:"
 _OPAQUE_MAX: Final = 8
+_INDEX: Final = attrgetter("index")
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +33,16 @@ class Token:
 
     A reader who may query only a view gets a result's positions encrypted, in ``opaque``. These
     can't be compared, so a merged token keeps the last few.
+
+    In the token of an append, ``quarantined`` is the number of its documents that will go to
+    quarantine, and ``rejections`` has the index and the reason of the first 100,000. Neither is
+    compared, merged or serialized.
     """
 
     positions: Mapping[str, PositionVector] = field(default_factory=dict)
     opaque: tuple[str, ...] = ()
+    quarantined: int = field(default=0, compare=False)
+    rejections: tuple[Rejection, ...] = field(default=(), compare=False, repr=False)
 
     def __or__(self, other: "Token") -> "Token":
         names = {**self.positions, **other.positions}
@@ -103,6 +113,15 @@ class Token:
             for name, vector in sorted(self.positions.items())
         ]
         return plain + [query_pb2.MinPositions(opaque=text) for text in self.opaque]
+
+
+def for_documents(token: Token, begin: int, end: int) -> Token:
+    """The token of combined appends, with only the rejections of the documents in a range."""
+    if not token.quarantined:
+        return token
+    first, last = (bisect_left(token.rejections, at, key=_INDEX) for at in (begin, end))
+    own = tuple(Rejection(one.index - begin, one.reason) for one in token.rejections[first:last])
+    return replace(token, quarantined=len(own), rejections=own)
 
 
 def merged(tokens: "Token | Iterable[Token] | None") -> Token:

@@ -29,6 +29,7 @@ from alder.conversion.documents import (
     TypedDocument,
 )
 from alder.conversion.json_values import encode, is_record
+from alder.conversion.rejections import Rejection, Rejections
 from alder.dbapi_errors import (
     Error,
     InterfaceError,
@@ -106,6 +107,9 @@ class WriteBuffer:
         self._changed = threading.Condition(self._lock)
         self._documents: deque[Serialized] = deque()
         self._size_bytes = self._acknowledged = 0
+        self._rejections = Rejections()
+        self._listed: tuple[Rejection, ...] = ()
+        """The listed rejections, which all tokens share until there is another."""
         self._sender: threading.Thread | None = None
         self._progress: Future[None] | None = None
         self.is_reported = self._failure is not None
@@ -242,10 +246,14 @@ class WriteBuffer:
             for _ in range(count):
                 self._documents.popleft()
             self._size_bytes -= ends[count - 1]
+            if token.quarantined:
+                reasons = {one.index: one.reason for one in token.rejections}
+                self._rejections.add(self._acknowledged, reasons, token.quarantined)
+                self._listed = tuple(self._rejections.listed)
             self._acknowledged += count
             # It covers all earlier documents, which are in the same partition. Merging would keep
             # the offsets of a collection that has since been dropped and created again.
-            self._token = token
+            self._token = Token(token.positions, (), self._rejections.count, self._listed)
             self._notify()
 
     def _fail(self, error: Exception) -> None:

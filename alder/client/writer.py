@@ -39,7 +39,8 @@ class Writer:
     def flush(self, timeout_s: float | None = None) -> Token:
         """Waits until all documents written so far are on the server's disk.
 
-        Returns a position token that covers them. After a timeout, the writer keeps sending.
+        Returns a position token that covers them. Its ``quarantined`` and ``rejections`` count from
+        the writer's first document. After a timeout, the writer keeps sending.
         """
         return self.buffer.flush(timeout_s)
 

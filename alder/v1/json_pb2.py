@@ -24,33 +24,37 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13\x61lder/v1/json.proto\x12\x08\x61lder.v1\"^\n\x11JsonAppendRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x11\n\tdocuments\x18\x02 \x03(\t\x12\x10\n\x08producer\x18\x03 \x01(\t\x12\x10\n\x08sequence\x18\x04 \x01(\x03\"r\n\x12JsonAppendResponse\x12\x11\n\tdocuments\x18\x01 \x01(\x03\x12\x10\n\x08repeated\x18\x02 \x01(\x03\x12\x11\n\tpositions\x18\x03 \x01(\t\x12\x13\n\x0bquarantined\x18\x04 \x01(\x03\x12\x0f\n\x07reasons\x18\x05 \x03(\t\";\n\x13JsonProducerRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x10\n\x08producer\x18\x02 \x01(\t\"@\n\x14JsonProducerResponse\x12\x15\n\rnext_sequence\x18\x01 \x01(\x03\x12\x11\n\tpositions\x18\x02 \x01(\t\"q\n\x12JsonExecuteRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\t\x12\x15\n\rmin_positions\x18\x03 \x03(\t\x12\x11\n\ttime_zone\x18\x04 \x01(\t\x12\x10\n\x08query_id\x18\x05 \x01(\t\"(\n\nJsonColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\"r\n\x13JsonExecuteResponse\x12%\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x14.alder.v1.JsonColumn\x12\x0c\n\x04rows\x18\x02 \x03(\t\x12&\n\x07trailer\x18\x03 \x01(\x0b\x32\x15.alder.v1.JsonTrailer\"|\n\x0bJsonTrailer\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x0c\n\x04rows\x18\x02 \x01(\x03\x12\x11\n\tpositions\x18\x03 \x01(\t\x12\x10\n\x08warnings\x18\x04 \x03(\t\x12\x10\n\x08stale_us\x18\x05 \x01(\x03\x12\x16\n\x0eshards_missing\x18\x06 \x03(\t\"\x88\x01\n\x14JsonSubscribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x18\n\x10without_snapshot\x18\x04 \x01(\x08\x12\x11\n\ttime_zone\x18\x05 \x01(\t\x12\x10\n\x08query_id\x18\x06 \x01(\t\"\x82\x01\n\x15JsonSubscribeResponse\x12%\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x14.alder.v1.JsonColumn\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\r\n\x05\x61\x64\x64\x65\x64\x18\x03 \x03(\t\x12\x10\n\x08position\x18\x04 \x01(\t\x12\x10\n\x08snapshot\x18\x05 \x01(\x08\x32\xb0\x02\n\x04Json\x12\x43\n\x06\x41ppend\x12\x1b.alder.v1.JsonAppendRequest\x1a\x1c.alder.v1.JsonAppendResponse\x12I\n\x08Producer\x12\x1d.alder.v1.JsonProducerRequest\x1a\x1e.alder.v1.JsonProducerResponse\x12H\n\x07\x45xecute\x12\x1c.alder.v1.JsonExecuteRequest\x1a\x1d.alder.v1.JsonExecuteResponse0\x01\x12N\n\tSubscribe\x12\x1e.alder.v1.JsonSubscribeRequest\x1a\x1f.alder.v1.JsonSubscribeResponse0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13\x61lder/v1/json.proto\x12\x08\x61lder.v1\"^\n\x11JsonAppendRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x11\n\tdocuments\x18\x02 \x03(\t\x12\x10\n\x08producer\x18\x03 \x01(\t\x12\x10\n\x08sequence\x18\x04 \x01(\x03\"\x8f\x01\n\x12JsonAppendResponse\x12\x11\n\tdocuments\x18\x01 \x01(\x03\x12\x10\n\x08repeated\x18\x02 \x01(\x03\x12\x11\n\tpositions\x18\x03 \x01(\t\x12\x13\n\x0bquarantined\x18\x04 \x01(\x03\x12\x0f\n\x07reasons\x18\x05 \x03(\t\x12\x1b\n\x13quarantined_indexes\x18\x06 \x03(\x03\";\n\x13JsonProducerRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x10\n\x08producer\x18\x02 \x01(\t\"@\n\x14JsonProducerResponse\x12\x15\n\rnext_sequence\x18\x01 \x01(\x03\x12\x11\n\tpositions\x18\x02 \x01(\t\"q\n\x12JsonExecuteRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\t\x12\x15\n\rmin_positions\x18\x03 \x03(\t\x12\x11\n\ttime_zone\x18\x04 \x01(\t\x12\x10\n\x08query_id\x18\x05 \x01(\t\"(\n\nJsonColumn\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\"r\n\x13JsonExecuteResponse\x12%\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x14.alder.v1.JsonColumn\x12\x0c\n\x04rows\x18\x02 \x03(\t\x12&\n\x07trailer\x18\x03 \x01(\x0b\x32\x15.alder.v1.JsonTrailer\"\xed\x01\n\x0bJsonTrailer\x12\x10\n\x08query_id\x18\x01 \x01(\t\x12\x0c\n\x04rows\x18\x02 \x01(\x03\x12\x11\n\tpositions\x18\x03 \x01(\t\x12\x10\n\x08warnings\x18\x04 \x03(\t\x12\x10\n\x08stale_us\x18\x05 \x01(\x03\x12\x16\n\x0eshards_missing\x18\x06 \x03(\t\x12;\n\x0bquarantined\x18\x07 \x03(\x0b\x32&.alder.v1.JsonTrailer.QuarantinedEntry\x1a\x32\n\x10QuarantinedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\x88\x01\n\x14JsonSubscribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\t\x12\x10\n\x08position\x18\x03 \x01(\t\x12\x18\n\x10without_snapshot\x18\x04 \x01(\x08\x12\x11\n\ttime_zone\x18\x05 \x01(\t\x12\x10\n\x08query_id\x18\x06 \x01(\t\"\x82\x01\n\x15JsonSubscribeResponse\x12%\n\x07\x63olumns\x18\x01 \x03(\x0b\x32\x14.alder.v1.JsonColumn\x12\x0f\n\x07removed\x18\x02 \x03(\t\x12\r\n\x05\x61\x64\x64\x65\x64\x18\x03 \x03(\t\x12\x10\n\x08position\x18\x04 \x01(\t\x12\x10\n\x08snapshot\x18\x05 \x01(\x08\x32\xb0\x02\n\x04Json\x12\x43\n\x06\x41ppend\x12\x1b.alder.v1.JsonAppendRequest\x1a\x1c.alder.v1.JsonAppendResponse\x12I\n\x08Producer\x12\x1d.alder.v1.JsonProducerRequest\x1a\x1e.alder.v1.JsonProducerResponse\x12H\n\x07\x45xecute\x12\x1c.alder.v1.JsonExecuteRequest\x1a\x1d.alder.v1.JsonExecuteResponse0\x01\x12N\n\tSubscribe\x12\x1e.alder.v1.JsonSubscribeRequest\x1a\x1f.alder.v1.JsonSubscribeResponse0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.json_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_JSONTRAILER_QUARANTINEDENTRY']._loaded_options = None
+  _globals['_JSONTRAILER_QUARANTINEDENTRY']._serialized_options = b'8\001'
   _globals['_JSONAPPENDREQUEST']._serialized_start=33
   _globals['_JSONAPPENDREQUEST']._serialized_end=127
-  _globals['_JSONAPPENDRESPONSE']._serialized_start=129
-  _globals['_JSONAPPENDRESPONSE']._serialized_end=243
-  _globals['_JSONPRODUCERREQUEST']._serialized_start=245
-  _globals['_JSONPRODUCERREQUEST']._serialized_end=304
-  _globals['_JSONPRODUCERRESPONSE']._serialized_start=306
-  _globals['_JSONPRODUCERRESPONSE']._serialized_end=370
-  _globals['_JSONEXECUTEREQUEST']._serialized_start=372
-  _globals['_JSONEXECUTEREQUEST']._serialized_end=485
-  _globals['_JSONCOLUMN']._serialized_start=487
-  _globals['_JSONCOLUMN']._serialized_end=527
-  _globals['_JSONEXECUTERESPONSE']._serialized_start=529
-  _globals['_JSONEXECUTERESPONSE']._serialized_end=643
-  _globals['_JSONTRAILER']._serialized_start=645
-  _globals['_JSONTRAILER']._serialized_end=769
-  _globals['_JSONSUBSCRIBEREQUEST']._serialized_start=772
-  _globals['_JSONSUBSCRIBEREQUEST']._serialized_end=908
-  _globals['_JSONSUBSCRIBERESPONSE']._serialized_start=911
-  _globals['_JSONSUBSCRIBERESPONSE']._serialized_end=1041
-  _globals['_JSON']._serialized_start=1044
-  _globals['_JSON']._serialized_end=1348
+  _globals['_JSONAPPENDRESPONSE']._serialized_start=130
+  _globals['_JSONAPPENDRESPONSE']._serialized_end=273
+  _globals['_JSONPRODUCERREQUEST']._serialized_start=275
+  _globals['_JSONPRODUCERREQUEST']._serialized_end=334
+  _globals['_JSONPRODUCERRESPONSE']._serialized_start=336
+  _globals['_JSONPRODUCERRESPONSE']._serialized_end=400
+  _globals['_JSONEXECUTEREQUEST']._serialized_start=402
+  _globals['_JSONEXECUTEREQUEST']._serialized_end=515
+  _globals['_JSONCOLUMN']._serialized_start=517
+  _globals['_JSONCOLUMN']._serialized_end=557
+  _globals['_JSONEXECUTERESPONSE']._serialized_start=559
+  _globals['_JSONEXECUTERESPONSE']._serialized_end=673
+  _globals['_JSONTRAILER']._serialized_start=676
+  _globals['_JSONTRAILER']._serialized_end=913
+  _globals['_JSONTRAILER_QUARANTINEDENTRY']._serialized_start=863
+  _globals['_JSONTRAILER_QUARANTINEDENTRY']._serialized_end=913
+  _globals['_JSONSUBSCRIBEREQUEST']._serialized_start=916
+  _globals['_JSONSUBSCRIBEREQUEST']._serialized_end=1052
+  _globals['_JSONSUBSCRIBERESPONSE']._serialized_start=1055
+  _globals['_JSONSUBSCRIBERESPONSE']._serialized_end=1185
+  _globals['_JSON']._serialized_start=1188
+  _globals['_JSON']._serialized_end=1492
 # @@protoc_insertion_point(module_scope)

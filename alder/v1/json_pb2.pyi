@@ -19,18 +19,20 @@ class JsonAppendRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., documents: _Optional[_Iterable[str]] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class JsonAppendResponse(_message.Message):
-    __slots__ = ("documents", "repeated", "positions", "quarantined", "reasons")
+    __slots__ = ("documents", "repeated", "positions", "quarantined", "reasons", "quarantined_indexes")
     DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
     REPEATED_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     REASONS_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_INDEXES_FIELD_NUMBER: _ClassVar[int]
     documents: int
     repeated: int
     positions: str
     quarantined: int
     reasons: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, documents: _Optional[int] = ..., repeated: _Optional[int] = ..., positions: _Optional[str] = ..., quarantined: _Optional[int] = ..., reasons: _Optional[_Iterable[str]] = ...) -> None: ...
+    quarantined_indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, documents: _Optional[int] = ..., repeated: _Optional[int] = ..., positions: _Optional[str] = ..., quarantined: _Optional[int] = ..., reasons: _Optional[_Iterable[str]] = ..., quarantined_indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class JsonProducerRequest(_message.Message):
     __slots__ = ("collection", "producer")
@@ -81,20 +83,29 @@ class JsonExecuteResponse(_message.Message):
     def __init__(self, columns: _Optional[_Iterable[_Union[JsonColumn, _Mapping]]] = ..., rows: _Optional[_Iterable[str]] = ..., trailer: _Optional[_Union[JsonTrailer, _Mapping]] = ...) -> None: ...
 
 class JsonTrailer(_message.Message):
-    __slots__ = ("query_id", "rows", "positions", "warnings", "stale_us", "shards_missing")
+    __slots__ = ("query_id", "rows", "positions", "warnings", "stale_us", "shards_missing", "quarantined")
+    class QuarantinedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     ROWS_FIELD_NUMBER: _ClassVar[int]
     POSITIONS_FIELD_NUMBER: _ClassVar[int]
     WARNINGS_FIELD_NUMBER: _ClassVar[int]
     STALE_US_FIELD_NUMBER: _ClassVar[int]
     SHARDS_MISSING_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     query_id: str
     rows: int
     positions: str
     warnings: _containers.RepeatedScalarFieldContainer[str]
     stale_us: int
     shards_missing: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, query_id: _Optional[str] = ..., rows: _Optional[int] = ..., positions: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., stale_us: _Optional[int] = ..., shards_missing: _Optional[_Iterable[str]] = ...) -> None: ...
+    quarantined: _containers.ScalarMap[str, int]
+    def __init__(self, query_id: _Optional[str] = ..., rows: _Optional[int] = ..., positions: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., stale_us: _Optional[int] = ..., shards_missing: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class JsonSubscribeRequest(_message.Message):
     __slots__ = ("sql", "parameters", "position", "without_snapshot", "time_zone", "query_id")

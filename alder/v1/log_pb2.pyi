@@ -78,18 +78,30 @@ class StatementPart(_message.Message):
     def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records", "statement_number", "repeated", "route")
+    __slots__ = ("token", "records", "statement_number", "repeated", "route", "quarantined", "rejections")
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     REPEATED_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_FIELD_NUMBER: _ClassVar[int]
+    REJECTIONS_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
     statement_number: int
     repeated: int
     route: AppendRoute
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ...) -> None: ...
+    quarantined: int
+    rejections: _containers.RepeatedCompositeFieldContainer[Rejection]
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., quarantined: _Optional[int] = ..., rejections: _Optional[_Iterable[_Union[Rejection, _Mapping]]] = ...) -> None: ...
+
+class Rejection(_message.Message):
+    __slots__ = ("reason", "indexes")
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    reason: str
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, reason: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AppendRoute(_message.Message):
     __slots__ = ("socket", "port", "stream_socket", "append_port")

@@ -206,7 +206,14 @@ class ReferenceRead(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., read_class: _Optional[str] = ..., rows: _Optional[int] = ..., size_bytes: _Optional[int] = ..., input_bytes: _Optional[int] = ..., slowest_leaf_us: _Optional[int] = ...) -> None: ...
 
 class ExecuteTrailer(_message.Message):
-    __slots__ = ("query_id", "collections", "plan_class", "rows", "plan_us", "scatter_us", "finish_us", "references", "stale_us", "warnings", "now_us", "inserted", "parts", "opaque_cut")
+    __slots__ = ("query_id", "collections", "plan_class", "rows", "plan_us", "scatter_us", "finish_us", "references", "stale_us", "warnings", "now_us", "inserted", "parts", "opaque_cut", "quarantined")
+    class QuarantinedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
     PLAN_CLASS_FIELD_NUMBER: _ClassVar[int]
@@ -221,6 +228,7 @@ class ExecuteTrailer(_message.Message):
     INSERTED_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
     OPAQUE_CUT_FIELD_NUMBER: _ClassVar[int]
+    QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     query_id: str
     collections: _containers.RepeatedCompositeFieldContainer[CollectionRead]
     plan_class: str
@@ -235,7 +243,8 @@ class ExecuteTrailer(_message.Message):
     inserted: Inserted
     parts: PlannedParts
     opaque_cut: str
-    def __init__(self, query_id: _Optional[str] = ..., collections: _Optional[_Iterable[_Union[CollectionRead, _Mapping]]] = ..., plan_class: _Optional[str] = ..., rows: _Optional[int] = ..., plan_us: _Optional[int] = ..., scatter_us: _Optional[int] = ..., finish_us: _Optional[int] = ..., references: _Optional[_Iterable[_Union[ReferenceRead, _Mapping]]] = ..., stale_us: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., now_us: _Optional[int] = ..., inserted: _Optional[_Union[Inserted, _Mapping]] = ..., parts: _Optional[_Union[PlannedParts, _Mapping]] = ..., opaque_cut: _Optional[str] = ...) -> None: ...
+    quarantined: _containers.ScalarMap[str, int]
+    def __init__(self, query_id: _Optional[str] = ..., collections: _Optional[_Iterable[_Union[CollectionRead, _Mapping]]] = ..., plan_class: _Optional[str] = ..., rows: _Optional[int] = ..., plan_us: _Optional[int] = ..., scatter_us: _Optional[int] = ..., finish_us: _Optional[int] = ..., references: _Optional[_Iterable[_Union[ReferenceRead, _Mapping]]] = ..., stale_us: _Optional[int] = ..., warnings: _Optional[_Iterable[str]] = ..., now_us: _Optional[int] = ..., inserted: _Optional[_Union[Inserted, _Mapping]] = ..., parts: _Optional[_Union[PlannedParts, _Mapping]] = ..., opaque_cut: _Optional[str] = ..., quarantined: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class Inserted(_message.Message):
     __slots__ = ("rows", "position", "sets")

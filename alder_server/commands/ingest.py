@@ -205,7 +205,7 @@ def _append_all(
                     if times and not sent[-1].records and (warning := times.warning(documents)):
                         display.say(f"warning: {source.name}: {warning}")
                     appended = upload.append(documents)
-                    sent[-1].add(documents, appended.positions[name])
+                    sent[-1].add(len(documents), appended, name)
                     token |= appended
                 display.advance(len(documents), before_bytes + batch.position_bytes)
         except DamagedInputError as error:

@@ -1,8 +1,7 @@
 """Counts the records that ``alder ingest`` sent from each file, and how many were rejected.
 
-The log accepts every record, and records that can't be decoded go to quarantine only later. To
-report a file with the wrong format immediately, the client itself checks whether each record is a
-JSON object. All other problems are detected by the server when it decodes the records.
+The log accepts every record, and says in its acknowledgement which ones will go to quarantine. What
+a transformation, an envelope or a patch refuses is known only once the records are indexed.
 """
 
 from bisect import bisect_right
@@ -12,16 +11,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 import click
-import pyarrow.compute as pc
 
 from alder.catalog.field_types import quote
 from alder.catalog.positions import PositionVector
-from alder.client import Connection, RecordPosition, TruncatedDocument
-from alder.conversion.documents import Document, Texts
+from alder.client import Connection, RecordPosition, Rejection, Token
 from alder.errors import AlderError, Reason
+from alder.system.terminal import one_line
 
 _BACKLOG_WAIT_S_MAX: Final = 10.0
-_BRACES: Final = (ord("{"), ord("}"))
+_NO_DOCUMENT: Final = ("not valid JSON", "not a JSON object", "invalid UTF-8")
+"""How the reasons begin that suggest a file of another format."""
 _FORMATS: Final = (
     "a file must contain JSON documents, a table or a log; use --dry-run to see how it is read, "
     "and --format to set its format"
@@ -32,27 +31,30 @@ _FORMATS: Final = (
 class SentFile:
     """Statistics about one file that was sent, and the log position after its last record.
 
-    ``refused`` is the number of records that are or will be in quarantine. ``no_objects`` is the
-    number of records that are not JSON objects. ``earlier`` is the number of records that an
-    interrupted run already sent; the other numbers exclude those records. ``reason`` says why the
-    first rejected record was rejected, if the file reader gave a reason.
+    ``refused`` is the number of records that are or will be in quarantine. ``announced`` is how
+    many of these the acknowledgements named, and ``first`` is the first of them. ``earlier`` is the
+    number of records that an interrupted run already sent; the other numbers exclude those records.
+    ``reason`` says why the first rejected record was rejected, if the file reader gave a reason.
     """
 
     name: str
     earlier: int = 0
     records: int = 0
     refused: int = 0
-    no_objects: int = 0
+    announced: int = 0
+    first: Rejection | None = None
     reason: str = ""
     end: PositionVector = field(default_factory=PositionVector)
 
-    def add(self, documents: Sequence[Document], end: PositionVector) -> None:
-        """Counts documents that the server has acknowledged."""
-        no_objects = sum(map(_is_no_object, _doubtful(documents)))
-        self.records += len(documents)
-        self.no_objects += no_objects
-        self.refused += no_objects
-        self.end = self.end.merged(end)
+    def add(self, documents: int, token: Token, collection: str) -> None:
+        """Counts documents that the server has acknowledged with a token."""
+        if token.rejections and self.first is None:
+            first = token.rejections[0]
+            self.first = Rejection(self.earlier + self.records + first.index, first.reason)
+        self.records += documents
+        self.announced += token.quarantined
+        self.refused += token.quarantined
+        self.end = self.end.merged(token.positions[collection])
 
     @property
     def failed(self) -> bool:
@@ -66,17 +68,19 @@ class SentFile:
         """
         listed = f"alder quarantine {collection} list"
         why = f"; {self.reason}" if self.reason else ""
+        if self.first and not why:
+            why = one_line(f"; record {self.first.index + 1:,}: {self.first.reason}")
         if not self.failed:
             verb = "is" if self.refused == 1 else "are"
             records = f"{self.refused:,} of {self.records:,} records"
             return f"{records} of {self.name} {verb} in quarantine: {listed}{why}"
         records = "its only record is" if self.records == 1 else f"its {self.records:,} records are"
         found = f"nothing from {self.name} was ingested, {records} in quarantine ({listed})"
-        if why:
-            return found + why
-        if self.no_objects < self.refused:
+        if not why:
             return f"{found}: that list shows why each record was rejected and what to fix"
-        return f"{found}: {_FORMATS}"
+        if self.first and not self.reason and self.first.reason.startswith(_NO_DOCUMENT):
+            return f"{found}: {_FORMATS}"
+        return found + why
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,14 +118,13 @@ def count_refused(
 ) -> None:
     """Counts the quarantined records of each file, and stores the count in ``file.refused``.
 
-    Call this after the server has processed all records. The client has already counted the records
-    that are not JSON objects. The quarantined records are fetched only if the quarantine has grown
-    by more than that count. If other clients append at the same time, or the log had a long
-    backlog, some of those records may be counted too. The count for a file never exceeds the file's
-    number of records.
+    Call this after the server has processed all records. The quarantined records are fetched only
+    if the quarantine has grown by more than the acknowledgements announced. If other clients append
+    at the same time, or the log had a long backlog, some of those records may be counted too. The
+    count for a file never exceeds the file's number of records.
     """
     refused = connection.status().quarantined(collection) - before.quarantined
-    if refused <= sum(file.no_objects for file in files):
+    if refused <= sum(file.announced for file in files):
         return
     try:
         _count_listed(connection, collection, before, files)
@@ -130,7 +133,7 @@ def count_refused(
             raise
         # The user may not list the quarantine, so only the total is known.
         for file in files:
-            file.refused = min(refused, file.records) if len(files) == 1 else file.no_objects
+            file.refused = min(refused, file.records) if len(files) == 1 else file.announced
         if len(files) > 1:
             click.echo(f"in total, {refused:,} records went to quarantine", err=True)
 
@@ -150,25 +153,3 @@ def _count_listed(
                 break
             file = there[bisect_right(ends, place.offset)]
             file.refused = min(file.refused + 1, file.records)
-
-
-def _doubtful(documents: Sequence[Document]) -> Sequence[Document]:
-    """Leaves out texts that begin and end with a brace, if that takes no loop."""
-    if not isinstance(documents, Texts):
-        return documents
-    texts = documents.values
-    has_braces = pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))
-    return Texts(texts.filter(pc.invert(has_braces)))
-
-
-def _is_no_object(document: Document) -> bool:
-    """True if a document can't be a JSON object, because it is truncated or lacks outer braces.
-
-    Rows of tables, such as CSV and Parquet files, are always objects.
-    """
-    if isinstance(document, TruncatedDocument):
-        return True
-    if not isinstance(document, bytes) or (document[0], document[-1]) == _BRACES:
-        return False
-    text = document.strip()
-    return (text[0], text[-1]) != _BRACES

@@ -30,6 +30,7 @@ from alder_log.archive.reader import ArchiveReader
 from alder_log.erasing import Eraser
 from alder_log.guard import LogGuard, hold_copy
 from alder_log.trimming.trimmer import LogTrimmer
+from alder_server.ingest.rejections import AppendInspector
 from alder_server.nodes.elected import ElectedController, Leading
 from alder_server.nodes.kafka_log import check_kind, log_of
 from alder_server.nodes.parts import (
@@ -56,6 +57,7 @@ from controller.election.term import Term
 from controller.jobs.service import Cluster
 from controller.service import Controller
 from controller.settings import ControllerSettings
+from tailer.settings import TailerSettings
 from upgrade.catalog import read_collection, upgrade_catalog
 from upgrade.recovery import Recovery
 
@@ -122,7 +124,7 @@ async def _lead(
     stack: AsyncExitStack, data: Path, controller: Controller, log: EmbeddedLog, security: Security
 ) -> Leading:
     follower, directory = await join(stack, controller, security, controller.aggregators_have)
-    parts = await lead(stack, data, controller, log, follower, directory)
+    parts = await lead(stack, data, controller, log, follower, directory, TailerSettings())
     controller.renew_leases()
     return Leading(security.services(parts.services), parts.keepers)
 
@@ -134,8 +136,14 @@ async def lead(
     log: EmbeddedLog,
     follower: CatalogFollower,
     directory: Directory,
+    tailers: TailerSettings,
 ) -> ControllerParts:
-    """Starts the controller's work with other nodes: the log's guard, trimming, jobs, erasures."""
+    """Starts the controller's work with other nodes: the log's guard, trimming, jobs, erasures.
+
+    The log predicts rejected records by the limits in ``tailers``.
+    """
+    log.inspector = inspector = AppendInspector(lambda: controller.snapshot, tailers)
+    stack.callback(inspector.close)
     reach = TailersReach(follower, directory)
     controller.ask_about_sources(reach)
     log_guard = LogGuard(log, lambda: controller.snapshot, directory)

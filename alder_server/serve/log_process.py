@@ -1,6 +1,6 @@
 """Starts the log process, which has the log and the catalog like the controller of a cluster.
 
-It runs no query and decodes no document, so an append waits only for the log.
+It runs no query and indexes no document, so an append waits only for the log.
 """
 
 import asyncio
@@ -36,7 +36,9 @@ async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitSt
     directory = Directory(follower)
     leaves = siblings.add_leaves(stack, directory, server.leaf_ids)
     siblings.add_tailers(stack, directory, server.tailer_ids)
-    leading = await lead(stack, server.data, controller, log, follower, directory)
+    leading = await lead(
+        stack, server.data, controller, log, follower, directory, server.settings.tailer
+    )
     await server.remove_former_tailers(controller, leading.cluster)
 
     @contextmanager

@@ -256,7 +256,9 @@ async def ingest_parts(stack: AsyncExitStack, server: Standalone) -> IngestParts
     directory = Directory(follower)
     stack.push_async_callback(directory.close)
     leaves = await server.start_leaves(stack, controller, log, follower, directory)
-    leading = await lead(stack, server.data, controller, log, follower, directory)
+    leading = await lead(
+        stack, server.data, controller, log, follower, directory, server.settings.tailer
+    )
     await server.remove_former_tailers(controller, leading.cluster)
     [name] = server.tailer_ids
     tailer = await server.start_tailer(stack, name, controller, log, follower, directory)

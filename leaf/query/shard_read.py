@@ -225,6 +225,7 @@ class ShardAtCut:
             engine=leaf_pb2.FRAGMENT_ENGINE_STORED if self.rollup else self.engine,
             rollup=self.rollup,
             rollup_segments=len(self.kept),
+            quarantined=self.view.counters.quarantined,
         )
         for scope, fetched in self.reading.fetched.copy().items() if self.reading else ():
             if scope in self.view.segments.scope_set:

@@ -3,12 +3,15 @@
 import threading
 import time
 from collections import OrderedDict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings
 from alder.conversion import arrow_ipc, log_records
 from alder.v1 import tailer_pb2
 from alder_common.messages.log_read import Read
@@ -34,7 +37,7 @@ class _NoVerdicts:
 
 
 class Trials:
-    """Tries records with the builders that read the log. Its method may run on several threads."""
+    """Tries records with the builders that read the log. Its methods may run on several threads."""
 
     def __init__(self, settings: TailerSettings) -> None:
         self._settings = settings
@@ -46,6 +49,35 @@ class Trials:
         self, collection: Collection, records: bytes, with_keys: bool
     ) -> tailer_pb2.CheckRecordsResponse:
         """Returns why the first refused record would go to quarantine, or else the keys."""
+        with self._builder(collection) as builder:
+            table = log_records.decode(records)
+            return _outcome(builder, self._batch(table), with_keys)
+
+    def rejected(
+        self, collection: Collection, records: pa.Table, rows: Sequence[int]
+    ) -> dict[int, str]:
+        """Tries some rows of a table of log records. Returns the reason for each refused row.
+
+        A transformation is not run, so only records that it would never get are refused.
+        """
+        collection = replace(collection, time_path="")  # No event time is a reason.
+        if collection.settings.transform_sql:
+            plain = CollectionSettings()
+            collection = replace(collection, key_path="", shard_by_path="", settings=plain)
+        raw, offset = self._batch(records.take(pa.array(rows, pa.int64()))), 0
+        reasons: dict[int, str] = {}
+        with self._builder(collection) as builder:
+            while offset < raw.end:
+                for built in builder.build(raw.since(offset)):
+                    refused = map(rows.__getitem__, built.quarantine["offset"].to_pylist())
+                    reasons.update(
+                        zip(refused, built.quarantine["reason"].to_pylist(), strict=True)
+                    )
+                    offset = built.range.end
+        return reasons
+
+    @contextmanager
+    def _builder(self, collection: Collection) -> Iterator[Builder]:
         # A collection that is about to be created has no id.
         paths = collection.key_path, collection.time_path, collection.shard_by_path
         identity = collection.name, collection.key_form, collection.settings, paths
@@ -54,21 +86,19 @@ class Trials:
         builder = builder or builder_of(
             collection, LOG_SOURCE, 0, self._settings, (), _NoVerdicts()
         )
-        response = _outcome(builder, self._batch(records), with_keys)
+        yield builder
         with self._lock:
             self._idle[identity] = builder
             if len(self._idle) > _IDLE_BUILDERS_MAX:
                 self._idle.popitem(last=False)
-        return response
 
-    def _batch(self, records: bytes) -> RawBatch:
-        table = log_records.decode(records)
+    def _batch(self, table: pa.Table) -> RawBatch:
         times_us = time.time_ns() // 1_000 + np.arange(table.num_rows)
         table = table.append_column(log_records.TIMESTAMP, pa.array(times_us))
         read = Read(0, arrow_ipc.to_bytes(table), table.num_rows, 0)
         settings = self._settings
         sizes = settings.decode.document_size_bytes_max, settings.quarantine_prefix_bytes_max
-        return to_batch(0, read, ReadLimits(len(records), table.num_rows, *sizes))
+        return to_batch(0, read, ReadLimits(table.nbytes, table.num_rows, *sizes))
 
 
 def _outcome(builder: Builder, raw: RawBatch, with_keys: bool) -> tailer_pb2.CheckRecordsResponse:

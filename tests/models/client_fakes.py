@@ -17,8 +17,10 @@ import pyarrow as pa
 from log_records import Record, records_of
 from waiting import WAIT_S_MAX
 
+from alder.catalog.model import Collection
 from alder.conversion import arrow_ipc
-from alder.conversion.log_records import as_arrow
+from alder.conversion.log_records import as_arrow, decode
+from alder.conversion.rejections import Rejections, to_proto
 from alder.errors import AlderError, Reason
 from alder.v1 import (
     catalog_pb2,
@@ -30,6 +32,8 @@ from alder.v1 import (
     tailer_pb2,
 )
 from alder_common.rpc.server import Server
+from alder_server.ingest.rejections import Predictor
+from tailer.settings import TailerSettings
 
 PAGE_RECORDS = 2
 
@@ -90,6 +94,10 @@ class Model:
         )
 
 
+_PREDICTOR = Predictor(TailerSettings())
+_PLAIN = Collection("plain", 1)
+
+
 class FakeLog:
     def __init__(self, model: Model) -> None:
         self.model = model
@@ -97,7 +105,7 @@ class FakeLog:
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
     ) -> log_pb2.AppendResponse:
-        topic, count = "", 0
+        topic, count, rejections = "", 0, Rejections()
         async for request in requests:
             if count == 0 and not self.model.append_goes_on.is_set():
                 await asyncio.to_thread(self.model.append_goes_on.wait, 20)
@@ -110,9 +118,18 @@ class FakeLog:
                 raise AlderError(Reason.LIMIT, "the disk is full; make room")
             found = records_of(as_arrow(request))
             self.model.append(topic, self._new(request, found))
+            records = decode(as_arrow(request).records)
+            if rows := _PREDICTOR.screen(_PLAIN).doubtful(records):
+                reasons = _PREDICTOR.trials.rejected(_PLAIN, records, rows)
+                rejections.add(count, reasons, len(reasons))
             count += len(found)
             self.model.after_message()
-        return log_pb2.AppendResponse(token=self._end(topic), records=count)
+        return log_pb2.AppendResponse(
+            token=self._end(topic),
+            records=count,
+            quarantined=rejections.count,
+            rejections=to_proto(rejections.listed),
+        )
 
     def _new(self, request: log_pb2.AppendRequest, found: list[Record]) -> list[Record]:
         if not request.producer:

@@ -18,6 +18,7 @@ from alder.cli.results.choices import ONE_RESULT, Choices
 from alder.cli.results.layout import Rows, counted
 from alder.cli.results.progress import Progress
 from alder.client import Connection, Cursor, ResultInfo
+from alder.client.results import describe_quarantined
 from alder.client.settings import is_setting
 from alder.sql.tokens import statements, tokens, verb_of
 from alder.system.terminal import one_line
@@ -146,6 +147,8 @@ def _print_warnings(info: ResultInfo) -> None:
     """Prints the server's warnings and what is missing from a result, on stderr."""
     for warning in info.warnings:
         click.echo(one_line(f"alder: warning: {warning}"), err=True)
+    for sentence in describe_quarantined(info.quarantined):
+        click.echo(one_line(f"alder: {sentence}"), err=True)
     if info.stale_s:
         click.echo(
             f"alder: rows of the last {info.stale_s:.1f} s may be missing, because the server's "

@@ -1,7 +1,6 @@
 """Appends JSON documents through the log's own call, which checks privileges and quotas."""
 
 from collections.abc import AsyncIterator, Sequence
-from itertools import islice
 
 from alder.auth.model import Identity
 from alder.catalog.model import Collection
@@ -9,11 +8,11 @@ from alder.catalog.positions import PositionVector
 from alder.client.token import Token
 from alder.common_errors import invalid, over_limit
 from alder.conversion.documents import DOCUMENT_BYTES_MAX
+from alder.conversion.rejections import Rejections
 from alder.v1 import common_pb2, json_pb2, log_pb2
 from alder_common.rpc.uploads import as_stream
 from alder_server.gateways.backend import Backend, sized_work
 from alder_server.gateways.intake import collections
-from alder_server.gateways.intake.checks import REASONS_MAX, Checks
 from alder_server.ingest.event_times import TimeOptions
 
 
@@ -28,17 +27,17 @@ async def append(
     name = request.collection
     collection = await collections.opened(backend, caller, name, TimeOptions(), "", creates=False)
     _check_counts(request)
-    messages, problems = await sized_work(size_bytes, _pack, collection, request)
+    messages = await sized_work(size_bytes, _pack, collection, request)
     stored = await backend.log.append(_stream_of(messages), timeout_s)
+    rejections = Rejections()
+    rejections.add_response(0, stored)
     return json_pb2.JsonAppendResponse(
         documents=stored.records,
         repeated=stored.repeated,
         positions=_token_text(name, stored.token),
-        quarantined=len(problems),
-        reasons=[
-            f"document {index + 1}: {reason}"
-            for index, reason in islice(problems.items(), REASONS_MAX)
-        ],
+        quarantined=rejections.count,
+        reasons=rejections.explain("document"),
+        quarantined_indexes=[rejection.index for rejection in rejections.listed],
     )
 
 
@@ -73,8 +72,8 @@ def _check_counts(request: json_pb2.JsonAppendRequest) -> None:
 
 def _pack(
     collection: Collection, request: json_pb2.JsonAppendRequest
-) -> tuple[list[log_pb2.AppendRequest], dict[int, str]]:
-    """Returns the messages for the log, and by index why documents will go to quarantine."""
+) -> list[log_pb2.AppendRequest]:
+    """Returns the messages for the log."""
     values = list(map(bytes.strip, map(str.encode, request.documents)))
     # The log would refuse it too, but only after it has stored the messages before it.
     if (largest := max(map(len, values))) > DOCUMENT_BYTES_MAX:
@@ -87,7 +86,7 @@ def _pack(
         message.producer, message.sequence = request.producer, sequence
         messages.append(message)
         sequence += count
-    return messages, Checks(collection).problems(values)
+    return messages
 
 
 def _stream_of(messages: Sequence[log_pb2.AppendRequest]) -> AsyncIterator[log_pb2.AppendRequest]:

@@ -98,6 +98,7 @@ def _trailer(trailer: query_pb2.ExecuteTrailer) -> json_pb2.JsonTrailer:
         positions=str(ResultInfo.from_proto(trailer).token),
         warnings=trailer.warnings,
         stale_us=trailer.stale_us,
+        quarantined=trailer.quarantined,
         shards_missing=[
             f"shard {missing.shard} of {read.collection}: {missing.reason}"
             for read in trailer.collections

@@ -6,11 +6,11 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from typing import Final
 
-from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
 from alder.client.token import Token
 from alder.common_errors import invalid, unsupported
 from alder.conversion.documents import DOCUMENT_BYTES_MAX, Target, batches, small_message
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError
 from alder.v1 import log_pb2
 from alder_server.gateways.backend import sized_work
@@ -18,7 +18,6 @@ from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import JSON
 from alder_server.gateways.http.layouts import AnyLayout, Record, json_documents
 from alder_server.gateways.intake import collections, idempotency
-from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks
 from alder_server.ingest.event_times import choose_time_path, describe_time
 
 _FORM: Final = "application/x-www-form-urlencoded"
@@ -29,27 +28,9 @@ _Parser = Callable[[], list[Record]]
 """Returns the records of a piece of the body."""
 
 
-class _Packer:
-    """Packs documents into messages, and notes which of them will go to quarantine."""
-
-    def __init__(self, collection: Collection, target: Target) -> None:
-        self.checks = Checks(collection)
-        self._target = target
-        self._count = 0
-        self.quarantined = 0
-        self.reasons: list[str] = []
-
-    def pack(self, records: Sequence[Record]) -> _Messages:
-        """Returns the messages, each with its number of documents."""
-        if not records:
-            return []
-        problems = self.checks.problems([one if type(one) is bytes else b"" for one in records])
-        self.quarantined += len(problems)
-        for at in list(problems)[: REASONS_MAX - len(self.reasons)]:
-            reason = problems[at] if type(records[at]) is bytes else TOO_LARGE
-            self.reasons.append(f"document {self._count + at + 1}: {reason}")
-        self._count += len(records)
-        return [(small_message(self._target, one), len(one.values)) for one in batches(records)]
+def _pack(target: Target, records: Sequence[Record]) -> _Messages:
+    """Returns the messages, each with its number of documents."""
+    return [(small_message(target, batch), len(batch.values)) for batch in batches(records)]
 
 
 async def append(call: Call) -> None:
@@ -70,14 +51,13 @@ async def append(call: Call) -> None:
     collection = await collections.opened(
         backend, call.identity, call.name, call.time, body.find_time_path, creates=creates
     )
-    packer = _Packer(collection, target)
     before, count = await idempotency.count_stored(backend, call.name, producer), 0
-    ends = PositionVector()
+    ends, rejections = PositionVector(), Rejections()
     try:
-        async for messages in body.messages(packer):
+        async for messages in body.messages(target):
             for request, documents in messages:
                 request.producer, request.sequence = producer, count
-                ends = ends.merged(await collections.append(backend, request))
+                ends = ends.merged(await collections.append(backend, request, rejections, count))
                 count += documents
     except AlderError as error:
         details = {**error.metadata, "documents": str(count)}
@@ -87,8 +67,12 @@ async def append(call: Call) -> None:
     idempotency.check_not_shorter(count, before)
     positions = str(Token({call.name: ends}))
     result = {"documents": count, "repeated": before, "positions": positions}
-    if packer.quarantined:
-        result |= {"quarantined": packer.quarantined, "reasons": packer.reasons}
+    if rejections.count:
+        result |= {
+            "quarantined": rejections.count,
+            "reasons": rejections.explain("document"),
+            "quarantined_indexes": [rejection.index for rejection in rejections.listed],
+        }
     if body.is_sampled:
         result["event_time"] = describe_time(collection)
     await call.reply(result)
@@ -118,14 +102,14 @@ class _Body:
             self._sample = await sized_work(*piece)
         return await asyncio.to_thread(choose_time_path, self._sample)
 
-    async def messages(self, packer: _Packer) -> AsyncIterator[_Messages]:
+    async def messages(self, target: Target) -> AsyncIterator[_Messages]:
         """Yields the messages for each piece of the body."""
 
         def pack(parse: _Parser) -> _Messages:
-            return packer.pack(parse())
+            return _pack(target, parse())
 
         if self._sample:
-            yield await asyncio.to_thread(packer.pack, self._sample)
+            yield await asyncio.to_thread(_pack, target, self._sample)
             self._sample = []
         async for size_bytes, parse in self._pieces:
             yield await sized_work(size_bytes, pack, parse)

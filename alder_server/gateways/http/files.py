@@ -24,12 +24,12 @@ from alder.catalog.positions import PositionVector
 from alder.client.token import Token
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import Target
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
 from alder_common.processes.limited_process import LimitedProcess, LimitExceeded, Limits
 from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.intake import collections, earlier_load, idempotency
-from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.intake.file_reader import FileReader
 from alder_server.ingest.event_times import describe_time
 from tailer.sources.files.json.mongodb_exports import keeps_wrappers, names_wrapper
@@ -97,12 +97,13 @@ async def _load(call: Call) -> AsyncGenerator[object]:
         repeated = await count_repeated(backend, name, producer)
         # The changes of a key are ordered only within one partition.
         target = Target(name, 0 if collection.key_path else None)
-        checks, ends = Checks(collection), PositionVector()
-        while request := await reader("next_message", target, checks):
+        ends, rejections = PositionVector(), Rejections()
+        while request := await reader("next_message", target):
             yield {"stored": request.sequence, "documents": count}
             request.producer = producer
-            ends = ends.merged(await collections.append(backend, request))
-        result = await reader("summary")
+            stored = await collections.append(backend, request, rejections, request.sequence)
+            ends = ends.merged(stored)
+        result = await reader("summary", rejections.count, rejections.explain("record"))
     if is_new:
         result["event_time"] = describe_time(collection)
     yield {**result, "repeated": repeated, "positions": str(Token({name: ends}))}

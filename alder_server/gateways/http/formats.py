@@ -74,6 +74,7 @@ def _info(trailer: query_pb2.ExecuteTrailer) -> dict[str, object]:
         "now_us": trailer.now_us or None,
         "stale_s": info.stale_s,
         "warnings": list(info.warnings),
+        "quarantined": info.quarantined,
         "shards_missing": [
             {"collection": read.collection, "shard": one.shard, "reason": one.reason}
             for read in info.collections

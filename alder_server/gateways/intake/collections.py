@@ -14,6 +14,7 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
 from alder.conversion import arrow_ipc, log_records
 from alder.conversion.documents import MESSAGE_RECORDS_MAX, SMALL_BYTES_MAX
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
 from alder.system.terminal import one_line
 from alder.v1 import log_pb2, query_pb2
@@ -158,9 +159,19 @@ def messages(
     return packed
 
 
-async def append(backend: Backend, message: log_pb2.AppendRequest) -> PositionVector:
-    """Returns when the message is on disk."""
+async def append(
+    backend: Backend,
+    message: log_pb2.AppendRequest,
+    rejections: Rejections | None = None,
+    first: int = 0,
+) -> PositionVector:
+    """Returns when the message is on disk.
+
+    Adds its rejected records to ``rejections``, in which its first record has the index ``first``.
+    """
     response = await backend.log.append(as_stream(message), TIMEOUT_S)
+    if rejections is not None:
+        rejections.add_response(first, response)
     return PositionVector.from_proto(response.token)
 
 

@@ -19,10 +19,11 @@ from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
 from alder.common_errors import invalid, over_limit
 from alder.conversion.documents import Batch, Target, batches, message
+from alder.conversion.rejections import EXPLAINED_MAX
 from alder.errors import AlderError
 from alder.system.terminal import one_line
 from alder.v1.log_pb2 import AppendRequest
-from alder_server.gateways.intake.checks import REASONS_MAX, TOO_LARGE, Checks, value_at
+from alder_server.gateways.intake.checks import value_at
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
 from alder_server.ingest.event_times import choose_time_path, time_paths
 from alder_server.ingest.local_file import MemoryFile
@@ -43,8 +44,7 @@ class FileReader:
         self._input: DocumentInput
         self._batches: deque[tuple[bytes, int]] = deque()
         self._damage: str | None = None
-        self._count = self._quarantined = 0
-        self._reasons: list[str] = []
+        self._count = 0
 
     def receive(self, piece: bytes) -> None:
         """Adds the next bytes of the file."""
@@ -99,31 +99,26 @@ class FileReader:
         """The time path for a new collection. Call it between ``convert`` and ``next_message``."""
         return choose_time_path(_unpack(*self._batches[0]).values)
 
-    def next_message(self, target: Target, checks: Checks) -> AppendRequest | None:
+    def next_message(self, target: Target) -> AppendRequest | None:
         """Returns the next converted batch with its sequence number, or None after the last."""
         if not self._batches:
             return None
         batch = _unpack(*self._batches.popleft())
-        problems = checks.problems(batch.values)
-        for at in list(problems)[: REASONS_MAX - len(self._reasons)]:
-            reason = TOO_LARGE if batch.original_sizes[at] else problems[at]
-            self._reasons.append(f"record {self._count + at + 1}: {reason}")
         request = message(target, batch)
         request.sequence = self._count
         self._count += len(batch.values)
-        self._quarantined += len(problems)
         return request
 
-    def summary(self) -> dict[str, object]:
-        """Describes the records of all messages."""
-        # The reader knows what is wrong with a CSV row; the checks see only that it is not JSON.
-        reasons = [self._input.refused] if self._input.refused else self._reasons
-        return {**self._report(self._count, self._quarantined, reasons), "damage": self._damage}
+    def summary(self, quarantined: int, reasons: list[str]) -> dict[str, object]:
+        """Describes the records of all messages, given what the log has said of them."""
+        # The reader knows what is wrong with a CSV row; the log sees only that it is not JSON.
+        reasons = [self._input.refused] if self._input.refused else reasons
+        return {**self._report(self._count, quarantined, reasons), "damage": self._damage}
 
     def _readable_batches(self) -> Iterator[Batch]:
         try:
             for batch in self._input.batches():
-                # Each document is checked in Python, so the batches must be lists.
+                # Each document is hashed in Python, so the batches must be lists.
                 yield from batches(list(batch.documents))
         except DamagedInputError as error:
             self._damage = one_line(error.message)
@@ -132,7 +127,7 @@ class FileReader:
         return {
             "documents": documents,
             "quarantined": quarantined,
-            "reasons": [one_line(one) for one in reasons[:REASONS_MAX]],
+            "reasons": [one_line(one) for one in reasons[:EXPLAINED_MAX]],
             "notes": [one_line(one) for one in self._input.notes[:_NOTES_SHOWN]],
         }
 

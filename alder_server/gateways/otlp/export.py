@@ -9,6 +9,7 @@ from google.protobuf.message import Message
 
 from alder.auth.model import UNRESTRICTED, Identity
 from alder.common_errors import invalid
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
 from alder_common.rpc.server import Server
 from alder_server.gateways.backend import Backend, sized_work
@@ -44,6 +45,7 @@ async def export(
     hold(len(data))
     found = await asyncio.to_thread(converted, signal, encoding, data)
     hold(len(data) + found.size_bytes)
+    rejections = Rejections()
     if found.documents:
         collection = await collections.opened(backend, caller, name, time, TIME_PATH)
         messages = await sized_work(
@@ -51,9 +53,11 @@ async def export(
         )
         await idempotency.number_messages(backend, producer, messages)
         for message, _ in messages:
-            await collections.append(backend, message)
-    rejected = {signal.rejected: found.rejected, "error_message": found.problem}
-    return signal.response(**({"partial_success": rejected} if found.rejected else {}))
+            await collections.append(backend, message, rejections)
+    if not (count := found.rejected + rejections.count):
+        return signal.response()
+    problem = found.problem or f"records go to quarantine: {rejections.listed[0].reason}"
+    return signal.response(partial_success={signal.rejected: count, "error_message": problem})
 
 
 def add_services(server: Server, backend: Backend) -> None:

@@ -91,7 +91,7 @@ def put_character(text: Pointer, used: Number, code: Number) -> Number:
     return used + more + 1
 
 
-def _character_size(data: Pointer, at: Number, end: Number) -> Number:
+def character_size(data: Pointer, at: Number, end: Number) -> Number:
     """The length of a character that is not ASCII; 0 if it is not valid UTF-8."""
     lead, second = byte_at(data, at, end), byte_at(data, at + 1, end)
     size = 2 if lead < 0xE0 else 3 if lead < 0xF0 else 4
@@ -103,6 +103,20 @@ def _character_size(data: Pointer, at: Number, end: Number) -> Number:
     return size if is_valid else 0
 
 
+def special_bytes(word: Number) -> Number:
+    """Flags the quotes, backslashes, control characters and bytes beyond ASCII in a word.
+
+    Borrows can flag later bytes, but the first flag is always right.
+    """
+    odd = (word ^ _QUOTES) - _ONES | (word ^ _BACKSLASHES) - _ONES | word - _SPACES | word
+    return odd & _HIGH_BITS
+
+
+def first_flagged(flags: Number) -> Number:
+    """The index of the first byte that :func:`special_bytes` has flagged."""
+    return np.int64(((flags & ~flags + _ONE) >> np.uint64(7)) * _BYTE_NUMBERS) >> 56
+
+
 def string(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) -> Any:
     """Reads a string, whose opening quote is at ``at``. Also returns the end of its copy."""
     at += 1
@@ -110,10 +124,9 @@ def string(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
         while at + 8 <= end:
             word = word_at(data, at)
             put_word(text, used, word)
-            odd = (word ^ _QUOTES) - _ONES | (word ^ _BACKSLASHES) - _ONES | word - _SPACES | word
-            odd &= _HIGH_BITS
-            if odd:  # Borrows can flag later bytes, but the first flag is always right.
-                plain = np.int64(((odd & ~odd + _ONE) >> np.uint64(7)) * _BYTE_NUMBERS) >> 56
+            special = special_bytes(word)
+            if special:
+                plain = first_flagged(special)
                 at, used = at + plain, used + plain
                 break
             at, used = at + 8, used + 8
@@ -126,7 +139,7 @@ def string(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
                 return at, used
             used = put_character(text, used, code)
             continue
-        size = 0 if byte < _SPACE else 1 if byte < 0x80 else _character_size(data, at, end)
+        size = 0 if byte < _SPACE else 1 if byte < 0x80 else character_size(data, at, end)
         if not size:
             return np.int64(-1), used
         text[used] = byte
@@ -268,6 +281,17 @@ def minify(data: Pointer, at: Number, end: Number, text: Pointer, used: Number) 
 
 
 HELPERS: Final = (
-    *(byte_at, word_at, put_word, skip_space, _hex, escape, put_character, _character_size),
-    *(string, _product, double, _digits, number, word, is_shortest, minify),
+    *(byte_at, word_at, put_word, skip_space, _hex, escape, put_character, character_size),
+    *(
+        special_bytes,
+        first_flagged,
+        string,
+        _product,
+        double,
+        _digits,
+        number,
+        word,
+        is_shortest,
+        minify,
+    ),
 )

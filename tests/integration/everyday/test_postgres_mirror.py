@@ -358,7 +358,9 @@ def test_an_update_does_not_build_on_a_version_before_a_quarantined_one(t):
     t.write("UPDATE @ SET j = (SELECT jsonb_object_agg(g, g) FROM generate_series(1, 4500) g)")
     t.write("UPDATE @ SET n = 1")
     assert t.read("SELECT id FROM @") == []
-    assert "2 records in quarantine" in t.warnings("SELECT id FROM @")
+    cursor = t.db.execute(f"SELECT id FROM {t.name}")
+    cursor.fetchall()
+    assert cursor.trailer.quarantined == {t.name: 2}
     t.write("UPDATE @ SET j = '{}'")
     t.check("id, n")
 

@@ -20,7 +20,9 @@ from alder.errors import AlderError
 from alder_common.records import patch_modes
 from alder_server.gateways.http.elasticsearch.actions import Action
 from alder_server.gateways.http.elasticsearch.outcomes import Change
-from alder_server.gateways.intake.checks import Checks, parsed, value_at, version_numbers
+from alder_server.gateways.intake.checks import parsed, value_at, version_numbers
+from alder_server.ingest.rejections import Predictor
+from tailer.settings import TailerSettings
 
 IGNORED_IN_UPDATE: Final = ("detect_noop",)
 _UPDATE_MEMBERS: Final = frozenset({"doc", "doc_as_upsert", "upsert", *IGNORED_IN_UPDATE})
@@ -32,6 +34,8 @@ _UPDATE: Final = patch_modes.UPDATE.encode()
 _EXACT: Final = json.JSONDecoder(
     parse_int=orjson.Fragment, parse_float=orjson.Fragment, parse_constant=orjson.Fragment
 )
+_PREDICTOR: Final = Predictor(TailerSettings())
+"""Unlike the log, a bulk request refuses the items that would go to quarantine."""
 
 
 class Records:
@@ -44,8 +48,8 @@ class Records:
     def __init__(self, collection: Collection, producer: str = "") -> None:
         self._producer = producer
         self._collection = collection
-        self._checks = Checks(collection)
-        self._key = self._checks.required.get(collection.key_path, [])
+        has_key = collection.keyed and not collection.settings.converts_records
+        self._key = paths.split(collection.key_path) if has_key else []
         self._around_id = _around_id(self._key)
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
@@ -77,7 +81,8 @@ class Records:
             except ValueError as error:
                 errors[item] = str(error)
         documents = [at for at, item in enumerate(owners) if actions[item].kind != "delete"]
-        for at, problem in self._checks.problems([values[at] for at in documents]).items():
+        rejected = _PREDICTOR.rejected(self._collection, [values[at] for at in documents])
+        for at, problem in rejected.items():
             errors[owners[documents[at]]] = problem
         is_kept = [item not in errors for item in owners]
         self.items, self.values = list(compress(owners, is_kept)), list(compress(values, is_kept))

@@ -11,6 +11,7 @@ from pygwire import messages
 
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
 from alder.conversion.documents import Target
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError
 from alder.sql.tokens import ROW_VERBS
 from alder.v1.query_pb2 import Parameter
@@ -140,6 +141,8 @@ class Executor:
             )
         while self._queries.warnings:
             self._wire.send(warning(self._queries.warnings.pop(0)))
+        while self._queries.notices:
+            self._wire.send(notice(self._queries.notices.pop(0)))
         self._wire.send(end)
 
     async def close_portals(self, names: Iterable[str] | None = None) -> None:
@@ -309,18 +312,23 @@ class Executor:
         self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
         await self._wire.flush()
         target, stored, last = Target(statement.collection, None), 0, False
+        rejections = Rejections()
         try:
             while not last:
                 data, last = await self._copy_block()
                 batches = reader.batches(data, last)
                 while batch := await asyncio.to_thread(next, batches, None):
-                    target = await self._queries.append(target, batch)
+                    target = await self._queries.append(target, batch, rejections, stored)
                     stored += len(batch.values)
         except BaseException:
             if stored:
                 self._wire.send(warning(f"COPY failed, but its first {stored} rows stay stored"))
             raise
         finally:
+            if rejections.count:
+                reasons = "; ".join(rejections.explain("row"))
+                message = f"{rejections.count:,} of {stored:,} rows go to quarantine: {reasons}"
+                self._wire.send(warning(message))
             if self._settings.is_postgres:
                 self._transaction.changes += bool(stored)
             else:

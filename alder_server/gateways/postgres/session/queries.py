@@ -13,10 +13,12 @@ from alder.catalog import paths
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.client.results import describe_quarantined
 from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.arrow_ipc import from_bytes, join_chunks
 from alder.conversion.parameters import Parameters, Value, to_proto
+from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
 from alder.rpc.subscriptions import subscription_of
 from alder.sql.tokens import ROW_VERBS
@@ -51,7 +53,7 @@ class Written(NamedTuple):
 class Queries:
     """Runs queries and appends documents on behalf of one PostgreSQL session.
 
-    ``warnings`` collects the warnings that have not been sent to the client yet.
+    ``warnings`` and ``notices`` collect those that have not been sent to the client yet.
     """
 
     def __init__(
@@ -65,6 +67,7 @@ class Queries:
         self.settings = Settings(parameters)
         self.identity = UNRESTRICTED
         self.warnings: list[str] = []
+        self.notices: list[str] = []
         self._backend = backend
         self._catalog = catalog
         self._who = (
@@ -211,13 +214,16 @@ class Queries:
             *(one for one in described.columns if one.path not in declared),
         ], Collection.from_proto(described.collection)
 
-    async def append(self, target: documents.Target, batch: documents.Batch) -> documents.Target:
-        """Appends a batch of documents to a collection's log.
+    async def append(
+        self, target: documents.Target, batch: documents.Batch, rejections: Rejections, first: int
+    ) -> documents.Target:
+        """Appends a batch of documents, from the index ``first`` of a COPY on, to the log.
 
         Returns the target for the next batch. That target specifies the partition that received
         this batch, so that all batches go to one partition and stay in order.
         """
         answer = await self._backend.log.append(as_stream(documents.message(target, batch)))
+        rejections.add_response(first, answer)
         name, token = target.collection, PositionVector.from_proto(answer.token)
         self._unread[name] = self._unread.get(name, token).merged(token)
         return documents.Target(name, answer.token.positions[0].partition)
@@ -277,6 +283,7 @@ class Queries:
 
     def _note(self, trailer: query_pb2.ExecuteTrailer) -> None:
         self.warnings += trailer.warnings
+        self.notices += describe_quarantined(trailer.quarantined)
         if trailer.stale_us:
             self.warnings.append(f"rows of the last {trailer.stale_us / 1e6:.1f} s may be missing")
         for read in trailer.collections:

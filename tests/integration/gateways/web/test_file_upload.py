@@ -327,11 +327,11 @@ def test_by_keyboard_and_a_second_copy_only_on_request(sign_in, http):
 def test_a_cancelled_load_resumes_without_duplicates(sign_in, http, monkeypatch):
     append, stalled = collections.append, threading.Event()
 
-    async def stalling_once(backend, request):
+    async def stalling_once(backend, request, *rest):
         if request.sequence and not stalled.is_set():
             stalled.set()
             await asyncio.Future()
-        return await append(backend, request)
+        return await append(backend, request, *rest)
 
     monkeypatch.setattr(collections, "append", stalling_once)
     dialog = choose(sign_in(), "many.jsonl", MANY)

@@ -59,7 +59,9 @@ def test_each_file_is_counted_separately(server: tuple[str, Model], tmp_path: Pa
     assert result.exit_code == 1
     summary, notice, failure = result.stderr.splitlines()
     assert summary.startswith("2 events into gh")
-    assert notice == f"2 of 3 records of {part} are in quarantine: alder quarantine gh list"
+    assert notice.startswith(
+        f"2 of 3 records of {part} are in quarantine: alder quarantine gh list; record 1: not valid"
+    )
     assert failure.count("nothing from") == 1
     assert f"nothing from {bad} was ingested" in failure
     assert run(server, good, part, empty).exit_code == 0

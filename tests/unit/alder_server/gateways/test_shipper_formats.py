@@ -14,13 +14,14 @@ from alder.catalog.model import Collection, CollectionSettings
 from alder.errors import AlderError
 from alder_server.gateways.http.elasticsearch.actions import Action, split
 from alder_server.gateways.http.elasticsearch.records import Records
-from alder_server.gateways.intake.checks import Checks
 from alder_server.gateways.intake.first_use import ID_PATH
 from alder_server.gateways.otlp import attributes, requests
 from alder_server.gateways.otlp.json_encoding import JsonEncoding
 from alder_server.gateways.otlp.protobuf_encoding import ProtobufEncoding
 from alder_server.gateways.otlp.requests import converted
 from alder_server.gateways.otlp.signals import LOGS, TRACES
+from alder_server.ingest.rejections import Predictor
+from tailer.settings import TailerSettings
 
 BULK = b"""{"index":{"_id":"a"}}
 {"n": 1.10}
@@ -81,7 +82,8 @@ def test_a_document_cannot_override_its_action(source) -> None:
 )
 def test_one_bad_document_among_many_is_found(key, text) -> None:
     good = [b'{"a":{"b":0}}'] * 300
-    assert list(Checks(Collection("t", 1, key)).problems([*good, text, *good])) == [300]
+    predictor = Predictor(TailerSettings())
+    assert list(predictor.rejected(Collection("t", 1, key), [*good, text, *good])) == [300]
 
 
 def test_a_span_from_json() -> None:

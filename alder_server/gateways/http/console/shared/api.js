@@ -1,5 +1,5 @@
 // Calls to the server. Paths are relative, so the page also works below a proxy's prefix.
-import { duration } from "./values.js";
+import { counted, duration } from "./values.js";
 
 // Events: "lost", "refused" (a login is needed) and "back" (after either).
 export const server = new EventTarget();
@@ -87,6 +87,9 @@ export function warningsOf(info) {
   return [
     ...info.warnings,
     info.stale_s && `Rows of the last ${duration(info.stale_s)} may be missing.`,
+    ...Object.entries(info.quarantined).map(
+      ([name, records]) => `${name} has ${counted(records, "record")} in quarantine, so the result may lack rows.`,
+    ),
     ...info.shards_missing.map((one) => `Shard ${one.shard} of ${one.collection} is missing: ${one.reason}`),
   ].filter(Boolean);
 }
