@@ -21,9 +21,10 @@ if TYPE_CHECKING:
 Hashes = NDArray[np.uint64]
 _HASHES: Final = r"""
 SELECT hash(CASE WHEN regexp_matches(k, '^\s*[{[]') THEN '{'
-    ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, k) END) AS h FROM (SELECT %s AS k FROM t)
+    ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, try_cast(k AS UUID)::VARCHAR, k) END) AS h
+FROM (SELECT %s AS k FROM t)
 """
-"""A number has many spellings, and an object many orders of its members."""
+"""A number or a UUID has many spellings, and an object many orders of its members."""
 _DOCUMENT_KEY: Final = "try(decode(v) ->> $pointer)"
 _REPEATS_KEY: Final = (
     "SELECT bool_or(len(list_filter(try(json_keys(decode(v))), lambda k: k = $name)) > 1) FROM t"

@@ -12,7 +12,7 @@ from typing import Final
 from alder.catalog.model import RULES_NEWEST
 from alder.common_errors import unsupported
 from alder.v1 import catalog_pb2
-from upgrade import faults, keys, quarantine, sources, versions
+from upgrade import faults, key_types, keys, quarantine, sources, versions
 from upgrade.faults import Fault
 from upgrade.stored_replica import StoredReplica
 
@@ -68,7 +68,10 @@ STEPS: Final = (
     ),
     Step(
         10,  # Keys have their declared types. Unreadable event times are null. Numbers stay exact.
-        faults=(),
+        migrate_entry=key_types.keep_untyped_keys,
+        migrate_replica=key_types.migrate_keys,
+        entry_faults=key_types.untyped_key_faults,
+        faults=(faults.INVENTED_TIMES, key_types.SPLIT_PATCHES, key_types.IGNORED_DEFAULT_FLAG),
     ),
 )
 

@@ -97,7 +97,7 @@ class CollectionSettings:
     - ``version_path``: the field with a document's version. The highest version of a key wins,
       instead of the last document in the log.
     - ``deleted_path``: if this field of a document is ``true``, the row with the document's key is
-      deleted.
+      deleted. Without this setting, the field is :data:`DEBEZIUM_DELETED`.
     - ``merge``: each document is a JSON merge patch (RFC 7396) for the current document of its key.
     - ``envelope``: :data:`DEBEZIUM` if records are Debezium change events, else empty.
     """
@@ -157,6 +157,7 @@ class Collection:
       a rebuild creates. Every other collection reads the topic that has the collection's name.
     - ``rules``: the version of this entry. Only the package ``upgrade`` reads it.
     - ``key_form``: how its keys are written and hashed.
+    - ``has_untyped_keys``: its stored keys lack their declared types, until it is rebuilt.
     - ``baseline``: set if it has rows that were decoded by earlier rules.
     - ``replicas``: the desired number of replicas of each shard.
     - ``in_transit``: replicas that are being added or removed.
@@ -166,6 +167,7 @@ class Collection:
     - ``removed_sources``: the names of former sources, which are never used again.
     - ``verdicts``: the decisions on records that are expensive to transform.
     - ``has_deletions``: the log may have :mod:`alder_common.records.row_deletions`.
+    - ``has_truncations``: the log may have records of TRUNCATE (:mod:`leaf.rows.generations`).
     - ``erasures``: the running and the most recent erasures, oldest first.
     - ``backup_stores``: where backups of the collection were written.
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
@@ -206,6 +208,8 @@ class Collection:
     diverged_shards: tuple[int, ...] = ()
     group: int = 0
     log_moved: bool = False
+    has_untyped_keys: bool = False
+    has_truncations: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -288,15 +292,25 @@ class Collection:
         return bool(self.key_path)
 
     @property
+    def deletion_flag(self) -> str:
+        """The field with which a document deletes its key; empty if no document can."""
+        if not self.keyed or self.settings.envelope:
+            return ""
+        return self.settings.deleted_path or DEBEZIUM_DELETED
+
+    @property
+    def is_change_feed(self) -> bool:
+        """True if its records are a database's change events, with or without their envelopes."""
+        return bool(self.settings.envelope) or self.settings.deleted_path == DEBEZIUM_DELETED
+
+    @property
     def builds_on_earlier(self) -> bool:
         """True if a key's new document is computed from its previous document and the new record.
 
         This applies to merge patches. It also applies to database change events, because they omit
         large unchanged values.
         """
-        settings = self.settings
-        of_database = bool(settings.envelope) or settings.deleted_path == DEBEZIUM_DELETED
-        return settings.merge or of_database
+        return self.settings.merge or self.is_change_feed
 
     @property
     def log_topic(self) -> str:

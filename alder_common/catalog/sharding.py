@@ -8,11 +8,14 @@ were placed by another hash keeps that hash (:class:`alder.catalog.baseline.KeyF
 
 With both a key and another shard key, the key is *composite*: a JSON object that has the shard
 key's value as a member. So a deletion, which has only a key, finds its shard too.
+
+A key with a declared type is hashed in that type's text (:mod:`alder_common.catalog.key_types`).
 """
 
 import json
 import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import reduce
@@ -20,13 +23,16 @@ from math import isfinite
 from typing import Final
 
 import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.catalog.baseline import KeyForm
 from alder.catalog.model import Collection
+from alder.catalog.sql_types import SqlType
+from alder_common.catalog.key_types import UNTYPED, KeyTypes, declared_key_types, typed_texts
 from alder_common.catalog.slots import slot_of_key, slots_of_keys
 
 Slots = NDArray[np.int32]
@@ -40,6 +46,8 @@ _IS_NUMERAL, _IS_UUID = re.compile(_NUMERAL).match, re.compile(_UUID).fullmatch
 _DIGITS: Final = re.compile(r"([+-]?)([0-9]+)([.]0*)?")
 _AS_TEXTS: Final = json.JSONDecoder(parse_int=str, parse_float=str)
 _EXACT_MAX: Final = 1 << 53
+_EQUAL_IN_NORMAL_FORM: Final = frozenset({sql_types.UUID, sql_types.BIGINT})
+"""The types whose equal values have one normal form even before they are converted."""
 _FEW: Final = 16
 """Up to this many values are examined faster one by one."""
 
@@ -98,11 +106,13 @@ class Sharding:
     key_path: str
     shard_by_path: str
     key_form: KeyForm = KeyForm.NORMAL
+    types: KeyTypes = UNTYPED
 
     @classmethod
     def of(cls, collection: Collection) -> Sharding:
         """The sharding of a collection."""
-        return cls(collection.key_path, collection.shard_by_path, collection.key_form)
+        types = UNTYPED if collection.has_untyped_keys else declared_key_types(collection)
+        return cls(collection.key_path, collection.shard_by_path, collection.key_form, types)
 
     @property
     def path(self) -> str:
@@ -142,14 +152,42 @@ class Sharding:
         outer = 0 if is_of_record else len(paths.split(self.key_path))
         return paths.split(self.shard_by_path)[outer:]
 
+    @property
+    def hashed_type(self) -> SqlType:
+        """The type to which values are converted for the hash; empty if that changes no slot."""
+        is_equal = self.hashes_normal_form and self.types.shard_key in _EQUAL_IN_NORMAL_FORM
+        return sql_types.UNKNOWN if is_equal else self.types.shard_key
+
+    def typed_keys(self, keys: pa.Array) -> pa.Array:
+        """Rewrites whole keys in the texts of their declared types."""
+        if not (self.is_paired and any(self.types)):
+            return typed_texts(keys, self.types.key)
+        pairs = [_pair_in(key, self.key_path, self.shard_by_path) for key in keys.to_pylist()]
+        ids, shard_values = (
+            typed_texts(pa.array([pair and pair[at] for pair in pairs], pa.string()), target)
+            for at, target in enumerate(self.types)
+        )
+        return pc.coalesce(self.paired_keys(ids, shard_values), keys)
+
+    def paired_keys(self, keys: pa.Array, shard_by: pa.Array) -> pa.Array:
+        """Joins the texts of the two fields to a JSON object; null if one of them is."""
+        (first, firsts), (second, seconds) = sorted(
+            {self.key_path: keys, self.shard_by_path: shard_by}.items()
+        )
+        begin, middle = f'{{"{_escaped(first)}":"', f'","{_escaped(second)}":"'
+        parts = begin, _all_escaped(firsts), middle, _all_escaped(seconds), '"}'
+        return pc.binary_join_element_wise(*parts, "")
+
     def slot_of_text(self, text: str) -> int:
         """The slot for one value of the hashed field."""
+        if target := self.hashed_type:
+            text = typed_texts(pa.array([text]), target)[0].as_py()
         return slot_of_key((normal_form(text) if self.hashes_normal_form else text).encode())
 
     def slots_of_texts(self, texts: pa.Array) -> Slots:
         """The slot for each value of the hashed field. The array must have no nulls."""
         encoded = texts.dictionary_encode()
-        distinct = encoded.dictionary.cast(pa.string())
+        distinct = typed_texts(encoded.dictionary.cast(pa.string()), self.hashed_type)
         if self.is_composite:
             # Objects and lists share one slot, so that their text inside the key does not matter.
             distinct = pc.if_else(pc.match_substring_regex(distinct, _NESTED), "", distinct)
@@ -161,7 +199,7 @@ class Sharding:
 
     def slots_of_keys(self, keys: Sequence[bytes]) -> Slots:
         """The slot for each stored key."""
-        if not self.hashes_normal_form:
+        if not (self.hashes_normal_form or self.hashed_type):
             return slots_of_keys(keys)
         texts = [self._member_text(one.decode()) for one in keys] if self.is_composite else keys
         return self.slots_of_texts(pa.array(texts, pa.string()))
@@ -169,6 +207,24 @@ class Sharding:
     def _member_text(self, key: str) -> str:
         value = reduce(_member_of, self.member, _AS_TEXTS.decode(key))
         return value if isinstance(value, str) else json.dumps(value)
+
+
+def _pair_in(key: str | None, *names: str) -> list[str] | None:
+    """The two texts of a paired key; None for any other text."""
+    with suppress(ValueError, TypeError, KeyError):
+        members = orjson.loads(key or "")
+        pair = [members[name] for name in names]
+        return pair if all(isinstance(text, str) for text in pair) else None
+    return None
+
+
+def _escaped(text: str) -> str:
+    return orjson.dumps(text).decode()[1:-1]
+
+
+def _all_escaped(texts: pa.Array) -> pa.Array:
+    needs_escapes = pc.match_substring_regex(texts, r'["\\\x00-\x1f]').fill_null(False)
+    return rewrite_where(texts, needs_escapes, _escaped)
 
 
 def _member_of(value: object, name: str) -> object:

@@ -16,9 +16,10 @@ import orjson
 from alder.catalog.paths import split
 
 CHANGE: Final = "_change"
-"""A pushed column (string) that is not stored. It is null, or has one of four JSON texts.
+"""A pushed column (string) that is not stored. It is null, or has one of five JSON texts.
 
 - :data:`TRUNCATE`: the row has no document and no key, and is sent to every shard.
+- :data:`NEW_GENERATION`: the same for the statement TRUNCATE. The row's version is the generation.
 - ``{"before": ROW}``: the row before the change, if the document has placeholders.
 - ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
 - :data:`SNAPSHOT`: the row's version is the position of a snapshot, not that of its last change.
@@ -30,6 +31,7 @@ It is null for a row from which the leaf will not build a document with such typ
 """
 SNAPSHOT: Final = '{"snapshot":true}'
 TRUNCATE: Final = '{"truncate":true}'
+NEW_GENERATION: Final = '{"generation":true}'
 BEFORE: Final = '{"before":'
 UPDATE: Final = '{"update":'
 TYPES: Final = '{"$types":'

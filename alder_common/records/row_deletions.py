@@ -2,8 +2,12 @@
 
 Its value is :data:`MARKER` followed by JSON: a source, a partition and ascending offsets. It
 deletes all rows from those records. The marker is not UTF-8, so no document begins with it.
+
+The record of TRUNCATE in a collection with versions has the same marker, so that it needs the same
+privilege. A number follows, which is the new generation (:mod:`leaf.rows.generations`).
 """
 
+import re
 from dataclasses import dataclass
 from typing import Final
 
@@ -17,6 +21,18 @@ MARKER: Final = b"\xffalder row deletion 1\n"
 DELETION: Final = "_deletion"
 """A pushed column (binary) that is not stored. Its rows hold deletion and erasure records."""
 OFFSETS_MAX: Final = 50_000
+_TRUNCATION: Final = re.compile(re.escape(MARKER) + rb"truncate ([1-9][0-9]{0,17})")
+
+
+def encode_truncation(generation: int) -> bytes:
+    """The value of the log record of TRUNCATE."""
+    return MARKER + b"truncate %d" % generation
+
+
+def decode_truncation(value: bytes) -> int:
+    """The generation that a record of TRUNCATE begins; 0 for any other record."""
+    found = _TRUNCATION.fullmatch(value)
+    return int(found[1]) if found else 0
 
 
 @dataclass(frozen=True, slots=True, eq=False)

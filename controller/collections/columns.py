@@ -3,10 +3,11 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from alder.catalog.model import COLUMNS_MAX, Collection, DeclaredColumn, Snapshot
+from alder.catalog.model import COLUMNS_MAX, Collection, DeclaredColumn, Snapshot, next_name
 from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
+from alder_common.catalog.key_types import declared_key_types
 from controller.changes import Change, PutCollection
 from controller.collections.rebuild import check_serves
 from controller.collections.requests import TEXT_CHARACTERS_MAX
@@ -19,6 +20,27 @@ def added(
 
     Raises AlderError(ALREADY_EXISTS, CONFLICT, INVALID_ARGUMENT, LIMIT).
     """
+    wanted = with_columns(serving, request)
+    built = snapshot.collections.get(next_name(serving.name))
+    if built is None:
+        return [PutCollection(wanted)]
+    columns = wanted.settings.columns
+    copy = replace(built, settings=replace(built.settings, columns=columns))
+    if changes_key_types(built, copy):
+        raise conflict(
+            f"{serving.name} is being rebuilt with another type for its key; wait until that is "
+            f"done, or abort it with `alder rebuild {serving.name} --abort`"
+        )
+    return [PutCollection(wanted), PutCollection(copy)]
+
+
+def changes_key_types(before: Collection, after: Collection) -> bool:
+    """True if other records would have equal keys, so that the change needs a rebuild."""
+    return declared_key_types(before) != declared_key_types(after)
+
+
+def with_columns(serving: Collection, request: catalog_pb2.AddColumnsRequest) -> Collection:
+    """The collection with the new columns and types. Raises the errors of :func:`added`."""
     check_serves(serving)
     if serving.collection_id != request.collection_id:
         raise conflict(f"{serving.name} was rebuilt or replaced; repeat the statement")
@@ -49,8 +71,4 @@ def added(
         else one
         for one in columns
     ]
-    return [
-        PutCollection(replace(one, settings=replace(one.settings, columns=tuple(columns))))
-        for one in snapshot.collections.values()
-        if one.log_topic == serving.name
-    ]
+    return replace(serving, settings=replace(serving.settings, columns=tuple(columns)))

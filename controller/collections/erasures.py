@@ -155,7 +155,7 @@ def _without_rows(collection: Collection, request: erasure_pb2.EraseRequest) -> 
         return
     if settings.envelope:
         yield "not checked: before images and metadata of other change events"
-    elif settings.deleted_path:
+    elif settings.deleted_path or (collection.keyed and collection.has_external_sources):
         yield "not checked: fields of other deletion records"
     if request.conditional_patches or (settings.merge and collection.has_external_sources):
         yield "not checked: other patches that had no effect"

@@ -7,6 +7,7 @@ from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.sources import SourcePartition
 from alder.common_errors import invalid, unsupported
 from controller.changes import Change, PutCollection
+from controller.collections.deletions import check_not_truncated
 
 
 def check_growth(collection: Collection, partitions: int) -> None:
@@ -17,6 +18,8 @@ def check_growth(collection: Collection, partitions: int) -> None:
             f"the log of {collection.name} has {before} partitions, and can't get fewer, because "
             "positions refer to them"
         )
+    if partitions > before:
+        check_not_truncated(collection, "more partitions")
     has_versions = settings.version_path and not (settings.merge or settings.envelope)
     if partitions > before and collection.keyed and not has_versions:
         raise unsupported(

@@ -163,6 +163,7 @@ def copy_of(state: CatalogState, wanted: Collection) -> Collection:
         epoch=1,
         topic=wanted.name,
         key_form=KeyForm.NORMAL,
+        has_untyped_keys=False,
         baseline=None,
         diverged_shards=(),
         verdicts=(),

@@ -5,11 +5,14 @@ from typing import Final
 
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.common_errors import unsupported
+from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
 from alder_common.cluster.log_reach import expired_in, missing_in_log
 from alder_common.interfaces.tiers import LogClient, SourceReach
 from alder_common.rpc.caller import IDENTITY
 from controller.collections import rebuild, sources
+from controller.collections.columns import with_columns
 from controller.collections.connectors import check_lake_tables
 from controller.collections.redefinition import check_reveals_nothing, redefined
 from controller.collections.transformations import checked_ordinal_bits
@@ -58,3 +61,24 @@ async def checked_copy(
         return rebuild.without_lost(wanted, offsets, begins)
 
     return copy_of
+
+
+async def checked_key_change(
+    serving: Collection,
+    request: catalog_pb2.AddColumnsRequest,
+    log: LogClient,
+    reach: SourceReach | None,
+    timeout_s: float | None,
+) -> Callable[[Collection], Collection]:
+    """Like :func:`checked_copy`, for the rebuild that gives the key another declared type."""
+    try:
+        rebuilding = catalog_pb2.RebuildRequest(name=serving.name)
+        copy_of = await checked_copy(serving, rebuilding, log, reach, timeout_s)
+    except AlderError as error:
+        if error.reason is not Reason.OUT_OF_RANGE:
+            raise
+        raise unsupported(
+            f"another type for the key of {serving.name} needs a rebuild, but its sources no "
+            "longer have all of its records; copy its rows with CREATE TABLE ... AS"
+        ) from error
+    return lambda current: with_columns(copy_of(current), request)

@@ -9,9 +9,11 @@ from typing import Final
 from alder.catalog import paths
 from alder.catalog.file_url import FileUrl
 from alder.catalog.index_settings import check_index_settings
+from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import (
     DEBEZIUM,
+    DEBEZIUM_DELETED,
     LOG_SOURCE,
     Collection,
     CollectionSettings,
@@ -58,6 +60,7 @@ def check_create(
         check_path(what, path)
     check_sharding(request.key_path, request.shard_by_path)
     _check_keyed(request)
+    _check_sharded_changes(request)
     _check_cluster_by(request.settings.cluster_by_paths)
     check_storage(CollectionSettings.from_proto(request.settings))
     check_source_count(len(request.source_urls), settings)
@@ -106,6 +109,19 @@ def check_replicas(replicas: int) -> None:
     """Raises AlderError(INVALID_ARGUMENT) if the number of replicas is out of range."""
     if not 1 <= replicas <= REPLICAS_MAX:
         raise invalid(f"a shard must have 1 to {REPLICAS_MAX} replicas, not {replicas}")
+
+
+def _check_sharded_changes(request: catalog_pb2.CreateCollectionRequest) -> None:
+    """Only the keys of Kafka records show whether a database's primary key has the shard key."""
+    kept, key, shard_key = request.settings, request.key_path, request.shard_by_path
+    is_change_feed = kept.envelope or kept.deleted_path == DEBEZIUM_DELETED
+    reads_kafka = any(url.startswith(KAFKA_SCHEME) for url in request.source_urls)
+    if is_change_feed and Sharding(key, shard_key).is_paired and not reads_kafka:
+        raise invalid(
+            f"the change feed can't be sharded by {shard_key}, which is not a part of its key "
+            f"{key}: a change of {shard_key} would leave two rows; leave --shard-by out, or, if "
+            "both fields are in the table's primary key, give its Kafka topic with --source"
+        )
 
 
 def _check_keyed(request: catalog_pb2.CreateCollectionRequest) -> None:

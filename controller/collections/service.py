@@ -45,7 +45,7 @@ from controller.collections import (
 )
 from controller.collections.creation import all_created, replacement
 from controller.collections.partitions import registration
-from controller.collections.rebuild_start import checked_copy
+from controller.collections.rebuild_start import checked_copy, checked_key_change
 from controller.collections.transformations import checked_ordinal_bits
 from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
@@ -204,12 +204,23 @@ class CollectionRequests:
     ) -> catalog_pb2.AddColumnsResponse:
         """Declares further columns of a collection; see :func:`columns.added`."""
         self._catalog.check_open()
-        state = await self._redefine(
-            lambda now: columns.added(
-                now.snapshot, self._collection(now, request.collection), request
+        serving = self._collection(self._catalog.state, request.collection)
+        if not columns.changes_key_types(serving, columns.with_columns(serving, request)):
+            state = await self._redefine(
+                lambda now: columns.added(
+                    now.snapshot, self._collection(now, request.collection), request
+                )
             )
+            return catalog_pb2.AddColumnsResponse(revision=state.snapshot.revision)
+        wanted = await checked_key_change(serving, request, self._log, self._reach, timeout_s)
+        await self._wait_for_leaf(timeout_s)
+        state = await self._redefine(
+            lambda now: rebuild.begun(now, wanted(self._collection(now, serving.name)))
         )
-        return catalog_pb2.AddColumnsResponse(revision=state.snapshot.revision)
+        built = self._collection(state, next_name(serving.name))
+        return catalog_pb2.AddColumnsResponse(
+            revision=state.snapshot.revision, rebuild_id=built.collection_id
+        )
 
     async def define(
         self, request: catalog_pb2.DefineRequest, timeout_s: float | None = None
@@ -316,7 +327,7 @@ class CollectionRequests:
         self._catalog.check_open()
         state = await self._redefine(
             lambda state: deletions.allowed(
-                state.snapshot, self._collection(state, request.collection)
+                state.snapshot, self._collection(state, request.collection), request.truncations
             )
         )
         return catalog_pb2.AllowDeletionsResponse(revision=state.snapshot.revision)

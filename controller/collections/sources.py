@@ -21,6 +21,7 @@ from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
 from controller.collections import connectors
 from controller.collections.added_sources import with_topics, with_urls
+from controller.collections.deletions import check_not_truncated
 from controller.collections.requests import check_source_count, found_source
 from controller.settings import ControllerSettings
 
@@ -107,6 +108,7 @@ def _extended(
         sources = with_topics(sources, listed, request.listed.topics, collection.removed_sources)
     if len(sources) > len(collection.sources):
         check_source_count(len(sources) - 1, settings)
+        check_not_truncated(collection, "another source")
     return replace(collection, sources=sources)
 
 

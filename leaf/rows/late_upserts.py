@@ -20,6 +20,7 @@ import numpy as np
 import pyarrow as pa
 
 from alder.catalog.positions import PartitionKey
+from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.key_map import UNNUMBERED, Version, Versions, decode, parsed
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import Mask, TombstoneBlock, Tombstones, is_member
@@ -46,6 +47,7 @@ def insert(
     tombstones: Tombstones,
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
     are_rows: Callable[[RowIds], Mask],
+    generations: Generations = NEVER_TRUNCATED,
 ) -> Insertion:
     """Computes the tombstone and key map changes for redriven rows, which arrive out of order.
 
@@ -69,11 +71,11 @@ def insert(
     for key, entry, fields in zip(keys, entries, versions.tolist(), strict=True):
         late = Version(*fields)
         history = KeyHistory.of(decode(entry), tombstones)
-        if not history.takes(late, are_rows):
+        if not history.takes(late, are_rows, generations):
             refused.add(late.row_id)
             continue
         before = history.tombstones(tombstones)
-        changed[key], after = history.decided(key, streams)
+        changed[key], after = history.decided(key, streams, generations)
         pairs, remain = _pairs(before), _pairs(after)
         replaced |= pairs - remain
         rows = zip(*(column.tolist() for column in after.columns), strict=True)
@@ -119,7 +121,9 @@ class KeyHistory:
         )
         return KeyHistory({stream: mine for stream, mine in kept if mine})
 
-    def takes(self, late: Version, are_rows: Callable[[RowIds], Mask]) -> bool:
+    def takes(
+        self, late: Version, are_rows: Callable[[RowIds], Mask], generations: Generations
+    ) -> bool:
         """Inserts a redriven row or deletion into the key's history, in log order.
 
         Returns False, and inserts nothing, if the insertion could change the time or the version
@@ -132,7 +136,9 @@ class KeyHistory:
         late = late._replace(time_us=late.time_us + latest_us - late.log_time_us)
         if after and latest_us > after[0].log_time_us:
             return False
-        top = max((one.number for one in before), default=UNNUMBERED)
+        generation = generations.of_row(late.row_id)
+        numbers = (one.number for one in before if generations.of_row(one.row_id) == generation)
+        top = max(numbers, default=UNNUMBERED)
         is_row = are_rows(np.asarray([one.row_id for one in after], dtype=np.int64))
         for one, row in zip(after, is_row.tolist(), strict=True):
             # This deletion may have arrived without a number, and would then have taken the late
@@ -152,7 +158,9 @@ class KeyHistory:
         ]
         return TombstoneBlock.merged(blocks)
 
-    def decided(self, key: bytes, streams: Sequence[PartitionKey]) -> tuple[bytes, TombstoneBlock]:
+    def decided(
+        self, key: bytes, streams: Sequence[PartitionKey], generations: Generations
+    ) -> tuple[bytes, TombstoneBlock]:
         """Recomputes the key's tombstones and its key map entry from the key's history.
 
         The rows and deletions in the history are replayed as pushes, one source partition after the
@@ -164,7 +172,9 @@ class KeyHistory:
         for mine in self._streams.values():
             keys = pa.array([key.decode()] * len(mine))
             versions = np.asarray(mine, dtype=np.int64)
-            found = resolve(keys, versions, streams, tombstones, partial(_single, entry))
+            found = resolve(
+                keys, versions, streams, tombstones, partial(_single, entry), generations
+            )
             entry = found.keys[key]
             tombstones = tombstones.added(found.tombstones)
             blocks.append(found.tombstones)

@@ -2,7 +2,8 @@
 
 Every shard gets the event. With version numbers, it deletes the rows of its source that have a
 lower number, in all partitions, even if they arrive later. Without them, it deletes the earlier
-rows of its own partition.
+rows of its own partition. So does the record of the statement TRUNCATE, which also begins a new
+generation (:mod:`leaf.rows.generations`).
 
 A truncation is not a version of any key, so it leaves the key map unchanged and only adds
 tombstones. A row gets at most one from each partition: from the first truncation that deletes it,
@@ -10,13 +11,15 @@ unless an earlier record of that partition has deleted it. That depends only on 
 I1).
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.records.change_events import TRUNCATE
+from alder_common.records.change_events import NEW_GENERATION, TRUNCATE
+from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.key_map import NUMBER, ROW_ID, TIME_US, UNNUMBERED, Versions
 from leaf.rows.pushed_rows import PushedRows, times_of
 from leaf.rows.row_ids import PLACE_BITS, RowIds, streams_of
@@ -30,16 +33,40 @@ class Truncation:
     place: int
     number: int
     time_us: int
+    generation: int = 0
+    """The number that the statement TRUNCATE proposes; 0 for the event of a database."""
+
+
+def generations_of(by_stream: Iterable[Sequence[Truncation]]) -> Generations:
+    """The generations that the truncations of a shard's partitions begin."""
+    return Generations.of(
+        [(one.place, one.generation) for one in own if one.generation] for own in by_stream
+    )
+
+
+def until_new_generation(rows: PushedRows | None) -> tuple[PushedRows | None, int | None]:
+    """Ends a push behind its first record of TRUNCATE, so that its rows have one generation.
+
+    Returns the rows up to there, and the next offset; None if the push has no such record.
+    """
+    if rows is None or rows.changes is None:
+        return rows, None
+    if (first := pc.index(rows.changes, NEW_GENERATION).as_py()) < 0:
+        return rows, None
+    return rows.taken(np.arange(first + 1)), int(rows.offsets[first]) + 1
 
 
 def split_truncations(rows: PushedRows | None) -> tuple[PushedRows | None, tuple[Truncation, ...]]:
     """Separates the truncations of a push from its other rows, which are None if there are none."""
     if rows is None or rows.changes is None:
         return rows, ()
-    mask = pc.fill_null(pc.equal(rows.changes, TRUNCATE), False).to_numpy(zero_copy_only=False)
+    mask = np.asarray(pc.is_in(rows.changes, pa.array([TRUNCATE, NEW_GENERATION])))
     if not mask.any():
         return rows, ()
-    columns = (rows.places, rows.numbers, times_of(rows.table)[1])
+    is_statement = np.asarray(pc.equal(rows.changes, NEW_GENERATION).fill_null(False))
+    numbers = np.where(is_statement, UNNUMBERED, rows.numbers)
+    generations = np.where(is_statement, rows.numbers, 0)
+    columns = (rows.places, numbers, times_of(rows.table)[1], generations)
     found = tuple(map(Truncation, *(column[mask].tolist() for column in columns), strict=True))
     return None if mask.all() else rows.taken(np.flatnonzero(~mask)), found
 
@@ -50,6 +77,7 @@ def truncated(
     truncations: Sequence[Truncation],
     tombstones: Sequence[TombstoneBlock],
     unnumbered: RowIds,
+    generations: Generations = NEVER_TRUNCATED,
 ) -> TombstoneBlock:
     """Computes the tombstones that the truncations of one partition add for some rows.
 
@@ -72,6 +100,8 @@ def truncated(
         row_id = stream << PLACE_BITS | truncation.place
         mask = _deletes(truncation, stream, versions) & (dead_since > row_id)
         mask &= ~(by_offset & (row_ids > row_id))
+        if generations:
+            mask &= generations.of_rows(row_ids) <= generations.of_row(row_id)
         dead_since[mask] = row_id
         by, times = (np.full(mask.sum(), value) for value in (row_id, BY_TRUNCATION))
         blocks.append(TombstoneBlock(row_ids[mask], by, times, versions[mask, NUMBER]))

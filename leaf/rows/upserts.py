@@ -7,6 +7,7 @@ within a partition are ordered by offset. A deletion without a version number in
 highest number so far in its partition, so it deletes all earlier versions from that partition. So
 does a row of a database snapshot that has no number. History comes before all other versions,
 whatever their numbers: the rows of history sources, and the log's rows that are marked as history.
+So do the versions from before a TRUNCATE (:mod:`leaf.rows.generations`).
 
 A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
 this fact. They depend only on the log, not on the order in which partitions arrive. This keeps
@@ -31,6 +32,7 @@ import pyarrow as pa
 from numpy.typing import NDArray
 
 from alder.catalog.positions import HISTORY, PartitionKey
+from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.key_map import (
     LIVE_US_MIN,
     NUMBER,
@@ -74,6 +76,7 @@ def resolve(
     streams: Sequence[PartitionKey],
     tombstones: Tombstones,
     lookup: Callable[[Sequence[bytes]], list[bytes | None]],
+    generations: Generations = NEVER_TRUNCATED,
 ) -> Resolution:
     """Computes the tombstones and key map changes for the upserts in a push.
 
@@ -86,11 +89,11 @@ def resolve(
     names: list[bytes] = distinct.to_pylist()
     known = parsed(lookup(names), int(streams_of(versions[:1, ROW_ID])[0]))
     is_spread = known.spread[owners]
-    block, lasts, of = _of_one_stream(versions[~is_spread], owners[~is_spread], known)
+    block, lasts, of = _of_one_stream(versions[~is_spread], owners[~is_spread], known, generations)
     changed = dict(zip([names[key] for key in of.tolist()], encoded(lasts), strict=True))
     if not is_spread.any():
         return Resolution(block, changed)
-    resolver = _Resolver(streams, tombstones)
+    resolver = _Resolver(streams, tombstones, generations)
     open_keys = {key: decode(known.entries[key]) for key in np.unique(owners[is_spread]).tolist()}
     for key, fields in zip(owners[is_spread].tolist(), versions[is_spread].tolist(), strict=True):
         resolver.add(open_keys[key], Version(*fields))
@@ -99,7 +102,7 @@ def resolve(
 
 
 def _of_one_stream(
-    versions: Versions, owners: NDArray[np.int64], known: KnownKeys
+    versions: Versions, owners: NDArray[np.int64], known: KnownKeys, generations: Generations
 ) -> tuple[TombstoneBlock, Versions, NDArray[np.int64]]:
     """Resolves the upserts of keys that occur only in the pushed source partition.
 
@@ -111,7 +114,7 @@ def _of_one_stream(
     order = np.argsort(owners, kind="stable")
     rows, owners = rows[order], owners[order]
     is_first = np.diff(owners, prepend=-1) != 0
-    wins = is_first | _is_highest(rows, owners)
+    wins = is_first | _is_highest(rows, owners, generations)
     places = np.arange(len(rows))
     lasts = np.maximum.accumulate(np.where(wins, places, 0))
     later = places[~is_first]
@@ -125,7 +128,9 @@ def _of_one_stream(
     return block, rows[lasts[ends]], owners[ends]
 
 
-def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
+def _is_highest(
+    rows: Versions, owners: NDArray[np.int64], generations: Generations
+) -> NDArray[np.bool_]:
     """Returns a mask of the rows whose version number is the highest so far for their key.
 
     A tie counts as highest. If a row has no version number, this function modifies the row: it gets
@@ -133,9 +138,12 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
     rows of a key must be in arrival order.
     """
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
-    levels += len(numbers) * (rows[:, TIME_US] >= LIVE_US_MIN)
+    eras = (rows[:, TIME_US] >= LIVE_US_MIN).astype(np.int64)
+    if generations:
+        eras += 2 * np.unique(generations.of_rows(rows[:, ROW_ID]), return_inverse=True)[1]
+    levels += len(numbers) * eras
     # Shift the ranks of each key above those of all earlier keys, so one pass handles all keys.
-    base = owners * 2 * len(numbers)
+    base = owners * (eras.max(initial=0) + 1) * len(numbers)
     tops = np.maximum.accumulate(base + levels)
     unnumbered = rows[:, NUMBER] == UNNUMBERED
     rows[unnumbered, NUMBER] = numbers[tops[unnumbered] % len(numbers)]
@@ -146,7 +154,10 @@ def _is_highest(rows: Versions, owners: NDArray[np.int64]) -> NDArray[np.bool_]:
 class _Resolver:
     """Computes tombstones, one row at a time, for keys that occur in several source partitions."""
 
-    def __init__(self, streams: Sequence[PartitionKey], tombstones: Tombstones) -> None:
+    def __init__(
+        self, streams: Sequence[PartitionKey], tombstones: Tombstones, generations: Generations
+    ) -> None:
+        self._generation_of = generations.of_row
         self._streams = streams
         self._tombstones = tombstones
         self._found: list[tuple[int, int, int, int]] = []
@@ -158,7 +169,12 @@ class _Resolver:
         in place.
         """
         previous = lasts.get(version.stream)
-        if previous is not None and version.number == UNNUMBERED and previous.is_live:
+        if (
+            previous is not None
+            and version.number == UNNUMBERED
+            and previous.is_live
+            and self._generation_of(previous.row_id) == self._generation_of(version.row_id)
+        ):
             version = version._replace(number=previous.number)
         if previous is not None and self._order(previous) > self._order(version):
             self._delete(version, previous)
@@ -211,11 +227,11 @@ class _Resolver:
     def _delete(self, version: Version, by: Version) -> None:
         self._found.append((version.row_id, by.row_id, version.time_us, version.number))
 
-    def _order(self, version: Version) -> tuple[bool, int, int, PartitionKey, int]:
+    def _order(self, version: Version) -> tuple[int, bool, int, int, PartitionKey, int]:
         row_id, number, time_us = version
         key = self._streams[row_id >> PLACE_BITS]
         is_live = time_us >= LIVE_US_MIN and not key[0].startswith(HISTORY)
-        return is_live, number, time_us, key, row_id
+        return self._generation_of(row_id), is_live, number, time_us, key, row_id
 
     def _predecessor(self, version: Version) -> Version | None:
         """Finds the row or deletion that ``version`` replaced in its source partition, or None.

@@ -110,7 +110,7 @@ class Erasing:
         for key, streams, history in zip(keys, lasts, histories, strict=True):
             entry, kept = b"", history.without(gone)
             if kept.row_ids:
-                entry, tombstones = kept.decided(key, view.streams)
+                entry, tombstones = kept.decided(key, view.streams, view.generations)
                 resolved.append(tombstones)
                 self._batch.put(keyspace.KEYS, key, entry)
             else:

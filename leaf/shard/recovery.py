@@ -32,6 +32,7 @@ from leaf.rows.push_acceptance import AcceptanceState
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams, check_row_ids_fit
 from leaf.rows.tombstones import Archive, Tombstones
+from leaf.rows.truncations import generations_of
 from leaf.segment.blocks import SegmentBlocks
 from leaf.segment.page_cache import PageCache
 from leaf.segment.reader import Segment
@@ -89,6 +90,7 @@ class Recovered:
             leader_epochs=acceptance.leader_epochs,
             erasures=self.erasures,
             rows_redriven=self.rows_redriven,
+            generations=generations_of(record.truncations for record in self.streams),
         )
 
 

@@ -45,6 +45,7 @@ OUT_OF_ORDER: Final = (
     "the order of records after it depends on its log time or its version; run alder rebuild "
     "NAME to rebuild the collection"
 )
+BEFORE_TRUNCATE: Final = "it is older than a TRUNCATE; drop it, or append it again"
 OF_PATCHES: Final = (
     "later records may build on it; run alder rebuild NAME to rebuild the collection with its "
     "current settings"
@@ -257,7 +258,7 @@ def _inserted(
     numbers = pack_row_ids(stream, parsed.places)
     versions = np.stack([numbers, parsed.numbers, times_us], axis=1)
     are_rows = partial(are_stored, view)
-    return insert(keys, versions, view.streams, view.tombstones, lookup, are_rows)
+    return insert(keys, versions, view.streams, view.tombstones, lookup, are_rows, view.generations)
 
 
 def _passed(before: LogTime, stream: int, parsed: PushedRows) -> tuple[LogTime, int]:

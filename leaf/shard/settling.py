@@ -14,6 +14,7 @@ from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.unsent_values import UnsentValues, is_partial
 from leaf.shard.quarantine import Position, Quarantine
 from leaf.shard.redrive import (
+    BEFORE_TRUNCATE,
     OF_PATCHES,
     last_of_keys,
     late_parts,
@@ -97,8 +98,12 @@ class Settling:
             tied = dict.fromkeys(rows.offsets[is_tied].tolist(), OF_PATCHES)
             rows, refused = last_of_keys(stream, rows.taken(np.flatnonzero(~is_tied)), lookup)
             refused |= tied
-            if not rows.table.num_rows:
-                return refused
+        elif record.truncations:
+            is_old = may_be_truncated(self.writer.records, stream, rows)
+            refused = dict.fromkeys(rows.offsets[is_old].tolist(), BEFORE_TRUNCATE)
+            rows = rows.taken(np.flatnonzero(~is_old))
+        if not rows.table.num_rows:
+            return refused
         late = redrive_of(self.replica.view, record, push, rows, overflow, lookup)
         refused |= late.refused
         if not late.places:

@@ -9,7 +9,7 @@ and never see a partly applied push. A failed commit leaves the view unchanged.
 import time
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import cached_property
 from pathlib import Path
 from typing import Final, cast
 
@@ -26,7 +26,7 @@ from leaf.remote.reading import ObjectStorage
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
 from leaf.rows.pushed_rows import PushedRows, parse_quarantine, parse_rows
-from leaf.rows.truncations import split_truncations
+from leaf.rows.truncations import split_truncations, until_new_generation
 from leaf.rows.unsent_values import UnsentValues
 from leaf.segment.files import SegmentFiles
 from leaf.segment.page_cache import PageCache
@@ -48,7 +48,7 @@ from leaf.shard.settling import Settling
 from leaf.shard.state import ReplicaState
 from leaf.shard.store_writer import StoreWriter
 from leaf.shard.tail_growth import TailGrowth
-from leaf.shard.truncating import with_truncations
+from leaf.shard.truncating import current_documents, with_truncations
 from leaf.shard.write_set import WriteSet, write_set_of
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
@@ -107,7 +107,11 @@ class Shard:
         self.digests = DigestHistory(self._replica, clock)
         self._patches: Patches | UnsentValues | None = None
         if documents is not None:
-            read = partial(store.get_many, keyspace.LIVING)
+            replica = self._replica
+
+            def read(names: Sequence[bytes]) -> list[bytes | None]:
+                return current_documents(store, replica.view.generations, names)
+
             made, kept = documents(recovered.schema.fields), self._collection
             kind = Patches if kept.merge else UnsentValues
             self._patches = kind(made, read, versioned=bool(kept.version_path))
@@ -432,9 +436,12 @@ class Shard:
         overflow: bool,
     ) -> None:
         stream, record = self._writer.stream_after(push, self._collection.ordinal_bits)
+        parsed, end = until_new_generation(parsed)
         rows, truncations = split_truncations(parsed)
         made = self._patches.apply(stream, rows) if self._patches and rows else None
-        if made is not None and (end := made.end) is not None:
+        if made is not None and made.end is not None:
+            end = made.end
+        if end is not None:
             push = replace(push, to_offset=end)
             record, bits = replace(record, next_offset=end), self._collection.ordinal_bits
             truncations = tuple(one for one in truncations if one.place >> bits < end)
@@ -453,7 +460,7 @@ class Shard:
         else:
             lookup = self._lookup if self.keyed else None
             write_set = write_set_of(view, record, push, rows, quarantined, overflow, lookup, made)
-            if self._collection.envelope:
+            if self._collection.envelope or self._collection.version_path:
                 records, store = self._writer.records, self._replica.store
                 write_set = with_truncations(write_set, rows, truncations, records, view, store)
             pending = self._pending

@@ -13,11 +13,13 @@ import numpy as np
 from alder_common.store.rocksdb import Store
 from leaf.format import keyspace
 from leaf.format.keyspace import StreamRecord
-from leaf.rows.key_map import ROW_ID, UNNUMBERED, Versions, all_versions
+from leaf.rows.generations import Generations
+from leaf.rows.key_map import ROW_ID, UNNUMBERED, Versions, all_versions, decode
+from leaf.rows.merge_patches import name_prefix
 from leaf.rows.pushed_rows import PushedRows
 from leaf.rows.row_ids import pack_row_ids, streams_of
 from leaf.rows.tombstones import Mask, TombstoneBlock
-from leaf.rows.truncations import Truncation, truncated
+from leaf.rows.truncations import Truncation, generations_of, truncated
 from leaf.shard.write_set import WriteSet
 from leaf.snapshot.selection import are_stored
 from leaf.snapshot.view import ShardView
@@ -49,16 +51,38 @@ def with_truncations(
     if rows is not None:
         unnumbered = pack_row_ids(stream, rows.places[rows.numbers == UNNUMBERED])
     for number, truncations in earlier.items():
-        blocks.append(truncated(new, number, truncations, blocks, unnumbered))
+        blocks.append(truncated(new, number, truncations, blocks, unnumbered, before.generations))
     if pushed:
         stored = [before.tombstones.whole()]
         old = _versions((entry for _, entry in store.scan(keyspace.KEYS)), stored)
         streams = [number for number, record in enumerate(records) if record.source == source]
         old = old[np.isin(streams_of(old[:, ROW_ID]), streams) & are_stored(before, old[:, ROW_ID])]
         every = _distinct([old, new])
-        blocks.append(truncated(every, stream, pushed, [*stored, *blocks], unnumbered))
+        known = [*stored, *blocks]
+        blocks.append(truncated(every, stream, pushed, known, unnumbered, before.generations))
     record = replace(write_set.record, truncations=(*write_set.record.truncations, *pushed))
-    return replace(write_set.with_tombstones(blocks[1:], before), record=record)
+    write_set = replace(write_set.with_tombstones(blocks[1:], before), record=record)
+    if not any(one.generation for one in pushed):
+        return write_set
+    after = (one.truncations for one in (*records[:stream], record, *records[stream + 1 :]))
+    return replace(write_set, view=replace(write_set.view, generations=generations_of(after)))
+
+
+def current_documents(
+    store: Store, generations: Generations, names: Sequence[bytes]
+) -> list[bytes | None]:
+    """Reads the documents that patches build on, except those from before a TRUNCATE."""
+    documents = store.get_many(keyspace.LIVING, names)
+    if not generations:
+        return documents
+    size = len(name_prefix(0))
+    entries = store.get_many(keyspace.KEYS, [name[size:] for name in names])
+    for at, (name, entry) in enumerate(zip(names, entries, strict=True)):
+        stream = int.from_bytes(name[:size])
+        last = decode(entry).get(stream)
+        if last and generations.of_row(last.row_id) < generations.newest(stream):
+            documents[at] = None
+    return documents
 
 
 def may_be_truncated(records: Sequence[StreamRecord], stream: int, rows: PushedRows) -> Mask:

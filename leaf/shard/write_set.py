@@ -254,7 +254,7 @@ def _resolved(
     row_ids = table.column("_birth").to_numpy()
     versions = np.stack([row_ids, parsed.numbers, parsed.version_times(times_us)], axis=1)
     keys = table.column("_key").combine_chunks()
-    resolution = resolve(keys, versions, view.streams, view.tombstones, lookup)
+    resolution = resolve(keys, versions, view.streams, view.tombstones, lookup, view.generations)
     return resolution, replace(record, log_time_us=int(times_us[-1]))
 
 

@@ -14,6 +14,7 @@ from alder.catalog.positions import PartitionKey, PositionVector
 from alder_common.catalog.schema import Schema
 from leaf.format.keyspace import Counters
 from leaf.rows.erasure_state import ErasureState
+from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.retention import LogTime
 from leaf.rows.row_ids import Streams
 from leaf.rows.tombstones import Tombstones
@@ -45,6 +46,7 @@ class ShardView:
     leader_epochs: Mapping[PartitionKey, int] = field(default_factory=dict)
     erasures: ErasureState = field(default_factory=ErasureState)
     rows_redriven: int = 0
+    generations: Generations = NEVER_TRUNCATED
     number: int = field(default_factory=_SNAPSHOTS.__next__, init=False, compare=False)
     derived: dict[str, Any] = field(default_factory=dict, init=False, compare=False, repr=False)
     """What queries have computed from this snapshot. None of it may refer to the snapshot."""

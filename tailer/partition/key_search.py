@@ -16,7 +16,7 @@ import pyarrow.compute as pc
 from alder.catalog.model import Collection
 from alder.catalog.table_copy import TableCopy
 from alder.errors import AlderError, Reason
-from alder_common.records.change_events import CHANGE, TRUNCATE
+from alder_common.records.change_events import CHANGE, NEW_GENERATION, TRUNCATE
 from alder_common.records.erasures import Offsets
 from tailer.partition.redrive import RedrivenPartition
 from tailer.rows.table_copies import EVERY_COPY
@@ -47,7 +47,8 @@ async def offsets_of_keys(
             for rows in await loop.run_in_executor(executor, builder.build, raw.since(offset)):
                 found = rows.table.filter(pc.is_in(rows.table["_key"], keys))
                 if CHANGE in found.column_names:
-                    found = found.filter(pc.not_equal(found[CHANGE], TRUNCATE).fill_null(True))
+                    truncates = pc.is_in(found[CHANGE], pa.array([TRUNCATE, NEW_GENERATION]))
+                    found = found.filter(pc.invert(truncates))
                 yield found["_offset"].to_numpy()
                 offset = rows.range.end
 

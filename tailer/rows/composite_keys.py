@@ -1,23 +1,18 @@
 """Builds and checks composite keys (:mod:`alder_common.catalog.sharding`)."""
 
-import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.paths import split
-from alder_common.catalog.sharding import Sharding, rewrite_where
+from alder_common.catalog.key_types import typed_texts
+from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
 from tailer.decode.equal_values import canonical_nested, text_at
 
 
 def paired_keys(sharding: Sharding, keys: pa.Array, shard_by: pa.Array) -> pa.Array:
-    """Joins the texts of two fields to a JSON object; null if one of them is."""
-    (first, firsts), (second, seconds) = sorted(
-        {sharding.key_path: keys, sharding.shard_by_path: shard_by}.items()
-    )
-    begin, middle = f'{{"{_escaped(first)}":"', f'","{_escaped(second)}":"'
-    parts = begin, _all_escaped(firsts), middle, _all_escaped(seconds), '"}'
-    return pc.binary_join_element_wise(*parts, "")
+    """The key for the texts of two fields, each in its declared type; null if one text is."""
+    return sharding.paired_keys(*map(typed_texts, (keys, shard_by), sharding.types, strict=True))
 
 
 def paired_in(sharding: Sharding, objects: pa.Array, engine: Engine) -> pa.Array:
@@ -55,10 +50,10 @@ def missing_shard_key(sharding: Sharding) -> str:
     )
 
 
-def _escaped(text: str) -> str:
-    return orjson.dumps(text).decode()[1:-1]
-
-
-def _all_escaped(texts: pa.Array) -> pa.Array:
-    needs_escapes = pc.match_substring_regex(texts, r'["\\\x00-\x1f]').fill_null(False)
-    return rewrite_where(texts, needs_escapes, _escaped)
+def outside_primary_key(sharding: Sharding) -> str:
+    """Why a change event goes to quarantine if the source's primary key lacks the shard key."""
+    return (
+        f"the primary key of the source is not '{sharding.key_path}' and "
+        f"'{sharding.shard_by_path}', so a change of '{sharding.shard_by_path}' would leave two "
+        "rows; create the collection again without --shard-by"
+    )

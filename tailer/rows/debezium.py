@@ -39,7 +39,7 @@ from alder_common.records.change_events import (
 from tailer.decode.connect_values import convert_by_schemas, types_by_schemas
 from tailer.decode.engine import Engine, sql_text
 from tailer.decode.key_forms import keep_decimal_keys, key_reader, row_schema_without
-from tailer.rows.composite_keys import paired_in
+from tailer.rows.composite_keys import outside_primary_key, paired_in
 from tailer.rows.deletes import Mask, Split, delete_rows, is_delete
 from tailer.rows.mongodb import decimal_types, documents_in, id_documents, updates_of
 from tailer.rows.record_keys import document_keys, with_bare_keys
@@ -102,7 +102,7 @@ def unwrapped(
     id_keys = raw.keys
     if id_keys is not None and split(sharding.key_path)[0] == "_id":
         id_keys = keep_decimal_keys(id_keys, "", sharding.key_form, engine)
-    types = types_by_schemas(schemas, parse)
+    types = types_by_schemas(schemas, parse, after)
     leaf_types = _leaf_types(after, update, types, engine)
     after, before = documents_in(after, engine), documents_in(before, engine)
     after, changes = _changes(id_keys, op, after, before, update, engine)
@@ -124,12 +124,16 @@ def unwrapped(
     is_truncate = _is_in(op, "t")
     truncates = is_truncate & has_number & (is_sole or numbers is not None)
     has_key = _flags(keys.is_valid())
-    is_document = has_row & has_object & has_number
+    is_misplaced = np.zeros(len(op), dtype=bool)
+    if sharding.is_paired:
+        is_misplaced = has_row & _lacks_shard_key(raw, before, after, sharding, engine)
+    is_document = has_row & has_object & has_number & ~is_misplaced
     deletes = (is_deletion | is_tombstone) & has_key & has_number | truncates
     reasons = np.full(len(op), NO_ENVELOPE, dtype=object)
     others = _flags(pc.is_valid(op)) & ~has_row & ~is_deletion
     reasons[others] = "the envelope's op is none of c, r, u, d; keep such records out of the topic"
     reasons[_is_in(op, "t")] = UNORDERED_TRUNCATE
+    reasons[is_misplaced] = outside_primary_key(sharding)
     reasons[has_row & ~has_object] = NO_DOCUMENT
     named = f"'{sharding.key_path}'" + f" or '{sharding.path}'" * sharding.is_paired
     reasons[(is_deletion | is_tombstone) & ~has_key] = (
@@ -290,6 +294,26 @@ def _keys(
             ids = id_documents(id_keys, engine)
             keys = pc.coalesce(keys, reader.text_at(split(key_path), ids, engine))
     return reader.normalize(keys)
+
+
+def _lacks_shard_key(
+    raw: RawBatch, before: pa.Array, after: pa.Array, sharding: Sharding, engine: Engine
+) -> Mask:
+    """The events which show that the source's primary key is not the collection's pair of fields.
+
+    A Kafka record's key is the primary key. And an update never changes a primary key, because
+    Debezium sends a deletion and a creation for that.
+    """
+    lacks = np.zeros(len(after), dtype=bool)
+    if raw.columns is not None and raw.keys is not None:
+        lacks = _flags(raw.keys.is_valid()) & _flags(
+            paired_in(sharding, raw.keys, engine).is_null()
+        )
+    if _flags(pc.starts_with(before, "{")).any():
+        lacks |= _flags(
+            pc.not_equal(*(paired_in(sharding, row, engine) for row in (before, after)))
+        )
+    return lacks
 
 
 def _refused(raw: RawBatch, mask: Mask, reasons: np.ndarray) -> tuple[Quarantined, ...]:

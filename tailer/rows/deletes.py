@@ -74,6 +74,8 @@ def split_deletes(raw: RawBatch, sharding: Sharding, engine: Engine) -> Split:
     )
     where = places[has_key]
     keys = reader.normalize(keys.filter(pa.array(has_key)))
+    if not sharding.is_paired:
+        keys = sharding.typed_keys(keys)
     rows = delete_rows(raw.offsets[where], raw.log_times_us[where], keys)
     return Split(raw.where(~deletes), rows if len(where) else None, refused)
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import RECORD_FIELDS
+from alder_common.catalog.sharding import Sharding
 from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.decode.key_forms import unconverted_column
@@ -47,6 +48,7 @@ def builder_of(
         kept.time_zone,
         collection.copy_begin,
         unconverted_column(collection, source),
+        Sharding.of(collection).types,
     )
     transformation = None
     if kept.transform_sql:
@@ -80,6 +82,7 @@ def builder_of(
 def _of_source(collection: Collection, source: str, partition: int, builder: Builder) -> Builder:
     """Only the log can delete rows, because no privileges apply to files and topics."""
     if source == LOG_SOURCE:
-        return LakeRecords(DeletingBuilder(builder))
+        kept = collection.settings
+        return LakeRecords(DeletingBuilder(builder, bool(kept.version_path), kept.ordinal_bits > 0))
     erased, key = erased_records(collection.erasures), (source, partition)
     return WithoutErased(builder, erased, key) if key in erased.offsets else builder

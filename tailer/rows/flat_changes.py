@@ -37,6 +37,14 @@ def without_placeholders(docs: pa.Array, record_keys: pa.Array) -> pa.Array:
     return pc.if_else(mask, None, docs)
 
 
+def within_primary_key(
+    keys: pa.Array, record_keys: pa.Array, sharding: Sharding, engine: Engine
+) -> pa.Array:
+    """The paired keys, with null for each whose record has a key that lacks one of both fields."""
+    lacks = pc.and_(record_keys.is_valid(), paired_in(sharding, record_keys, engine).is_null())
+    return pc.if_else(lacks, None, keys)
+
+
 def deletable_keys(
     keys: pa.Array,
     record_keys: pa.Array,
@@ -56,4 +64,5 @@ def deletable_keys(
     else:
         reader = key_reader(sharding.key_form)
         named = reader.normalize(document_keys(sharding.key_path, objects, engine, reader.text_at))
+        named = sharding.typed_keys(named)
     return pc.if_else(pc.not_equal(keys, named).fill_null(False), None, keys)

@@ -15,6 +15,7 @@ import pyarrow.compute as pc
 from alder.arrow_take import take_rows
 from alder.catalog.baseline import KeyForm
 from alder.catalog.field_types import column_name
+from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.paths import RECORD_FIELDS, split
 from alder_common.catalog.sharding import Sharding
 from tailer.decode.engine import Engine
@@ -22,6 +23,7 @@ from tailer.decode.key_forms import KeyReader, Read, key_reader
 from tailer.decode.model import Mask
 
 _SIMPLE_TAGS: Final = ("string", "int", "bool")
+_OTHER_FLAG_TAGS: Final = ("bool", "int", "float")
 _DELETING: Final = ("true", '"true"', "1", '"1"')
 """The lowercase JSON texts that mark a deletion."""
 
@@ -64,11 +66,18 @@ def deletes_key(
     ``overflow`` is true if the limit on fields was reached. The deletion flag may then have no
     column, so the flag is also looked up in the document texts.
     """
-    if overflow:
+    names = {column_name(tag, path) for tag in ("string", *_OTHER_FLAG_TAGS)}
+    # Every collection with a key has a flag, but the documents of most never name it.
+    may_be_named = overflow and (
+        path != DEBEZIUM_DELETED or pc.match_substring(docs, path).true_count
+    )
+    if not may_be_named and names.isdisjoint(columns.column_names):
+        return pa.repeat(False, len(docs))
+    if may_be_named:
         flags = json_texts(path, columns, docs, key_reader(KeyForm.NORMAL), engine)
     else:
         flags = _quoted(_column(columns, "string", path))
-        for tag in ("bool", "int", "float"):
+        for tag in _OTHER_FLAG_TAGS:
             flags = pc.coalesce(flags, _column(columns, tag, path))
     return pc.is_in(pc.utf8_lower(flags), pa.array(_DELETING))
 

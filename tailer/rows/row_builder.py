@@ -20,6 +20,7 @@ from alder.catalog.field_types import split_column_name
 from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.time_paths import AUTO, time_sources
 from alder.conversion.arrow_ipc import exceeds
+from alder_common.catalog.key_types import UNTYPED, KeyTypes, typed_texts
 from alder_common.catalog.schema import FirstSeen
 from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import slots_of_offsets
@@ -35,7 +36,12 @@ from tailer.decode.json.sent_types import with_sent_types
 from tailer.decode.key_forms import key_reader
 from tailer.decode.typed.json_columns import has_json_columns
 from tailer.decode.typed.layouts import row_layouts
-from tailer.rows.composite_keys import missing_shard_key, paired_keys, shard_values_in
+from tailer.rows.composite_keys import (
+    missing_shard_key,
+    outside_primary_key,
+    paired_keys,
+    shard_values_in,
+)
 from tailer.rows.debezium import no_version, unwrapped
 from tailer.rows.deletes import Split, split_deletes
 from tailer.rows.event_time import event_times, time_column, warn_if_missing
@@ -43,6 +49,7 @@ from tailer.rows.flat_changes import (
     HAS_PLACEHOLDER,
     OTHER_KEY,
     deletable_keys,
+    within_primary_key,
     without_placeholders,
 )
 from tailer.rows.path_values import deletes_key, has_simple_value, key_texts, shard_by_texts
@@ -88,13 +95,21 @@ class RowSpec:
     time_zone: str = ""
     copy: int = 0
     unconverted: str = ""
+    key_types: KeyTypes = UNTYPED
+
+    @property
+    def deletion_flag(self) -> str:
+        """Like :attr:`alder.catalog.model.Collection.deletion_flag`."""
+        if not self.key_path or self.envelope:
+            return ""
+        return self.deleted_path or DEBEZIUM_DELETED
 
     def is_special(self, column: str) -> bool:
         """True if the builder reads the values of a column."""
         path = split_column_name(column)[1]
         paths = self.key_path, self.time_path, self.shard_by_path
         is_time = bool(time_sources(self.time_path, [path]))
-        return is_time or path in (*paths, self.version_path, self.deleted_path)
+        return is_time or path in (*paths, self.version_path, self.deletion_flag)
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,7 +151,7 @@ class RowBuilder:
         self._tables = TableDecoder(decoder)
         self._engine = decoder.engine
         self._keys = key_reader(spec.key_form)
-        self._sharding = Sharding(spec.key_path, spec.shard_by_path, spec.key_form)
+        self._sharding = Sharding(spec.key_path, spec.shard_by_path, spec.key_form, spec.key_types)
         self._has_rows = False
 
     def build(self, raw: RawBatch) -> list[Rows]:
@@ -275,7 +290,11 @@ class RowBuilder:
     def _layouts(self, records: pa.Table, decoded: Decoded) -> pa.DictionaryArray | None:
         spec = self._spec
         reads_texts = spec.merge or spec.version_path or spec.deleted_path or spec.time_zone
-        if reads_texts or has_json_columns(records):
+        if (
+            reads_texts
+            or (spec.key_path and DEBEZIUM_DELETED in records.column_names)
+            or has_json_columns(records)
+        ):
             return None
         wanted = np.ones(len(decoded.kept), np.bool_)
         for path in filter(None, {spec.key_path, spec.shard_by_path}):
@@ -342,6 +361,9 @@ class RowBuilder:
         if is_paired := self._sharding.is_paired:
             keys = paired_keys(self._sharding, keys, shard_by)
             named += f" or '{spec.shard_by_path}'"
+            shard_by = typed_texts(shard_by, spec.key_types.shard_key)
+        else:
+            keys = self._sharding.typed_keys(keys)
         if split.keys is not None:
             keys = pc.coalesce(keys, split.keys.take(kept))
         required = [(keys, f"no value at key path {named}")]
@@ -367,11 +389,9 @@ class RowBuilder:
             added["_version"] = numbers
         for name, values in added.items():
             table = table.append_column(name, values)
-        if spec.deleted_path:
-            is_deleted = deletes_key(
-                spec.deleted_path, columns, docs, decoded.overflow, self._engine
-            )
-            table = _without_deleted(table, is_deleted)
+        if flag := spec.deletion_flag:
+            is_deleted = deletes_key(flag, columns, docs, decoded.overflow, self._engine)
+            table = _without_deleted(table, is_deleted) if is_deleted.true_count else table
         refused: list[Quarantined] = []
         is_whole = np.ones(len(docs), dtype=bool)
         for values, reason in required:
@@ -403,6 +423,9 @@ class RowBuilder:
         """Yields values that are null for the Kafka records to refuse, each with the reason."""
         assert raw.keys is not None
         own = raw.keys.take(kept)
+        if self._spec.deleted_path == DEBEZIUM_DELETED and self._sharding.is_paired:
+            whole = within_primary_key(keys, own, self._sharding, self._engine)
+            yield whole, outside_primary_key(self._sharding)
         if not self._is_flat_change():
             yield without_placeholders(docs, own), HAS_PLACEHOLDER
         if raw.types is not None:

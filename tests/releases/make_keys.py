@@ -1,8 +1,10 @@
 """Creates a sample in `keys/` with the servers and clients of earlier releases, from git history.
 
     python tests/releases/make_keys.py COMMIT [LATER_COMMIT]
+    python tests/releases/make_keys.py typed COMMIT
 
-A later commit takes the directory over for the second round, and uses `--storage`.
+A later commit takes the directory over for the second round, and uses `--storage`. With `typed`,
+the sample has the tables of `typed_key_data.py` instead.
 """
 
 import os
@@ -13,6 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
+import typed_key_data
 from key_data import COLLECTIONS, documents, partition
 
 HERE = Path(__file__).resolve().parent
@@ -22,7 +25,7 @@ SETTLE_S = 5
 """Old releases have no common way to ask whether all is sealed, archived and uploaded."""
 
 
-def append_round(root, round_number, has_storage):
+def append_round(root, round_number, has_storage, is_typed):
     """Runs in the source folder of an earlier release."""
     from alder import connect
     from alder.catalog.model import CollectionSettings
@@ -35,7 +38,9 @@ def append_round(root, round_number, has_storage):
     server = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
     try:
         with connect(server.stdout.readline().split(" ready on ")[1].split()[0]) as connection:
-            for name, given in COLLECTIONS.items():
+            if is_typed and round_number == 0:
+                typed_key_data.fill(connection)
+            for name, given in () if is_typed else COLLECTIONS.items():
                 if round_number == 0:
                     given = {
                         "log_partitions": 1,
@@ -52,22 +57,22 @@ def append_round(root, round_number, has_storage):
         server.wait(120)
 
 
-def make(commits):
+def make(words):
+    is_typed = words[0] == "typed"
+    commits = words[1:] if is_typed else words
     with tempfile.TemporaryDirectory() as scratch:
         for round_number, commit in enumerate((commits[0], commits[-1])):
             (source := Path(scratch, f"source-{round_number}")).mkdir()
             archive = subprocess.check_output(["git", "archive", commit], cwd=HERE.parents[1])
             subprocess.run(["tar", "x"], input=archive, cwd=source, check=True)
-            arguments = f"Path({scratch!r}), {round_number}, {commit != commits[0]}"
+            arguments = f"Path({scratch!r}), {round_number}, {commit != commits[0]}, {is_typed}"
             subprocess.run(
                 [sys.executable, "-c", f"from make_keys import *; append_round({arguments})"],
                 cwd=source,
                 env=os.environ | {"PYTHONPATH": f"{source}:{HERE}", "ALDER_PG_PORT": "off"},
                 check=True,
             )
-        with tarfile.open(
-            HERE / "keys" / f"{'-'.join(commits)}.tar.xz", "w:xz", preset=9
-        ) as sample:
+        with tarfile.open(HERE / "keys" / f"{'-'.join(words)}.tar.xz", "w:xz", preset=9) as sample:
             for folder in filter(Path.exists, (Path(scratch, "data"), Path(scratch, "store"))):
                 sample.add(folder, folder.name, filter=_without_info_logs)
 

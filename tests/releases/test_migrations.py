@@ -179,9 +179,7 @@ def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
             connection, "SELECT count(*) FROM times WHERE hour(_time) = 10 AND second(_time) = 12"
         ) == [(3 * KEYS,)]
         kept = {one.name for one in connection.collections() if one.baseline}
-        assert kept == (
-            COLLECTIONS.keys() - expected_faults(RULES[sample]) if RULES[sample] < 8 else set()
-        )
+        assert kept == COLLECTIONS.keys() - expected_faults(RULES[sample])
         split(connection, KEYED[:: volume.size(3, 1)])
         verify(deployment, KEYED[:: volume.size(3, 1)], "equal")
     shutil.rmtree(tmp_path / "data" / "leaf-1")

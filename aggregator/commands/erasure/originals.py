@@ -52,7 +52,7 @@ class Originals:
         if not collection.keyed:
             return []
         # After a transformation, the condition's names are not those of the records.
-        has_other_parts = settings.deleted_path or settings.envelope or settings.merge
+        has_other_parts = collection.deletion_flag or settings.envelope or settings.merge
         if has_other_parts and not settings.transform_sql:
             for (source, partition), end in at.offsets.items():
                 if source == LOG_SOURCE:

@@ -10,6 +10,8 @@ from dataclasses import dataclass, replace
 from functools import reduce
 from typing import Final
 
+import pyarrow as pa
+
 from aggregator.commands.erasure.conditions import named_keys, text_condition
 from aggregator.commands.erasure.originals import Originals
 from aggregator.commands.erasure.repeated_members import report_repeated_members
@@ -27,6 +29,7 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
 from alder.v1 import catalog_pb2, log_pb2
 from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse
+from alder_common.catalog.sharding import Sharding
 from alder_common.records.erasures import RecordSet
 from alder_common.rpc.uploads import as_stream
 from alder_common.syntax import tree
@@ -60,7 +63,9 @@ class Search:
         if collection.keyed:
             more = await originals.keys(at, matched, self._ask_leaves)
             named = named_keys(condition, alias, collection)
-            self.keys = sorted({*self.keys, *more, *named})
+            # A condition may name a key in any spelling, and so may a row from an earlier release.
+            keys = pa.array([*self.keys, *more, *named], pa.string())
+            self.keys = sorted(set(Sharding.of(collection).typed_keys(keys).to_pylist()))
         if len(self.keys) > KEYS_MAX:
             raise over_limit(f"ERASE may change at most {KEYS_MAX:,} keys; narrow its condition")
         request = FindRecordsRequest(at=at.to_proto(), quarantined=text_condition(condition))

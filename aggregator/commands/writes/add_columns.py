@@ -1,6 +1,7 @@
 """``ALTER TABLE NAME ADD COLUMN ...`` and ``ALTER COLUMN ... TYPE``, which declare columns.
 
 A declared type applies when values are read, so it also covers the rows that exist already.
+Only the type of a key needs a rebuild (:mod:`aggregator.commands.writes.key_change`).
 """
 
 from collections.abc import Sequence
@@ -17,6 +18,7 @@ from aggregator.commands.writes.create import (
     read_type,
     select_types,
 )
+from aggregator.commands.writes.key_change import finish_key_change
 from aggregator.execution.model import Run
 from aggregator.statement.privileges import resolved
 from alder.catalog import paths
@@ -102,6 +104,8 @@ class AddColumns:
         if request.columns or request.altered:
             added = await server.catalog.add_columns(request, timeout_s=server.queries.left_s(run))
             await wait_for_revision(server, run, added.revision)
+            if added.rebuild_id:
+                await finish_key_change(run, server, collection, added.rebuild_id)
         return replace(Answer.of_rows(self.result, [(collection.name,)]), warnings=warnings)
 
 

@@ -12,8 +12,10 @@ import pyarrow as pa
 
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.writes import documents
+from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
 from aggregator.execution.model import LogEnd, Run
 from alder.auth.model import UNRESTRICTED
+from alder.catalog import sql_types
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
@@ -21,6 +23,7 @@ from alder.common_errors import invalid
 from alder.conversion.documents import Batch, Target, message, small_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
+from alder_common.catalog.sharding import Sharding
 from alder_common.rpc.uploads import as_stream
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
@@ -31,6 +34,12 @@ _WAIT_SHARE: Final = 0.8
 UNAWAITED_ROWS: Final = 20_000
 """One INSERT in so many records of a partition waits, so that inserts can't outrun indexing."""
 _NOT_VISIBLE: Final = "the rows are stored, but queries may not see them yet"
+_MAY_BE_OUTDATED: Final = (
+    f"{_NOT_VISIBLE}; those with a lower version than their key will be ignored"
+)
+_HASHED_BY_VALUE: Final = frozenset(
+    {sql_types.BIGINT, sql_types.DOUBLE, sql_types.LONG_INTEGER, sql_types.UUID}
+)
 _NO_RESULT: Final = pa.table({})
 _RELEASE_S_MAX: Final = 5.0
 RENEW_S: Final = 15.0
@@ -60,6 +69,8 @@ class Records:
     """No tailer needs to try them."""
     truncates: bool = False
     """They delete all rows of the collection."""
+    are_documents: bool = False
+    """Each is a new document, which its version may keep from becoming a row."""
     rows: list[int] = field(default_factory=list)
     """After :meth:`check`, the number of rows of each part."""
     keys: list[bytes] = field(default_factory=list)
@@ -78,7 +89,7 @@ class Records:
             for batch in documents.batches(rows):
                 yield Part(None, message(target, batch).records, len(batch.values))
 
-        return cls(make, [*warnings, *documents.lost_types(rows)])
+        return cls(make, [*warnings], are_documents=True)
 
     async def check(
         self, run: Run, server: Server, collection: Collection, with_keys: bool = False
@@ -163,6 +174,8 @@ class Stored(NamedTuple):
     rows: int
     position: PositionVector
     warnings: Sequence[str] = ()
+    may_be_outdated: bool = False
+    """The rows are new documents with versions, so the result must say which took effect."""
 
 
 @dataclass(eq=False, repr=False)
@@ -232,7 +245,7 @@ async def commit(
     header.statement.truncates = records.truncates
     if read is None:
         records.keys.clear()
-    elif not collection.settings.converts_records:
+    elif not (collection.settings.converts_records or _has_many_spellings(collection)):
         header.statement.key_path = collection.key_path
     try:
         response = await server.guarded_log.append(
@@ -241,7 +254,15 @@ async def commit(
     except AlderError as error:
         _raise_if_partly_stored(error, records.rows)
         raise
-    return Stored(total, PositionVector.from_proto(response.token), records.warnings)
+    may_be_outdated = records.are_documents and bool(collection.settings.version_path)
+    position = PositionVector.from_proto(response.token)
+    return Stored(total, position, records.warnings, may_be_outdated)
+
+
+def _has_many_spellings(collection: Collection) -> bool:
+    """True if the log can't tell which keys are equal, so that every append is a conflict."""
+    key_type = Sharding.of(collection).types.key
+    return bool(key_type) and not (key_type.is_list or key_type in _HASHED_BY_VALUE)
 
 
 async def commit_batch(
@@ -302,7 +323,9 @@ async def _messages(
 
 async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer:
     """The result of a write, once the next query on this server is sure to see its rows."""
-    rows, at, warnings = stored
+    rows, at, warnings, may_be_outdated = stored
+    if may_be_outdated and rows:
+        return await _with_current_rows(run, server, name, stored, sets=1)
     answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}) if rows else None)])
     if not rows or run.request.return_when_stored:
         return replace(answer, warnings=warnings)
@@ -318,6 +341,23 @@ async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer
     return replace(answer, warnings=warnings)
 
 
+async def _with_current_rows(
+    run: Run, server: Server, name: str, stored: Stored, sets: int
+) -> Answer:
+    """The result of an INSERT with versions, which counts only the rows that queries see."""
+    rows, at, warnings, _ = stored
+    try:
+        counts = await count_current_rows(run, server, name, at, rows, sets)
+    except AlderError:
+        # An error would make the client repeat a statement that has succeeded.
+        counts, warnings = [rows // sets] * sets, [*warnings, _MAY_BE_OUTDATED]
+    if missing := rows - sum(counts):
+        warnings = [*warnings, describe_outdated(name, missing, rows)]
+    position = vectors_text({name: at})
+    answer = Answer.of_rows(WRITTEN, [(count, position) for count in counts])
+    return replace(answer, warnings=warnings)
+
+
 async def inserted(
     run: Run,
     server: Server,
@@ -330,17 +370,21 @@ async def inserted(
 
     Later queries wait for the stored rows, so the statement usually does not have to.
     """
-    rows, at, warnings = stored
+    rows, at, warnings, _ = stored
     if not rows:
         return await written(run, server, collection.name, stored)
     position = vectors_text({collection.name: at})
     is_recorded = server.queries.inserts.record(collection, at, adds_fields)
     is_paused = collection.source(LOG_SOURCE).paused
+    if collection.settings.version_path and not is_paused:
+        return await _with_current_rows(run, server, collection.name, stored, sets)
     must_wait = not is_paused and any(end % UNAWAITED_ROWS < rows for end in at.offsets.values())
     if must_wait or not is_recorded:
-        warnings = (await written(run, server, collection.name, stored)).warnings
+        warnings = (await written(run, server, collection.name, Stored(*stored[:3]))).warnings
     else:
-        warnings = [*warnings, _NOT_VISIBLE] if is_paused else warnings
+        if is_paused:
+            has_versions = collection.settings.version_path
+            warnings = [*warnings, _MAY_BE_OUTDATED if has_versions else _NOT_VISIBLE]
         run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
         if run.request.inserted_replaces_result:
             return Answer(_NO_RESULT, warnings=warnings)

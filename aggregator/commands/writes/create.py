@@ -35,6 +35,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import Collection as CollectionMessage
 from alder.v1.catalog_pb2 import CreateCollectionRequest, DropCollectionRequest
+from alder_common.catalog.sharding import Sharding
 from alder_common.sql.token_reader import TokenReader
 from alder_common.sql.zone_names import checked_zone
 
@@ -59,6 +60,7 @@ CONSTRAINTS: Final = ("NOT", "PRIMARY", "CONSTRAINT", *_REFUSED)
 _AFTER_TYPE: Final = frozenset({",", ")", ";", "NULL", *CONSTRAINTS})
 _LENGTH: Final = re.compile(r"[a-z ]*char[a-z ]*\(\s*(\d{1,9})\s*\)", re.IGNORECASE)
 """DuckDB would keep more digits than such a type says."""
+_ONE_COLUMN: Final = "a key must be one column, or one and the shard key; combine several into one"
 _DROP_S_MAX: Final = 10.0
 
 
@@ -112,9 +114,9 @@ class CreateCollection:
         for key, field in zip(keys, rows.schema, strict=True) if keys != ["_doc"] else ():
             sql_type = columns.plain_type(columns.sql_type(field))
             request.settings.columns.add(name=key, sql_type=sql_type)
-        rows, warnings = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
+        rows = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
         planned = _planned(request)
-        records = Records.of_rows(planned, rows, [*source.warnings, *warnings])
+        records = Records.of_rows(planned, rows, source.warnings)
         filling = replace(run, prepared=None)  # What the query has read is not the new table.
         await records.check(filling, server, planned)
         async with Reservation(run, server, request.name).held() as reservation:
@@ -238,27 +240,32 @@ def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | 
     if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
     request = CreateCollectionRequest(name=plain_name(reader), or_replace=or_replace)
     types: list[str] = []
+    primary_key: list[str] = []
     more = reader.accept("(")
     while more not in {"", ")"}:
-        types += _column_or_key(reader, request)
+        types += _column_or_key(reader, request, primary_key)
         more = reader.expect(",", ")")
     more, given = reader.accept("WITH") and reader.expect("("), set[str]()
     while more not in {"", ")"}:
         _option(reader, request, given)
         more = reader.expect(",", ")")
+    if primary_key:
+        _set_key(request, primary_key)
     if not types and reader.accept("AS"):
         return CreateCollection(request, if_not_exists, blanked(sql, reader.take().begin), True)
     reader.end()
     return CreateCollection(request, if_not_exists, select_types(types), False)
 
 
-def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> list[str]:
-    """Adds a column or a key to the request. Returns the column's type as it is written."""
+def _column_or_key(
+    reader: TokenReader, request: CreateCollectionRequest, primary_key: list[str]
+) -> list[str]:
+    """Adds a column to the request, or names to the primary key. Returns the type as written."""
     if reader.accept("CONSTRAINT"):
         reader.name()
     _refuse_constraint(reader)
     if reader.accept_all("PRIMARY", "KEY"):
-        _set_key(request, reader.names())
+        _add_primary_key(primary_key, reader.names())
         return []
     column = request.settings.columns.add(name=reader.name())
     sql_type = read_type(reader)
@@ -266,7 +273,7 @@ def _column_or_key(reader: TokenReader, request: CreateCollectionRequest) -> lis
     while word := reader.accept("NOT", "NULL", "PRIMARY"):
         column.required |= word != "NULL"
         if word != "NULL" and reader.expect("NULL" if word == "NOT" else "KEY") == "KEY":
-            _set_key(request, [column.name])
+            _add_primary_key(primary_key, [column.name])
     _refuse_constraint(reader)
     if not sql_type:
         raise reader.unexpected("a type")
@@ -294,15 +301,32 @@ def _refuse_constraint(reader: TokenReader) -> None:
         raise unsupported(f"CREATE TABLE does not support {word}; remove it")
 
 
-def _set_key(request: CreateCollectionRequest, names: Sequence[str]) -> None:
-    if request.key_path or len(names) != 1:
-        raise unsupported("a key must be one column; combine several into one")
-    request.key_path = paths.join([names[0]])
+def _add_primary_key(primary_key: list[str], names: Sequence[str]) -> None:
+    if primary_key:
+        raise unsupported(_ONE_COLUMN)
+    primary_key += (paths.join([name]) for name in names)
+
+
+def _set_key(request: CreateCollectionRequest, primary_key: Sequence[str]) -> None:
+    """A shard key is a part of the key, so the PRIMARY KEY must have it."""
+    shard_key = request.shard_by_path
+    others = [path for path in primary_key if path != shard_key]
+    if len(others) > 1:
+        raise unsupported(_ONE_COLUMN)
+    key = others[0] if others else shard_key
+    if request.key_path not in ("", key):
+        raise invalid("the option key differs from the PRIMARY KEY; give only one of them")
+    if Sharding(key, shard_key).is_paired and shard_key not in primary_key:
+        raise invalid(
+            f"the PRIMARY KEY lacks the shard key {shard_key}, so one {key} could have a row for "
+            f"each {shard_key}; write PRIMARY KEY ({key}, {shard_key}), or leave shard_by out"
+        )
+    request.key_path = key
 
 
 def _option(reader: TokenReader, request: CreateCollectionRequest, given: set[str]) -> None:
     """Adds an option to the request, and its name to those ``given``."""
-    option, primary_key = reader.expect(*_OPTIONS), request.key_path
+    option = reader.expect(*_OPTIONS)
     if option in given and option not in {"SOURCE", "CLUSTER_BY"}:
         raise invalid(f"the option {option.lower()} is given twice; give it once")
     given.add(option)
@@ -327,5 +351,3 @@ def _option(reader: TokenReader, request: CreateCollectionRequest, given: set[st
                 several.append(reader.text())
     except ValueError as error:
         raise invalid(f"the option {option.lower()} is invalid: {error}") from None
-    if primary_key not in ("", request.key_path):
-        raise invalid("the option key differs from the PRIMARY KEY; give only one of them")

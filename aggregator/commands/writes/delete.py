@@ -20,6 +20,7 @@ from aggregator.commands.writes.appending import (
 )
 from aggregator.commands.writes.attempts import until_stored
 from aggregator.commands.writes.insert import source_rows
+from aggregator.commands.writes.truncate import append_truncation
 from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.statement.names import SYSTEM
@@ -54,6 +55,8 @@ class Delete:
     sql: str
     truncates: bool = False
     """The statement has no WHERE."""
+    forgets_versions: bool = False
+    """The statement is TRUNCATE."""
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and the position after their deletion."""
@@ -69,6 +72,8 @@ class Delete:
 
     async def _attempt(self, run: Run, server: Server, collection: Collection) -> Stored:
         rows, is_patched = await self._rows(run, server, collection), collection.settings.merge
+        if self.forgets_versions and collection.settings.version_path:
+            return await append_truncation(run, server, collection, rows.num_rows)
         if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
         makers = [_by_location] * (not is_patched) + [_by_key] * _needs_keys(collection)
@@ -88,7 +93,7 @@ class Delete:
         if rows.num_rows and self.truncates and collection.settings.version_path:
             records.warnings.append(
                 f"the keys of {collection.name} keep their versions, so documents with lower "
-                "versions will be ignored; to load older data, use CREATE OR REPLACE TABLE"
+                "versions will be ignored; to load older data, use TRUNCATE"
             )
         await records.check(run, server, collection, with_keys=is_patched)
         return await commit(run, server, collection, records)
@@ -229,7 +234,7 @@ def parse(sql: str, first: Sequence[Token]) -> Delete | None:
             reader.expect("IDENTITY")
         reader.accept("CASCADE", "RESTRICT")
         reader.end()
-        return Delete(name, selection(reader, quote(name)), truncates=True)
+        return Delete(name, selection(reader, quote(name)), truncates=True, forgets_versions=True)
     if verb != "DELETE":
         return None
     reader = reader_after(sql, "DELETE FROM", "DELETE FROM NAME [ALIAS] [WHERE ...]")

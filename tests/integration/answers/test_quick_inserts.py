@@ -14,7 +14,7 @@ import volume
 from event_loops import on_a_loop
 from small_server import SETTINGS, Server, running
 
-from aggregator.commands.writes import insert
+from aggregator.commands.writes import appending, insert
 from aggregator.commands.writes.quick_insert import QuickInserts
 from alder.common_errors import invalid
 from alder.conversion import log_records
@@ -222,6 +222,9 @@ async def observed(data, settings=SETTINGS):
                     return AppendResponse()
             return await append(as_stream(request), timeout_s=timeout_s)
 
+        async def all_current(_run, _server, _name, _at, rows, sets):
+            return [rows // sets] * sets  # A path that stores nothing has no rows to look for.
+
         def counted(owner, name):
             call = getattr(owner, name)
             return patch.object(
@@ -230,6 +233,7 @@ async def observed(data, settings=SETTINGS):
 
         with (
             patch.object(server.parts.log, "append", noting),
+            patch.object(appending, "count_current_rows", all_current),
             counted(insert, "source_rows"),
             counted(queries._planning, "run"),
             counted(server.aggregator._gate, "place"),

@@ -67,10 +67,10 @@ def test_each_file_gets_the_format_that_keeps_its_offsets(in_block):
 
 
 @pytest.mark.parametrize("in_block", [False, True])
-def test_files_of_the_last_version_need_no_change_and_no_baseline(in_block):
+def test_files_of_the_last_version_need_no_change_and_have_no_fault(in_block):
     entry = entry_of({"/d/k=1/a.log": 6}, in_block=in_block, has_deletions=True)
     collection = read_collection(entry)
-    assert (collection.baseline, collection.sources[0].has_old_offsets) == (None, False)
+    assert (collection.baseline.faults, collection.sources[0].has_old_offsets) == ((), False)
     assert not rebuild_obstacle(entry)
 
 
