@@ -17,8 +17,8 @@ from aggregator.acceleration import Accelerator
 from aggregator.alerts.runner import AlertRunner
 from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
-from aggregator.commands.ambiguous_views import AmbiguousViews
 from aggregator.commands.dry_run import describe_statement
+from aggregator.commands.failing_views import FailingViews
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.parts import Parts
@@ -138,7 +138,7 @@ class Aggregator:
         # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
         self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
-        self._ambiguous_views = AmbiguousViews(self._server)
+        self._failing_views = FailingViews(self._server, siblings)
         self._loops = Supervisor()
 
     async def start(self) -> None:
@@ -154,6 +154,7 @@ class Aggregator:
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
         await self._loops.close()
+        await self._failing_views.close()
         await self.subscriptions.close()
         await self._slow_log.close()
         await self._stalls.close()
@@ -208,6 +209,11 @@ class Aggregator:
                             answer = await self._run_admitted(place, run, command)
                         await self._late_binder.after_query(run)
                     query.runs_until(None)
+                    if run.saved_query:
+                        self._failing_views.note_run(run, None)
+                except AlderError as error:
+                    self._failing_views.note_run(run, error)
+                    raise
                 except TimeoutError as error:
                     query.check()
                     raise _deadline_error() from error
@@ -327,11 +333,12 @@ class Aggregator:
         """Returns the catalog and the reports of all nodes that respond."""
         limit_s = min(self._limit(timeout_s), 5.0)
         snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
-        response, of_views = await asyncio.gather(
+        response, (problems, warnings) = await asyncio.gather(
             status.status(snapshot, self._directory, self._log, self._cluster, now_us, limit_s),
-            self._ambiguous_views.problems(),
+            self._failing_views.report(),
         )
-        response.problems.extend(of_views)
+        response.problems.extend(problems)
+        response.warnings.extend(warnings)
         return response
 
     async def list_queries(
@@ -339,7 +346,10 @@ class Aggregator:
     ) -> query_pb2.ListQueriesResponse:
         """Lists the queries that are running on this server, or only in this process."""
         listed = self._running.of_process if request.this_process else self._running.of_server
-        return query_pb2.ListQueriesResponse(queries=await listed(request.query_id))
+        response = query_pb2.ListQueriesResponse(queries=await listed(request.query_id))
+        if request.this_process and IDENTITY.get().node:
+            response.last_runs.extend(self._failing_views.last_runs())
+        return response
 
     async def cancel_query(
         self, request: query_pb2.CancelQueryRequest, timeout_s: float | None = None

@@ -28,6 +28,7 @@ from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
 from alder_common.rpc.caller import IDENTITY, note_names
+from alder_common.sql.text_times import without_offset
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Cast, Constant, Expression, Function, Select, TypeName
 from alder_common.syntax.parsing import parse_expression, parse_statement
@@ -139,6 +140,7 @@ class Execute:
         version = query.version(self.version)
         if version is None:
             raise no_version(query, self.version)
+        run.saved_query = [(query.name, version)]
         parsed = await server.queries.statement(version.sql)
         tables = list(map(TableName.decode, parsed.tables))
         snapshot = server.follower.snapshot
@@ -402,6 +404,10 @@ async def _fill_defaults(
 def _moment_us(evaluator: Evaluator, literal: Expression) -> int | None:
     """A DATE or TIMESTAMP literal in microseconds since 1970; None for any other expression."""
     match literal:
-        case Cast(Constant(), TypeName(name), False) if name.upper() in {"DATE", "TIMESTAMP"}:
-            return evaluator.moment_us(literal)
+        case Cast(Constant(kind, text), TypeName(name), False) if name.upper() in {
+            "DATE",
+            "TIMESTAMP",
+        }:
+            in_utc = tree.constant(kind, without_offset(text))
+            return evaluator.moment_us(literal.replace(child=in_utc))
     return None

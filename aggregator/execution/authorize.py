@@ -148,6 +148,7 @@ async def _views(run: Run, parsed: ParsedStatement, metadata: Metadata) -> views
     Views whose names are not bound to fields yet are also added to ``run.unbound``.
     """
     pinned = await metadata.views(parsed.tables)
-    unbound = [(one.name, one.version) for one in pinned.values() if not one.version.is_bound]
+    run.views = [(one.name, one.version) for one in pinned.values()]
+    unbound = [(name, version) for name, version in run.views if not version.is_bound]
     run.unbound = [*run.unbound, *unbound]
     return pinned

@@ -155,7 +155,6 @@ class CutSelector:
         the query needs records that follow the start of an incomplete commit.
         """
         as_of_cuts = await self._as_of_cuts(run, collections)
-        chosen_by_user = () if run.writes_to else tuple(as_of_cuts)
         if run.request.min_lsn:
             current = {name: one for name, one in collections.items() if name not in as_of_cuts}
             as_of_cuts |= await self._database_cuts(run, current)

@@ -100,6 +100,10 @@ class Run:
     """The syntax tree of ``sql``. Set if the tree has name bindings, which the text lacks."""
     unbound: Sequence[tuple[str, Version]] = ()
     """The views and saved query in this query whose names are not all bound to fields yet."""
+    views: Sequence[tuple[str, Version]] = ()
+    """All views that the query reads, also through other views."""
+    saved_query: Sequence[tuple[str, Version]] = ()
+    """The saved query that the statement executes, if any."""
     may_read_stored: bool = False
     """The statement is an ERASE, which alone may read rows beyond retention and history."""
     writes_to: str = ""

@@ -74,7 +74,7 @@ from alder_common.tasks.lanes import Workers
 from alder_common.telemetry.metrics import Cache, count_lookup
 
 _WRITTEN_MAX: Final = 256
-_VALUE_ERRORS: Final = frozenset(
+VALUE_ERRORS: Final = frozenset(
     {Reason.WRONG_TYPE, Reason.OUT_OF_RANGE, Reason.INVALID_ARGUMENT, Reason.UNSUPPORTED}
     | {Reason.SYNTAX, Reason.UNKNOWN_COLUMN}
 )
@@ -158,7 +158,7 @@ class Queries:
             step = partial(self.run_plan, run)
             run.answered = await self.with_plan(run, allowed, step, skips_shards=True)
         except AlderError as error:
-            if run.lent_by and error.reason in _VALUE_ERRORS:
+            if run.lent_by and error.reason in VALUE_ERRORS:
                 await self.columns(run)  # If the error needs no rows, raise it in full.
             raise
         return run.answered
@@ -360,7 +360,7 @@ class Queries:
         try:
             answered = await self._plan_runner.run(run, prepared)
         except AlderError as error:
-            if not run.lent_by or error.reason not in _VALUE_ERRORS:
+            if not run.lent_by or error.reason not in VALUE_ERRORS:
                 raise
             raise AlderError(
                 error.reason,

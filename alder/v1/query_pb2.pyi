@@ -353,10 +353,26 @@ class RunningQuery(_message.Message):
     def __init__(self, query_id: _Optional[str] = ..., sql: _Optional[str] = ..., client: _Optional[str] = ..., started_us: _Optional[int] = ..., stage: _Optional[str] = ..., rows_gathered: _Optional[int] = ..., size_bytes_gathered: _Optional[int] = ..., user: _Optional[str] = ..., shards_done: _Optional[int] = ..., shards_total: _Optional[int] = ..., rows_read: _Optional[int] = ..., lag_us: _Optional[int] = ...) -> None: ...
 
 class ListQueriesResponse(_message.Message):
-    __slots__ = ("queries",)
+    __slots__ = ("queries", "last_runs")
     QUERIES_FIELD_NUMBER: _ClassVar[int]
+    LAST_RUNS_FIELD_NUMBER: _ClassVar[int]
     queries: _containers.RepeatedCompositeFieldContainer[RunningQuery]
-    def __init__(self, queries: _Optional[_Iterable[_Union[RunningQuery, _Mapping]]] = ...) -> None: ...
+    last_runs: _containers.RepeatedCompositeFieldContainer[LastRun]
+    def __init__(self, queries: _Optional[_Iterable[_Union[RunningQuery, _Mapping]]] = ..., last_runs: _Optional[_Iterable[_Union[LastRun, _Mapping]]] = ...) -> None: ...
+
+class LastRun(_message.Message):
+    __slots__ = ("name", "version", "sql_hash", "time_us", "failed")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    SQL_HASH_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
+    FAILED_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    version: int
+    sql_hash: int
+    time_us: int
+    failed: bool
+    def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ..., sql_hash: _Optional[int] = ..., time_us: _Optional[int] = ..., failed: _Optional[bool] = ...) -> None: ...
 
 class CancelQueryRequest(_message.Message):
     __slots__ = ("query_id", "this_process")
