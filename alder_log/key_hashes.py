@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from alder.catalog import paths
 from alder.conversion.log_records import EMPTY_KEY, KEY, VALUE
+from alder_common.catalog.key_types import compared_type, typed_texts
 
 if TYPE_CHECKING:
     import duckdb
@@ -21,32 +22,31 @@ if TYPE_CHECKING:
 Hashes = NDArray[np.uint64]
 _HASHES: Final = r"""
 SELECT hash(CASE WHEN regexp_matches(k, '^\s*[{[]') THEN '{'
-    ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, try_cast(k AS UUID)::VARCHAR, k) END) AS h
-FROM (SELECT %s AS k FROM t)
+    ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, k) END) AS h FROM (SELECT %s AS k FROM t)
 """
-"""A number or a UUID has many spellings, and an object many orders of its members."""
+"""A number has many spellings, and an object many orders of its members."""
 _DOCUMENT_KEY: Final = "try(decode(v) ->> $pointer)"
 _REPEATS_KEY: Final = (
     "SELECT bool_or(len(list_filter(try(json_keys(decode(v))), lambda k: k = $name)) > 1) FROM t"
 )
 
 
-def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "") -> Hashes:
+def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "", key_type: str = "") -> Hashes:
     """The hash of each key, which is given as text or as its bytes.
 
     A key that is paired with a shard key is an object. The hash of its member at ``key_path``
     is added, because documents are hashed by that alone.
     """
     keys = keys.cast(pa.binary())
-    hashes = _hashes("try(decode(v))", keys, {})
+    hashes = _hashes("try(decode(v))", keys, {}, key_type)
     objects = keys.filter(pc.starts_with(keys, "{"))
     if not (key_path and len(objects)):
         return hashes
     member = {"pointer": paths.json_pointer([key_path])}
-    return np.append(hashes, _hashes(_DOCUMENT_KEY, objects, member))
+    return np.append(hashes, _hashes(_DOCUMENT_KEY, objects, member, key_type))
 
 
-def of_records(records: pa.Table, key_path: str) -> Hashes | None:
+def of_records(records: pa.Table, key_path: str, key_type: str = "") -> Hashes | None:
     """The hashes of the keys of documents and deletions; None if a record may have any key."""
     if not key_path:
         return None
@@ -56,16 +56,21 @@ def of_records(records: pa.Table, key_path: str) -> Hashes | None:
     # DuckDB reads the first value of a repeated member, but the document gets the last.
     if _query(_REPEATS_KEY, documents, {"name": keys[0]})[0].as_py():
         return None
-    hashes = _hashes(_DOCUMENT_KEY, documents, {"pointer": paths.json_pointer(keys)})
+    hashes = _hashes(_DOCUMENT_KEY, documents, {"pointer": paths.json_pointer(keys)}, key_type)
     deleted = records[KEY].filter(is_deletion)
     if not len(deleted):
         return hashes
     return np.append(
-        hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path)
+        hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path, key_type)
     )
 
 
-def _hashes(key_sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> Hashes:
+def _hashes(
+    key_sql: str, values: pa.ChunkedArray, parameters: dict[str, str], key_type: str
+) -> Hashes:
+    if target := compared_type(key_type):
+        texts = _query(f"SELECT {key_sql} FROM t", values, parameters).combine_chunks()
+        key_sql, values, parameters = "v", pa.chunked_array([typed_texts(texts, target)]), {}
     hashes: Hashes = _query(_HASHES % key_sql, values, parameters).to_numpy()
     return hashes
 

@@ -46,17 +46,20 @@ class _WrittenKeys:
         self._sorted = self._owners = np.empty(0, np.int64)
         self.count = 0
 
-    def add(self, keys: bytes, key_path: str) -> None:
+    def add(self, keys: bytes, read: log_pb2.StatementPart) -> None:
         """Adds the keys of the next part, which are encoded like the values of records."""
         decoded = log_records.decode(keys)[log_records.VALUE]
-        self._parts.append(key_hashes.of_keys(decoded, key_path))
+        self._parts.append(key_hashes.of_keys(decoded, read.key_path, read.key_type))
         self.count += len(decoded)
         if self.count > KEYS_MAX:
             raise over_limit(f"a statement may write at most {KEYS_MAX:,} keys")
 
-    def overlaps(self, records: bytes | memoryview, key_path: str, first_part: int) -> bool:
+    def overlaps(
+        self, records: bytes | memoryview, read: log_pb2.StatementPart, first_part: int
+    ) -> bool:
         """True if one of the records may have a key of the parts from ``first_part`` on."""
-        if (others := key_hashes.of_records(arrow_ipc.from_bytes(records), key_path)) is None:
+        others = key_hashes.of_records(arrow_ipc.from_bytes(records), read.key_path, read.key_type)
+        if others is None:
             return True
         if len(self._sorted) < sum(map(len, self._parts)):
             hashes = np.concatenate(self._parts).view(np.int64)
@@ -136,7 +139,7 @@ class StatementCall:
         if request.producer or request.topic not in ("", self.topic.spec.final_name):
             raise invalid("the messages of a statement must have one topic, and no producer")
         if request.statement.keys:
-            await asyncio.to_thread(self._keys.add, request.statement.keys, self._read.key_path)
+            await asyncio.to_thread(self._keys.add, request.statement.keys, self._read)
         is_any = request.partition == ANY_PARTITION
         partition = usual if is_any else self.topic.partition(request.partition)
         batches = payloads(request, self.settings)
@@ -195,7 +198,7 @@ class StatementCall:
                 )
                 records = (await self.reads.read(request)).records
                 if await asyncio.to_thread(
-                    self._keys.overlaps, records, self._read.key_path, self._parts_stored
+                    self._keys.overlaps, records, self._read, self._parts_stored
                 ):
                     raise conflict(
                         f"an append has changed a key of {name} since this statement read it"

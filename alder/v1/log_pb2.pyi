@@ -58,7 +58,7 @@ class AppendRequest(_message.Message):
     def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ..., documents: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class StatementPart(_message.Message):
-    __slots__ = ("last", "number", "read_to", "key_path", "keys", "reservation", "reserve_s", "truncates")
+    __slots__ = ("last", "number", "read_to", "key_path", "keys", "reservation", "reserve_s", "truncates", "key_type")
     LAST_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     READ_TO_FIELD_NUMBER: _ClassVar[int]
@@ -67,6 +67,7 @@ class StatementPart(_message.Message):
     RESERVATION_FIELD_NUMBER: _ClassVar[int]
     RESERVE_S_FIELD_NUMBER: _ClassVar[int]
     TRUNCATES_FIELD_NUMBER: _ClassVar[int]
+    KEY_TYPE_FIELD_NUMBER: _ClassVar[int]
     last: bool
     number: int
     read_to: _common_pb2.PositionVector
@@ -75,7 +76,8 @@ class StatementPart(_message.Message):
     reservation: int
     reserve_s: float
     truncates: bool
-    def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ...) -> None: ...
+    key_type: str
+    def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ..., key_type: _Optional[str] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("token", "records", "statement_number", "repeated", "route", "quarantined", "rejections")

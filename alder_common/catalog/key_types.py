@@ -61,13 +61,14 @@ def declared_key_types(collection: Collection) -> KeyTypes:
         name, *inside = paths.split(path)
         if inside or path in paths.RECORD_FIELDS:
             return sql_types.UNKNOWN
-        return _compared_type(declared.get(paths.matching(name, declared) or "", ""))
+        return compared_type(declared.get(paths.matching(name, declared) or "", ""))
 
     return KeyTypes(type_at(collection.key_path), type_at(collection.sharded_by))
 
 
 @lru_cache(maxsize=256)
-def _compared_type(declared: str) -> SqlType:
+def compared_type(declared: str) -> SqlType:
+    """The type in which the keys of a column are compared. It is safe inside SQL."""
     target = target_of(declared, {""})
     return sql_types.UNKNOWN if target == sql_types.VARCHAR else target
 

@@ -15,7 +15,6 @@ from aggregator.commands.writes import documents
 from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
 from aggregator.execution.model import LogEnd, Run
 from alder.auth.model import UNRESTRICTED
-from alder.catalog import sql_types
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
@@ -36,9 +35,6 @@ UNAWAITED_ROWS: Final = 20_000
 _NOT_VISIBLE: Final = "the rows are stored, but queries may not see them yet"
 _MAY_BE_OUTDATED: Final = (
     f"{_NOT_VISIBLE}; those with a lower version than their key will be ignored"
-)
-_HASHED_BY_VALUE: Final = frozenset(
-    {sql_types.BIGINT, sql_types.DOUBLE, sql_types.LONG_INTEGER, sql_types.UUID}
 )
 _NO_RESULT: Final = pa.table({})
 _RELEASE_S_MAX: Final = 5.0
@@ -245,8 +241,9 @@ async def commit(
     header.statement.truncates = records.truncates
     if read is None:
         records.keys.clear()
-    elif not (collection.settings.converts_records or _has_many_spellings(collection)):
+    elif not collection.settings.converts_records:
         header.statement.key_path = collection.key_path
+        header.statement.key_type = Sharding.of(collection).types.key
     try:
         response = await server.guarded_log.append(
             _messages(header, records), timeout_s=server.queries.left_s(run)
@@ -257,12 +254,6 @@ async def commit(
     may_be_outdated = records.are_documents and bool(collection.settings.version_path)
     position = PositionVector.from_proto(response.token)
     return Stored(total, position, records.warnings, may_be_outdated)
-
-
-def _has_many_spellings(collection: Collection) -> bool:
-    """True if the log can't tell which keys are equal, so that every append is a conflict."""
-    key_type = Sharding.of(collection).types.key
-    return bool(key_type) and not (key_type.is_list or key_type in _HASHED_BY_VALUE)
 
 
 async def commit_batch(

@@ -5,10 +5,14 @@ A dict is the model. Seeded histories write each key in random spellings by rand
 
 import json
 import random
+import shutil
 from itertools import count
 
+import psycopg
 import pytest
+from deployment import standalone
 from listening_server import listening
+from waiting import eventually
 
 from alder.cli.commands.rebuild import building
 from alder.client import Error
@@ -41,9 +45,15 @@ NUMBERS = count()
 
 
 @pytest.fixture(scope="module")
-def db(tmp_path_factory):
-    with listening(tmp_path_factory.mktemp("keys"), http=False) as server, server.connect() as made:
-        yield made
+def server(tmp_path_factory):
+    with listening(tmp_path_factory.mktemp("keys"), http=False) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def db(server):
+    with server.connect() as connection:
+        yield connection
 
 
 def create(db, columns, options):
@@ -70,7 +80,7 @@ def rebuild(db, name):
     list(building(db, name, None))
 
 
-@pytest.mark.parametrize("layout", list(LAYOUTS)[:3] + list(LAYOUTS)[4:])
+@pytest.mark.parametrize("layout", [name for name in LAYOUTS if name != "versioned patches"])
 @pytest.mark.parametrize("sql_type", SPELLINGS)
 def test_every_spelling_and_route_reaches_the_same_row(db, sql_type, layout):
     rng, spellings = random.Random(f"{sql_type} {layout}"), SPELLINGS[sql_type]
@@ -142,7 +152,7 @@ def test_erase_finds_all_versions_by_any_spelling(db):
     assert rows(db, f"SELECT count(*) FROM {name} AS OF POSITION 'log/0:1'") == [(0,)]
 
 
-def test_a_key_must_include_the_shard_key_where_it_can_not_be_a_pair(db):
+def test_a_primary_key_must_include_the_shard_key(db):
     refused = {
         "(id int PRIMARY KEY, t int) WITH (shard_by = 't')": r"write PRIMARY KEY \(id, t\)",
         "(id int, t int, PRIMARY KEY (id, t))": "one column, or one and the shard key",
@@ -227,3 +237,38 @@ def test_an_insert_counts_only_the_rows_that_took_effect(db):
     assert rows(db, f"SELECT id, v FROM {name} WHERE id IN (1, 7, 8)") == [(1, 5), (7, 1), (8, 1)]
     cursor = db.execute(f"INSERT INTO {name} VALUES (1, 6)")
     assert (cursor.fetchall()[0][0], list(cursor.trailer.warnings)) == (1, [])
+
+
+def test_each_insert_of_a_pipeline_has_its_own_count(server, db):
+    name = create(db, "(id int, v int)", "key = 'id', version = 'v'")
+    append(db, name, [{"id": n, "v": 5} for n in range(0, 40, 4)])
+    with psycopg.connect(host="127.0.0.1", port=server.pg_port, dbname="alder") as pg:
+        cursor = pg.cursor()
+        cursor.executemany(f"INSERT INTO {name} VALUES (%s, 1)", [(n,) for n in range(40)])
+        assert cursor.rowcount == 30
+
+
+def test_versions_stay_forgotten_after_a_restart_and_on_a_refilled_leaf(tmp_path):
+    deployment = standalone(tmp_path, {}, leaves=2)
+    for version in (9, 5, 1):
+        try:
+            deployment.start()
+            with deployment.connect() as db:
+                options = "key = 'id', version = 'v', shards = 2, replicas = 2, partitions = 2"
+                db.execute(f"CREATE TABLE IF NOT EXISTS t WITH ({options})")
+                token = db.append("t", [{"id": n, "v": version} for n in range(20)], version // 5)
+
+                def count_rows(db=db, token=token):
+                    sql = "SELECT v, count(*) FROM t GROUP BY v"
+                    return [db.execute(sql, min_positions=token).fetchall()]
+
+                assert eventually(count_rows, "shards that serve", Error) == [[(version, 20)]]
+                if version == 1:
+                    report = json.loads(deployment.alder("verify", "t", "--format", "json").stdout)
+                    assert report["verdict"] == "equal", report
+                else:
+                    db.execute("TRUNCATE t")
+        finally:
+            deployment.stop()
+        if version == 5:
+            shutil.rmtree(tmp_path / "data" / "leaf-1")

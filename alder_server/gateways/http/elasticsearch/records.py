@@ -17,6 +17,7 @@ from alder.catalog import paths
 from alder.catalog.model import Collection
 from alder.common_errors import invalid
 from alder.errors import AlderError
+from alder_common.catalog.sharding import Sharding
 from alder_common.records import patch_modes
 from alder_server.gateways.http.elasticsearch.actions import Action
 from alder_server.gateways.http.elasticsearch.outcomes import Change
@@ -116,9 +117,13 @@ class Records:
                 if len(texts) > 1
                 else str(keys[0])
             )
-            is_deleted = _field(document, settings.deleted_path) in _DELETED
+            is_deleted = _field(document, collection.deletion_flag) in _DELETED
             changes.append(Change(item, id_, b"" if is_deleted else value, offset))
             versions.append(_field(document, settings.version_path))
+        if any((sharding := Sharding.of(collection)).types):
+            ids = sharding.typed_keys(pa.array([change.id for change in changes], pa.string()))
+            typed = zip(changes, ids.to_pylist(), strict=True)
+            changes = [change._replace(id=id_) for change, id_ in typed]
         if not settings.version_path:
             return changes
         numbers = zip(changes, version_numbers(versions), strict=True)

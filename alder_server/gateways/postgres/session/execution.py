@@ -119,16 +119,16 @@ class Executor:
             end = messages.EmptyQueryResponse()
         self._complete(statement, end)
 
-    async def insert(self, portal: Portal, more: Sequence[Sequence[Parameter]]) -> tuple[str, int]:
+    async def insert(self, portal: Portal, more: Sequence[Sequence[Parameter]]) -> list[str]:
         """Executes an INSERT, and in the same append for the first sets of ``more`` if it can.
 
-        Sends only the portal's own command tag. Returns that tag, and the number of further sets.
+        Sends only the portal's own command tag. Returns the tags of the further sets that ran.
         """
         query = portal.prepared.statement
         assert isinstance(query, Query)
-        tag, runs = await self._write(query, portal, more)
+        tag, *others = await self._write(query, portal, more)
         self._complete(query, messages.CommandComplete(tag))
-        return tag, runs - 1
+        return others
 
     def _complete(self, statement: Statement | None, end: messages.PGMessage) -> None:
         if isinstance(statement, Query) and statement.difference and self._owes_notice:
@@ -188,23 +188,22 @@ class Executor:
 
     async def _write(
         self, query: Query, portal: Portal, more: Sequence[Sequence[Parameter]] = ()
-    ) -> tuple[str, int]:
-        """Returns the command tag, and how many times the statement ran."""
+    ) -> list[str]:
+        """Returns a command tag for each time that the statement ran."""
         self._transaction.check_writable()
         self._transaction.changes += 1  # A statement that is cancelled may have had an effect.
         try:
-            rows, runs = await self._queries.write(query, portal.values, self.in_transaction, more)
+            counts = await self._queries.write(query, portal.values, self.in_transaction, more)
         except AlderError as error:
             self._transaction.changes -= not may_have_written(error)
             raise
         if query.change in ROW_VERBS:
-            self._transaction.changes += runs * bool(rows) - 1
-            return (
-                f"INSERT 0 {rows}" if query.change == "INSERT" else f"{query.change} {rows}",
-                runs,
-            )
+            self._transaction.changes += sum(map(bool, counts)) - 1
+            verb = "INSERT 0" if query.change == "INSERT" else query.change
+            return [f"{verb} {rows}" for rows in counts]
         self._transaction.changes -= query.change == "REFRESH MATERIALIZED VIEW"  # Does nothing.
-        return f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change, runs
+        rows = counts[0]
+        return [f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change]
 
     async def _control(self, statement: Control) -> str:
         transaction = self._transaction

@@ -62,7 +62,8 @@ class Pipeline:
     async def insert(self, portal: Portal) -> None:
         """Executes the portal, and as many of the following runs as one append can hold."""
         runs = list(islice(self._following(portal.prepared), self._runs_max))
-        tag, used = await self._executor.insert(portal, [one.parameters for one in runs])
+        tags = await self._executor.insert(portal, [one.parameters for one in runs])
+        used = len(tags)
         if runs:
             # Runs that were not used are decoded again, so the next offer is smaller.
             self._runs_max = 2 * used + 1 if used < len(runs) else 2 * self._runs_max
@@ -71,8 +72,9 @@ class Pipeline:
             return
         portal.values = runs[used - 1].values
         self._wire.skip(runs[used - 1].end)
-        complete = messages.CommandComplete(tag).to_wire()
-        await self._wire.send_encoded(b"".join(one.responses + complete for one in runs[:used]))
+        encoded = {tag: messages.CommandComplete(tag).to_wire() for tag in set(tags)}
+        answers = (run.responses + encoded[tag] for run, tag in zip(runs, tags, strict=False))
+        await self._wire.send_encoded(b"".join(answers))
         if any(one.flushes for one in runs[:used]):
             await self._wire.flush()
 

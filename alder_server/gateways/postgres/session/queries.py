@@ -4,7 +4,7 @@ import itertools
 import json
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final, NamedTuple
+from typing import Final
 
 import pyarrow as pa
 
@@ -41,13 +41,6 @@ from alder_server.gateways.postgres.wire import Wire
 
 _LOG_S_MAX: Final = 10.0
 _FIELDS_S_MAX: Final = 30.0
-
-
-class Written(NamedTuple):
-    """The rows that each run of a statement wrote, and how many times it ran."""
-
-    rows: int
-    runs: int = 1
 
 
 class Queries:
@@ -122,10 +115,11 @@ class Queries:
         values: Sequence[Value],
         in_transaction: bool,
         more: Iterable[Sequence[query_pb2.Parameter]] = (),
-    ) -> Written:
+    ) -> list[int]:
         """Runs a statement that changes something, and perhaps again for the first of ``more``.
 
-        In a transaction, it does not wait for its rows to be indexed, because many may follow.
+        Returns the number of rows that each run wrote. In a transaction, it does not wait for its
+        rows to be indexed, because many may follow.
         """
         request = self._request(query, values)
         request.return_when_stored = in_transaction and query.change in ROW_VERBS
@@ -145,9 +139,9 @@ class Queries:
         if trailer.HasField("inserted"):
             with suppress(PgError):
                 self.settings.report_position(trailer.inserted.position)
-            return Written(trailer.inserted.rows, trailer.inserted.sets)
+            return [trailer.inserted.rows] * trailer.inserted.sets
         runs = trailer.rows if request.more_parameters else 1
-        rows = join_chunks([one.arrow for one in responses]).slice(0, 1).to_pylist()
+        rows = join_chunks([one.arrow for one in responses]).slice(0, runs).to_pylist()
         written = rows[0] if rows else {}
         if position := written.get("position"):
             # The statement has succeeded, so nothing here may make the client repeat it.
@@ -157,7 +151,7 @@ class Queries:
                     self._topic_ids[name] = await self._topic_id(name)
                 self._unread[name] = self._unread.get(name, token).merged(token)
                 self.settings.report_position(position)
-        return Written(int(written.get("rows", 0)), runs)
+        return [int(row.get("rows", 0)) for row in rows] or [0]
 
     def _request(self, query: Query, values: Sequence[Value]) -> query_pb2.ExecuteRequest:
         request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))

@@ -98,5 +98,10 @@ def test_the_default_flag_deletes_unless_another_is_named():
         assert rows.table["_doc"].is_null().to_pylist() == [at < deleted for at in range(4)]
 
 
-def test_the_log_sees_a_conflict_between_the_spellings_of_a_uuid():
-    assert len({*key_hashes.of_keys(pa.array([UUID, UUID.upper(), UUID.replace("-", "")]))}) == 1
+@pytest.mark.parametrize(("sql_type", "text", "others"), STORED)
+def test_the_log_sees_a_conflict_between_the_spellings_of_a_key(sql_type, text, others):
+    key_type = declared_key_types(collection_of(sql_type)).key
+    values = [json.dumps({"id": spelling}).encode() for spelling in (text, *others, "another")]
+    records = pa.table({"value": values, "key": [b""] * len(values)})
+    *equal, other = key_hashes.of_records(records, "id", key_type)
+    assert {*equal} == {*key_hashes.of_keys(pa.array([text]), "id", key_type)} != {other}
