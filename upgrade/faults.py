@@ -15,15 +15,17 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.field_types import column_name
 from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.paths import RECORD_FIELDS
+from alder.catalog.source_kinds import kind_of
 from alder_common.records.change_events import precedes_commit
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 from upgrade.stored_replica import StoredReplica
 
 _SAMPLED_ROWS: Final = 1_000
-"""How many rows without an event time are decoded again in each segment."""
+"""How many rows of each segment are examined."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,6 +92,23 @@ def _has_invented_times(replica: StoredReplica) -> bool:
     return any(len(times) for times in _revised_times(replica))
 
 
+def _has_wide_decimals(replica: StoredReplica) -> bool:
+    """Only a file's decimals of more than 38 digits gave a JSON column a fraction of its own.
+
+    Appends stored them as floats, which show no sign of it.
+    """
+    fields = replica.view.schema.fields
+    names = [column_name("json", path) for path, tags in fields.items() if tags == {"json"}]
+    has_files = any(kind_of(source.url).name == "files" for source in replica.collection.sources)
+    for part in parts_of(replica.view) if has_files else ():
+        first_rows = SelectedRows(part, np.arange(min(part.rows, _SAMPLED_ROWS)))
+        for name in names:
+            texts = stored_column(first_rows, name).cast(pa.string())
+            if pc.any(pc.match_substring_regex(texts, r"^-?\d+\.\d+$")).as_py():
+                return True
+    return False
+
+
 UNEQUAL_KEYS: Final = Fault(
     "equal objects or numbers that were written differently are different keys", _has_unequal_keys
 )
@@ -108,6 +127,9 @@ UNREAD_TIMES: Final = Fault(
 INVENTED_TIMES: Final = Fault(
     "rows whose event time is missing, unreadable or a leap second have the time of their arrival",
     _has_invented_times,
+)
+ROUNDED_DECIMALS: Final = Fault(
+    "decimals of more than 38 digits are read as floats", _has_wide_decimals
 )
 HIDDEN_CHANGES: Final = Fault(
     "a snapshot hid the changes of transactions that were open during it", _has_snapshots

@@ -71,7 +71,12 @@ STEPS: Final = (
         migrate_entry=key_types.keep_untyped_keys,
         migrate_replica=key_types.migrate_keys,
         entry_faults=key_types.untyped_key_faults,
-        faults=(faults.INVENTED_TIMES, key_types.SPLIT_PATCHES, key_types.IGNORED_DEFAULT_FLAG),
+        faults=(
+            faults.INVENTED_TIMES,
+            faults.ROUNDED_DECIMALS,
+            key_types.SPLIT_PATCHES,
+            key_types.IGNORED_DEFAULT_FLAG,
+        ),
     ),
 )
 

@@ -76,12 +76,6 @@ def test_a_quoted_key_warns_of_the_nested_field(connection):
     assert connection.execute("""DELETE FROM t WHERE "log.level" = 'info'""").fetchone()[0] == 0
 
 
-def test_an_update_warns_of_the_spelling_that_it_leaves(connection):
-    cursor = connection.execute("UPDATE changed SET log.level = 'info' WHERE id = 1")
-    cursor.fetchall()
-    assert [r'"log\.level"' in one for one in cursor.trailer.warnings] == [True]
-
-
 def test_a_time_path_finds_every_spelling(connection):
     connection.create_collection("timed", time_path="a.at")
     nested, dotted = {"a": {"at": "2001-01-01"}}, {"a.at": "2002-01-01"}

@@ -338,10 +338,10 @@ def test_a_cast_that_ignores_an_offset_warns(client, table, time, zone, is_ignor
 
 
 @pytest.mark.parametrize("rows", [1, 2_000])
-def test_nan_in_json_values_is_null(client, rows):
+def test_nan_in_json_values_is_a_string(client, rows):
     text = 'NaN \\" -Infinity \\'
     sql = f"SELECT json_object('NaN', 0/0, 's', ?, 'l', [1/0, -1/0, -1]) AS v FROM range({rows})"
-    expected = {"v": {"NaN": None, "s": text, "l": [None, None, -1]}}
+    expected = {"v": {"NaN": "NaN", "s": text, "l": ["Infinity", "-Infinity", -1]}}
     assert client.rows(sql, parameters=json.dumps([text])) == [expected] * rows
 
 

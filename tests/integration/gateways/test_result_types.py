@@ -45,7 +45,7 @@ VALUES = {
     f"'{10**50}'::BIGNUM": [str(10**50)],
     "0.5::FLOAT": [0.5],
     "0.5::DOUBLE": [0.5],
-    "'inf'::DOUBLE": [None, float("inf")],
+    "'inf'::DOUBLE": ["Infinity", float("inf")],
     "0.5::DECIMAL(3,3)": [0.5, Decimal("0.5")],
     "'ä,\"'": ['ä,"'],
     "'a'::BLOB": ["YQ==", b"a"],

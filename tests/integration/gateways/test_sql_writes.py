@@ -238,14 +238,14 @@ def test_no_row_of_values_converts_another(ask):
 
 
 @pytest.mark.quick
-def test_a_declared_decimal_keeps_its_digits_or_warns(server, ask, pg):
+def test_a_declared_decimal_keeps_its_digits_or_rounds(server, ask, pg):
     exact = Decimal("0.1234567890123456789012")
     ask("CREATE TABLE t AS SELECT 1.5 AS x, NULL::DECIMAL(38, 22) AS y")
     pg.execute("UPDATE t SET y = %s", [exact])
     with server.connect() as connection:
-        for value, count in (("x::DOUBLE + 0.1 + 0.2", 0), ("x / 4", 1)):
+        for value in ("x::DOUBLE + 0.1 + 0.2", "x / 4"):
             cursor = connection.execute(f"UPDATE t SET x = {value}")
-            assert (cursor.fetchall()[0][0], len(cursor.trailer.warnings)) == (1, count)
+            assert (cursor.fetchall()[0][0], len(cursor.trailer.warnings)) == (1, 0)
     assert ask("FROM t") == [(Decimal("0.5"), exact)]
 
 
@@ -330,7 +330,7 @@ def test_a_refused_statement_changes_nothing(ask):
         "INSERT INTO t (id, n, f) VALUES (1, 1, ['nan'::DOUBLE])": "NaN",
         "CREATE TABLE u WITH (key = 'a', version = 'v') AS SELECT 1 a, 0.5 v": "quarantine",
         "CREATE TABLE t AS SELECT 1 AS id": "exists",
-        "CREATE TABLE u AS SELECT 'inf'::DOUBLE AS f": "infinity",
+        "CREATE TABLE u AS SELECT 'nan'::DOUBLE AS f": "NaN",
         "CREATE TABLE u (a int DEFAULT 1)": "DEFAULT",
         "CREATE TABLE u (a nothing)": "nothing",
         "CREATE TABLE u (a int, b int, PRIMARY KEY (a, b))": "one column",
@@ -352,9 +352,9 @@ def test_a_large_insert_checks_all_rows_first(pg):
     pg.execute("CREATE TABLE t (f float)")
     pg.execute("BEGIN")
     rows = (
-        "SELECT CASE WHEN g < 90000 THEN g ELSE 'inf'::float END FROM generate_series(1, 90000) g"
+        "SELECT CASE WHEN g < 90000 THEN g ELSE 'nan'::float END FROM generate_series(1, 90000) g"
     )
-    with fails_with("42804", "infinity"):
+    with fails_with("42804", "NaN"):
         pg.execute(f"INSERT INTO t {rows}")
     pg.execute("ROLLBACK")
     assert pg.execute("SELECT count(*) FROM t").fetchall() == [(0,)]

@@ -94,7 +94,7 @@ def test_values_keep_their_digits_and_strings(http) -> None:
         AS t, '{"a": [1]}'::JSON AS j, ['x', NULL] AS l, 'ab'::BLOB AS b"""
     body = {"sql": sql, "parameters": [2**70 + 1, "é,\"'\n"]}
     assert http("POST", "/v1/query?format=jsonl", body).body.decode() == (
-        '{"n":1180591620717411303425,"n_1":"é,\\"\'\\n","d":1.50,"f":null,'
+        '{"n":1180591620717411303425,"n_1":"é,\\"\'\\n","d":1.50,"f":"NaN",'
         '"t":"2026-01-02T03:04:05","j":{"a": [1]},"l":["x",null],"b":"YWI="}\n'
     )
     answer = http("POST", "/v1/query", body)
@@ -106,9 +106,9 @@ def test_values_keep_their_digits_and_strings(http) -> None:
 @pytest.mark.parametrize(
     ("sql", "value"),
     [
-        ("MAP {'\"': 'nan'::DOUBLE, 'b': 1}", {'"': None, "b": 1}),
+        ("MAP {'\"': 'nan'::DOUBLE, 'b': 1}", {'"': "NaN", "b": 1}),
         ("[MAP {1: MAP {2: ['ab'::BLOB]}}, MAP {}, NULL]", [{"1": {"2": ["YWI="]}}, {}, None]),
-        ("[union_value(a := 'inf'::DOUBLE)]", [{"a": None}]),
+        ("[union_value(a := 'inf'::DOUBLE)]", [{"a": "Infinity"}]),
         ("'infinity'::TIMESTAMPTZ", "infinity"),
         ("{'BIGNUM': 1, 'a BIT, b': 2}", {"BIGNUM": 1, "a BIT, b": 2}),
     ],

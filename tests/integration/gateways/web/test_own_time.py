@@ -63,8 +63,8 @@ def bulk(http, path: str, *documents: dict, **headers: str) -> None:
 def test_bulk(http, times, caplog):
     caplog.set_level("INFO")
     bulk(http, "/usual/_bulk", {"timestamp": LOCAL})
-    bulk(http, "/usual/_bulk", {"ts": 1772352000}, {"time": 12})
-    assert times("usual") == ["2026-03-01 08:00:00", LOCAL, "arrival"]
+    bulk(http, "/usual/_bulk", {"ts": 1772352000}, {"time": 12}, {"n": 12})
+    assert times("usual") == ["2026-03-01 08:00:00", LOCAL, "arrival", None]
     bulk(http, "/other/_bulk", {"seen": LOCAL}, alder_time_zone=BERLIN)
     assert times("other") == [IN_BERLIN]
     assert "created other on first use: _time comes from the field seen" in caplog.text

@@ -107,7 +107,7 @@ def test_python_documents_are_exact(connection: Connection, model: Model) -> Non
     ("document", "message"),
     [
         ({"a": float("nan")}, "document 1: the value contains NaN"),
-        ({"a": [{"b": float("-inf")}]}, "document 1: the value contains NaN"),
+        ({"a": [{"b": float("nan")}]}, "document 1: the value contains NaN"),
         ({"a": 10**30, "b": float("nan")}, "document 1"),
         ({"a": np.array([1.0, np.nan])}, "document 1: the value contains NaN"),
         ({1: "a"}, "document 1: a dict key is not a string"),
@@ -221,8 +221,7 @@ _VALUES = st.recursive(
 @given(st.dictionaries(_TEXTS, _VALUES, max_size=4))
 def test_encoding_is_exact_or_refused(document: dict[str, object]) -> None:
     text = json.dumps(document)
-    finite = "NaN" not in _numbers(document) and "Infinity" not in _numbers(document)
-    if finite:
+    if "NaN" not in _numbers(document):
         assert json.loads(wire.encode(document)) == json.loads(text)
     else:
         with pytest.raises(dbapi.DataError):

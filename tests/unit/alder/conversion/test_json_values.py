@@ -119,15 +119,22 @@ NAN = float("nan")
 
 @pytest.mark.parametrize(
     "value",
-    [NAN, np.float32(NAN), np.float64("inf"), np.array([1.0, NAN]), np.array([NAN, "x"], object),
-     Decimal("NaN"), Decimal("-Infinity"), Event("e", Decimal(1), [NAN]), Pair(NAN, 1),
+    [NAN, np.float32(NAN), np.array([1.0, NAN]), np.array([NAN, "x"], object),
+     Decimal("NaN"), Event("e", Decimal(1), [NAN]), Pair(NAN, 1),
      OrderedDict(a=NAN)],
     ids=repr,
 )  # fmt: skip
-def test_nan_and_infinities_are_refused(value: object) -> None:
+def test_nan_is_refused(value: object) -> None:
     for document in ({"a": value}, {"a": [value, LONG]}, {"a": [None, {"b": value}]}):
-        with pytest.raises(DataError, match="the value contains NaN or an infinity"):
+        with pytest.raises(DataError, match="the value contains NaN"):
             json_values.encode(document)
+
+
+@pytest.mark.parametrize("kind", [float, np.float32, np.float64, Decimal])
+def test_infinities_are_bare_words(kind: type) -> None:
+    document = {"a": kind("inf"), "b": [None, {"c": kind("-inf")}], "d": np.array([1, np.inf])}
+    expected = b'{"a":Infinity,"b":[null,{"c":-Infinity}],"d":[1.0,Infinity]}'
+    assert json_values.encode(document) == expected
 
 
 @pytest.mark.parametrize("value", [object(), {1, 2}, 1j, Event, pandas.Period("2021-01")])

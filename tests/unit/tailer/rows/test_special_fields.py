@@ -158,7 +158,7 @@ def test_patched_documents_have_the_same_limit_on_keys() -> None:
 ALMOST_JSON = {
     b'{"k": 0, "x": 1.50, "k": 1}': '{"k":1,"x":1.50}',
     b'{"k": 2, "x": NaN, "s": "NaN"}': '{"k":2,"x":null,"s":"NaN"}',
-    b'{"k": 3, "l": [Infinity, -Infinity]}': '{"k":3,"l":[null,null]}',
+    b'{"k": 3, "l": [NaN, {"m": -Infinity}]}': '{"k":3,"l":[null,{"m":"-Infinity"}]}',
     b'{"k": 4, "o": {"a": 1}, "o": {"b": 1, "\\u0062": 2}}': '{"k":4,"o":{"b":2}}',
 }
 

@@ -214,7 +214,7 @@ def test_zeeks_tables_have_the_columns_and_types_of_their_headers(size):
         {"ts": f"{AT}.000001Z", "id.orig_h": "::1", "n": 5, "ok": True, "tags": ["a,b", "c"],
          "ports": [80, 443], "uid": "007"},
         {"ok": False, "tags": [], "uid": ""},
-        {"message": "cut\toff"},
+        {"message": "cut\toff", "ts": None},
         {"name": "12"},
     ]  # fmt: skip
 
@@ -230,7 +230,7 @@ def test_w3c_logs_have_the_columns_of_their_headers(size):
     assert rows(text, limits=replace(LIMITS, size_bytes_max=size)) == [
         time | {"cs-uri-query": "7", "sc-status": 200},
         time | {"cs-uri-query": "a'b", "cs(Referer)": 'c "d" e'},
-        {"message": "cut off"},
+        {"message": "cut off", "timestamp": None},
         {"time-taken": 0.25, "x-edge": "a b"},
     ]
 
@@ -252,11 +252,11 @@ def test_a_slow_query_is_one_row_with_its_measures(size):
         {"timestamp": f"{AT}.25Z", "user": "app", "ip": "10.0.0.7", "id": 9,
          "message": f"use shop;\n{statement}",
          "query_time": 2.5, "lock_time": 0.0001, "rows_sent": 1},
-        *({"message": text} for text in banner),
+        *({"message": text, "timestamp": None} for text in banner),
         {"timestamp": f"{AT}.000000Z", "user": "root", "host": "localhost", "message": "DO 1;",
          "thread_id": 8, "qc_hit": "No", "comments": "# explain: id\ttable"},
         {"user": "a", "host": "h", "message": "# administrator command: Quit;"},
-        {"message": lines[-1]},
+        {"message": lines[-1], "timestamp": None},
     ]  # fmt: skip
 
 

@@ -119,6 +119,9 @@ def check_streams(envelope, names, rng):
     assert {sources[at] for at in found} == expected.keys(), names
     for at, row in found.items():
         own = expected[sources[at]]
+        if own.keys() - {"ts", "timestamp"} == {"message"}:
+            # A malformed line of a plain file has a null time, and here that of its envelope.
+            own = {name: value for name, value in own.items() if value is not None}
         assert {name: row.get(name) for name in own} == own
         assert row.keys() - own.keys() - added == {label}
     labels = {(sources[at][0], row[label]) for at, row in found.items()}

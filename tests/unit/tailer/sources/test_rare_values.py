@@ -79,7 +79,7 @@ def test_nan_in_a_union_of_avro(tmp_path: Path) -> None:
     with zipfile.ZipFile(tmp_path / "a.zip", "w") as archive:
         archive.write(path, path.name)
     for file in (path, tmp_path / "a.zip"):
-        assert rows(file) == [b'{"v":["NaN","-Infinity",null,1.5]}']
+        assert rows(file) == [b'{"v":["NaN",-Infinity,null,1.5]}']
 
 
 @pytest.mark.parametrize("text", ["größe,b\n1,2\n".encode("cp1252"), "größe,b\r1,2\r".encode()])

@@ -122,7 +122,7 @@ def test_avro_values_are_converted_losslessly(registry: RegisteredSchemas) -> No
         "price": "12345678901234567890.10",
         "free": "0.0000000000",
         "key": str(uuid.UUID(int=7)),
-        "ratio": "-Infinity",
+        "ratio": float("-inf"),
     }
     assert documents(found) == [document, None, document]
 
