@@ -130,7 +130,9 @@ class CollectionTable(Table):
                 f'write "\\{name}" for the field, or "{SYSTEM}".{name} for the system column',
             )
         elif entry and len(parts) > 1 and not entry.types:
-            self._refuse_member_of_list(parts, entry)
+            for end in range(1, len(parts)):
+                if name != "_doc" and (outer := self._names.resolve(parts[:end])):
+                    self._refuse_member_of_list(outer, parts[end:], entry)
         found = self._found(parts, entry)
         if found and parts[0] in (twins := self._names.case_twins(parts[0])):
             return self._checked_for_case(found[0], parts[0], twins), found[1]
@@ -163,19 +165,16 @@ class CollectionTable(Table):
         value = column.value.moved(lambda node: self._bindings.check(node, problem, twins))
         return replace(column, value=value)
 
-    def _refuse_member_of_list(self, parts: Sequence[str], entry: Field) -> None:
+    def _refuse_member_of_list(self, outer: Field, keys: Sequence[str], member: Field) -> None:
         """Refuses a name such as ``items.sku``, which would be NULL because ``items`` is a list."""
-        for end in range(1, len(parts)):
-            if parts[end].isdecimal() or not (outer := self._names.resolve(parts[:end])):
-                return
-            if outer.types and self._type(outer).is_list:
-                member = ".".join(parts[end:])
-                self._refuse(
-                    entry,
-                    f"{outer.path} is a list, which has no member {parts[end]}; write "
-                    f'{outer.path}[1].{member} for its first element, or "{outer.path}[].{member}" '
-                    "for the list of all values",
-                )
+        if outer.types and not keys[0].isdecimal() and self._type(outer).is_list:
+            name = ".".join(keys)
+            self._refuse(
+                member,
+                f"{outer.path} is a list, which has no member {keys[0]}; write "
+                f'{outer.path}[1].{name} for its first element, or "{outer.path}[].{name}" for '
+                "the list of all values",
+            )
 
     def _refuse(self, entry: Field, message: str) -> None:
         """Fails the statement if it reads the field."""
@@ -422,6 +421,7 @@ class CollectionTable(Table):
 
     def _member(self, entry: Field, key: str) -> Value:
         member = self._names.member(entry, key)
+        self._refuse_member_of_list(entry, [key], member)
         known = self._names.members(entry)[0]
         is_unknown = known and paths.matching(key, known) is None
         if is_unknown and self._names.overflow:

@@ -23,7 +23,13 @@ from aggregator.statement import published
 from aggregator.statement.filters import as_filter
 from aggregator.statement.scope import Reference
 from aggregator.statement.table_name import TableName
-from aggregator.values import coercions, comparisons, nested, types
+from aggregator.values import (
+    coercions,
+    comparison_keys,
+    comparisons,
+    nested,
+    types,
+)
 from aggregator.values.context import element_example
 from aggregator.values.types import Type
 from aggregator.values.value import Elements, Value
@@ -261,7 +267,7 @@ class FromClause:
                 self.expressions.value(side, scope) for side in (condition.left, condition.right)
             )
             if left.literal is None and right.literal is None:
-                return comparisons.by_keys(
+                return comparison_keys.by_keys(
                     self.expressions.context, condition.operator, left, right
                 )
         return as_filter(self.expressions.condition(condition, scope))
@@ -293,7 +299,7 @@ class FromClause:
                 Joined(replace(left, value=value), frozenset(tables)),
             ]
         if join.form == "ASOF" and is_last:
-            return comparisons.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
+            return comparison_keys.by_keys(context, comparisons.AT_LEAST, left.value, right.value)
         return as_filter(comparisons.compare_values(context, "=", left.value, right.value))
 
 

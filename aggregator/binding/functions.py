@@ -174,8 +174,10 @@ def _own(expressions: Arguments, name: str, node: nodes.Call, scope: Scope) -> V
     bindings = expressions.outputs.bindings
 
     def typed(argument: Expression) -> tuple[Expression, str]:
+        discard_refusals = bindings.save_refusals()
         value = expressions.value(argument, scope)
         if name in GEO and (access := tree.operands(argument, "MEMBER")):
+            discard_refusals()  # The function tries each member that a point may have.
             whole = expressions.value(access[0], scope).type
             if whole.kind is Kind.OBJECT and not matching(
                 str(tree.string_value(access[1])), whole.fields()

@@ -23,7 +23,14 @@ from aggregator.functions.search_query import Bounds, Pattern, Regex, Substring,
 from aggregator.functions.text_query import Words
 from aggregator.statement.templates import fill_template
 from aggregator.statement.words import Alternatives
-from aggregator.values import coercions, comparisons, nested, ordering, types
+from aggregator.values import (
+    coercions,
+    comparison_keys,
+    comparisons,
+    nested,
+    ordering,
+    types,
+)
 from aggregator.values.context import Context, element_example
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Elements, Value
@@ -340,10 +347,10 @@ def _number(text: str) -> Value | None:
     if number is None:
         return None
     if number.lstrip("+-").isdigit():
-        return Value(comparisons.number_literal(str(int(number))), types.NUMBER)
+        return Value(comparison_keys.number_literal(str(int(number))), types.NUMBER)
     # With an exponent it is a DOUBLE. DuckDB may fail to cast a column to a decimal's type.
     double = repr(float(number))
-    return Value(comparisons.number_literal(double + "e0" * ("e" not in double)), types.NUMBER)
+    return Value(comparison_keys.number_literal(double + "e0" * ("e" not in double)), types.NUMBER)
 
 
 def _next_day(text: str) -> str | None:

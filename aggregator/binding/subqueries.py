@@ -6,9 +6,18 @@ from typing import Final, Protocol
 from aggregator.binding.query import BoundQuery, Outputs
 from aggregator.binding.scope import Column, Scope, ScopedCte, bound_node
 from aggregator.statement import instants, templates
-from aggregator.statement.filters import NullForSomeFalse
+from aggregator.statement.filters import FalseForSomeNulls, NullForSomeFalse
 from aggregator.statement.security import Catalog, is_scan
-from aggregator.values import coercions, comparisons, nested, time_zones, types, wide_numbers
+from aggregator.values import (
+    coercions,
+    comparison_keys,
+    comparisons,
+    mixed_comparisons,
+    nested,
+    time_zones,
+    types,
+    wide_numbers,
+)
 from aggregator.values.bounds import find_mismatch
 from aggregator.values.context import Context
 from aggregator.values.value import Value
@@ -25,7 +34,12 @@ from alder_common.syntax.nodes import (
     Window,
 )
 
-_CLASSES: Final = ("a0 IS NULL", "TRY_CAST(a0 AS DOUBLE) IS NULL", "json_type(to_json(a0))")
+_CLASSES: Final = (
+    "a0 IS NULL",
+    "TRY_CAST(a0 AS DOUBLE) IS NULL",
+    "TRY_CAST(a0::VARCHAR AS BOOLEAN) IS NULL",
+    "json_type(to_json(a0))",
+)
 """Whether a comparison is NULL depends on nothing else about a value."""
 
 
@@ -64,7 +78,7 @@ def bind_subquery(expressions: Operands, node: Subquery, scope: Scope) -> Value:
         )
     pairs = list(zip(outer, inner, strict=True))
     has_keys = all(comparisons.has_keys(context, node.operator, *pair) for pair in pairs)
-    is_exact = has_keys and all(comparisons.has_exact_keys(*pair) for pair in pairs)
+    is_exact = has_keys and all(mixed_comparisons.has_exact_keys(*pair) for pair in pairs)
     if not _can_correlate(operand.node):
         has_keys = is_exact = True
     if has_keys:
@@ -78,7 +92,10 @@ def bind_subquery(expressions: Operands, node: Subquery, scope: Scope) -> Value:
         return Value(found, types.BOOLEAN)
     unknown = _exists(expressions.outputs, node, operand, len(inner), finds_null=True)
     is_unknown = And((expressions.value(unknown, scope).node, tree.NULL))
-    return Value(NullForSomeFalse((found, is_unknown)), types.BOOLEAN)
+    return Value(
+        NullForSomeFalse((FalseForSomeNulls("COALESCE", (found, tree.FALSE)), is_unknown)),
+        types.BOOLEAN,
+    )
 
 
 def _can_correlate(operand: Expression) -> bool:
@@ -129,13 +146,13 @@ def _by_keys(
     )
     if in_place:
         inner = [query.columns[0].value]
-    equality = comparisons.is_equality(operator)
+    equality = comparison_keys.is_equality(operator)
     left, right = [], []
     for pair in zip(outer, inner, strict=True):
         problem = None if equality else find_mismatch(context, *pair)
         pair = wide_numbers.operands(context, *pair)
-        target = comparisons.comparison_type(context, pair[0].type, pair[1].type, equality)
-        keys = (comparisons.key(context, one, target, equality) for one in pair)
+        target = comparison_keys.comparison_type(context, pair[0].type, pair[1].type, equality)
+        keys = (comparison_keys.key(context, one, target, equality) for one in pair)
         one, other = time_zones.operands(context, *keys)
         left.append(context.check(one, problem))
         right.append(other)

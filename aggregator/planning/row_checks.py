@@ -7,9 +7,10 @@ unnoticed. The condition therefore becomes::
     (price > 5 OR unreadable(price)) AND shop = 'a'
     AND CASE WHEN unreadable(price) AND shop = 'a' THEN fail() ELSE true END
 
-A row then fails the query exactly if the condition's result depends on the unreadable value. A
-comparison between tables, or with a subquery, keeps its check: an OR would prevent a hash join, and
-a join sees only the rows that the conditions on each table have kept.
+A row then fails the query exactly if the condition's result depends on the unreadable value.
+
+A comparison with a subquery keeps its check, and so does one that a join needs for its hash table.
+Both see only the rows that the conditions on each table have kept.
 """
 
 from collections.abc import Sequence
@@ -20,10 +21,13 @@ from aggregator.binding.binder import Bound
 from aggregator.statement.barriers import Guard
 from aggregator.statement.checked import Checked, fail_on, without_checks
 from aggregator.statement.security import is_volatile
+from aggregator.values.coercions import can_repeat
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     And,
+    Call,
     Case,
+    Comparison,
     Conjunction,
     Expression,
     Function,
@@ -33,12 +37,12 @@ from alder_common.syntax.nodes import (
     Operator,
     Or,
     Select,
-    Subquery,
     TableRef,
     When,
 )
 
-_PER_ELEMENT: Final = frozenset({"list_transform", "list_filter"})
+_REDUCTIONS: Final = frozenset({"list_reduce", "array_reduce", "reduce"})
+"""Unlike other lambdas, theirs can't be evaluated for each element by itself."""
 
 
 def place_checks(bound: Bound) -> Bound:
@@ -52,6 +56,8 @@ def place_checks(bound: Bound) -> Bound:
                 return tree.named(node.value, node.alias)
             case Operator("TRY"):
                 return without_checks(node)
+            case Call() if node.filter:
+                return _check_only_filtered(node, node.filter)
             case Select() if node.where:
                 return node.replace(where=_place(node.where, _join_conditions(node.source)))
             case Join() if node.condition and node.form == "REGULAR":
@@ -59,6 +65,15 @@ def place_checks(bound: Bound) -> Bound:
         return node
 
     return replace(bound, node=tree.replace_all(bound.node, Node, rewrite))
+
+
+def _check_only_filtered(call: Call, condition: Expression) -> Call:
+    """DuckDB computes the arguments of an aggregate even for the rows that its FILTER drops."""
+
+    def restrict(node: Checked) -> Checked:
+        return node.replace(problem=tree.when(without_checks(condition), node.problem))
+
+    return tree.replace_all(call.replace(filter=None), Checked, restrict).replace(filter=condition)
 
 
 def _join_conditions(source: TableRef) -> list[Expression]:
@@ -74,53 +89,63 @@ def _join_conditions(source: TableRef) -> list[Expression]:
 
 
 def _place(condition: Expression, premises: Sequence[Expression]) -> Expression:
-    problem = _condition_problem(condition)
-    if problem is None:
-        return condition
-    possible = tree.conjuncts(_assume(condition, True))
-    # Both tests say that a row is not excluded. With the joins among them, the check stays above.
-    tests = [
-        *premises,
-        *possible,
-        tree.comparison("IS DISTINCT FROM", _assume(condition, False), tree.TRUE),
-    ]
-    is_undecided = And(
-        tuple(without_checks(one) for one in tests if not is_volatile(one)) or (tree.TRUE,)
-    )
-    is_fine = When(tree.operation("IS NULL", problem), tree.TRUE)
-    check = Case((is_fine, When(is_undecided, fail_on(problem, tree.TRUE))), tree.TRUE)
-    return And((*possible, check))
-
-
-def _assume(condition: Expression, outcome: bool) -> Expression:
-    """The condition if each unreadable value turns out in favour of this outcome."""
-    match condition:
-        case Conjunction() | Guard():
-            return tree.map_operands(condition, lambda part: _assume(part, outcome))
-        case Operator("NOT", [operand]):
-            return condition.replace(operands=(_assume(operand, not outcome),))
-    if (problem := _condition_problem(condition)) is None:
-        return condition
-    if outcome:
-        return Or((without_checks(condition), tree.operation("IS NOT NULL", problem)))
-    return And((without_checks(condition), tree.operation("IS NULL", problem)))
-
-
-def _condition_problem(condition: Expression) -> Expression | None:
-    """The message of the checks that are moved out of a condition; None if none is."""
+    """``premises`` hold for all rows that reach the condition."""
     if not tree.contains(condition, Checked):
-        return None
-    if isinstance(condition, Guard):
-        inner = _condition_problem(condition.condition)
-        visible = inner and tree.when(_assume(condition.visible, True), inner)
-        return _first([_condition_problem(condition.visible), visible])
-    if isinstance(condition, Conjunction) or tree.operands(condition, "NOT"):
-        parts = (one for one in tree.children(condition) if isinstance(one, Expression))
-        return _first([*map(_condition_problem, parts)])
-    tables = {names[0] for names in tree.column_names(condition) if len(names) == 2}
-    is_join = len(tables) > 1 or tree.contains(condition, Subquery)
-    stays = is_join or is_volatile(condition) or tree.calls(condition, {"list_reduce"})
-    return None if stays else _problem(condition)
+        return condition
+    mover = _Mover([*premises, *tree.conjuncts(condition)])
+    if (problem := mover.find_problem(condition)) is None:
+        return condition
+    possible = tree.conjuncts(mover.assume(condition, True))
+    is_uncertain = tree.comparison("IS DISTINCT FROM", mover.assume(condition, False), tree.TRUE)
+    # With the premises in it, the check can't be pushed below the joins.
+    tests = [
+        without_checks(one) for one in (*premises, *possible, is_uncertain) if not is_volatile(one)
+    ]
+    branches = (
+        When(tree.operation("IS NULL", problem), tree.TRUE),
+        When(tree.conjunction(tests) or tree.TRUE, fail_on(problem, tree.TRUE)),
+    )
+    return And((*possible, Case(branches, tree.TRUE)))
+
+
+class _Mover:
+    """Separates a condition from its checks. ``terms`` are all that the rows must meet."""
+
+    def __init__(self, terms: Sequence[Expression]) -> None:
+        equalities = (one for one in terms if isinstance(one, Comparison) and one.operator == "=")
+        self._joined = {_tables(one) for one in equalities if not tree.contains(one, Checked)}
+
+    def assume(self, condition: Expression, outcome: bool) -> Expression:
+        """The condition if each unreadable value turns out in favour of this outcome."""
+        match condition:
+            case Conjunction() | Guard():
+                return tree.map_operands(condition, lambda part: self.assume(part, outcome))
+            case Operator("NOT", [operand]):
+                return condition.replace(operands=(self.assume(operand, not outcome),))
+        if (problem := self.find_problem(condition)) is None:
+            return condition
+        if outcome:
+            return Or((without_checks(condition), tree.operation("IS NOT NULL", problem)))
+        return And((without_checks(condition), tree.operation("IS NULL", problem)))
+
+    def find_problem(self, condition: Expression) -> Expression | None:
+        """The message of the checks that are moved out of a condition; None if none is."""
+        match condition:
+            case Guard(visible, guarded):
+                inner = self.find_problem(guarded)
+                inner = inner and tree.when(self.assume(visible, True), inner)
+                return _first([self.find_problem(visible), inner])
+            case Conjunction() | Operator("NOT"):
+                return _first([*map(self.find_problem, condition.operands)])
+        tables = _tables(condition)
+        is_join_key = len(tables) > 1 and tables not in self._joined
+        if is_join_key or not can_repeat(condition) or tree.calls(condition, _REDUCTIONS):
+            return None
+        return _problem(condition)
+
+
+def _tables(node: Expression) -> frozenset[str]:
+    return frozenset(names[0] for names in tree.column_names(node) if len(names) == 2)
 
 
 def _problem(node: Node) -> Expression | None:
@@ -141,7 +166,7 @@ def _problem(node: Node) -> Expression | None:
             later = _problem(tree.first_of(others))
             is_reached = tree.operation("IS NULL", without_checks(first))
             return _first([_problem(first), later and tree.when(is_reached, later)])
-        case Function(name, [listed, Lambda() as function]) if name in _PER_ELEMENT:
+        case Function(_, [listed, Lambda() as function]):
             if not (each := _problem(function.body)):
                 return _problem(listed)
             messages = tree.function(

@@ -6,7 +6,7 @@ from aggregator.postgres import arrays, casts, jsonb
 from aggregator.postgres.calls import Call, Rules
 from aggregator.statement import placeholders
 from aggregator.statement.placeholders import Placeholder
-from aggregator.values import comparisons, types
+from aggregator.values import comparison_keys, comparisons, types
 from aggregator.values.bounds import refuse_exclusion
 from aggregator.values.coercions import spelled_number
 from aggregator.values.value import Value
@@ -24,7 +24,7 @@ def _compared(call: Call, *operands: Value) -> Value:
     if given == {"array", "unknown"} and all("{" in (one.literal or "{") for one in operands):
         return call.native(*arrays.alike(call, *operands))
     is_order = isinstance(call.node, Between) or (
-        isinstance(call.node, Comparison) and not comparisons.is_equality(call.node.operator)
+        isinstance(call.node, Comparison) and not comparison_keys.is_equality(call.node.operator)
     )
     if "mixed" in given and is_order:
         # Drivers such as node-postgres send numbers as untyped strings.
@@ -43,7 +43,7 @@ def _number_if_numeral(value: Value) -> Value:
     if isinstance(value.node, Placeholder) and value.node.is_string:
         raise placeholders.ValuesNeeded(value.node)
     number = spelled_number(value.literal or "")
-    return value if number is None else Value(comparisons.number_literal(number), types.NUMBER)
+    return value if number is None else Value(comparison_keys.number_literal(number), types.NUMBER)
 
 
 @RULES.of("=any(any, any)")
@@ -51,13 +51,13 @@ def _any(call: Call, value: Value, array: Value) -> Value:
     assert isinstance(call.node, Subquery)
     context, operator = call.context, call.node.operator
     if elements := casts.elements_of(array):
-        if operator != comparisons.EQUAL:
+        if operator != comparison_keys.EQUAL:
             return comparisons.compare_any(context, operator, value, elements)
         refuse_exclusion(context, value, elements)  # ``<> ALL`` is the negation of this test.
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
     is_stored = isinstance(listed.node, ColumnRef) and tree.literal(value.node)
-    if operator == comparisons.EQUAL and is_stored and call.node.is_filter:
+    if operator == comparison_keys.EQUAL and is_stored and call.node.is_filter:
         return call.sql("list_contains(a0, a1)", listed, value)
 
     def test(element: Value) -> Value:

@@ -3,6 +3,9 @@
 Otherwise a number in an excluded row would change the order. No plan can know that in advance, so
 the first plan sorts strings as text, and fails at the first number. The query then runs again with
 a plan that sorts the strings of that field as numbers.
+
+The result type of a call such as ``median(ms)`` is found in the same way. The first plan returns
+numbers, and fails at a result that would be a string or a time. The next returns mixed values.
 """
 
 import re
@@ -15,7 +18,7 @@ from alder.errors import AlderError
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
 
-_MESSAGE: Final = "a number is sorted with the strings of field "
+_MESSAGE: Final = "the plan does not fit the values of field "
 _FAILURE: Final = re.compile(_MESSAGE + r"([0-9a-f]{16})")
 # A cast fails instead of error(), which is volatile and so would not run on the leaves.
 _FAILS: Final = "CAST(CASE WHEN a0 THEN a1 END AS BOOLEAN)::DOUBLE"
@@ -28,10 +31,15 @@ def key_of(fields: Iterable[object]) -> str:
 
 def no_number(is_number: Expression, key: str) -> Expression:
     """A DOUBLE that is NULL. The query fails where ``is_number`` is true."""
-    return fill_template(_FAILS, is_number, tree.string(f"Alder: {_MESSAGE}{key}"))
+    return fill_template(_FAILS, is_number, tree.string(f"Alder: {failure_message(key)}"))
+
+
+def failure_message(key: str) -> str:
+    """The error that makes a query run again."""
+    return _MESSAGE + key
 
 
 def failed_key(error: AlderError) -> str | None:
-    """The key of the fields in which a plan has met a number; None for any other error."""
+    """The key of the fields whose values did not fit a plan; None for any other error."""
     match = _FAILURE.search(error.message)
     return match and match[1]

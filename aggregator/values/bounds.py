@@ -53,13 +53,13 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
         for listed, other in ((left, right), (right, left)):
             comparison = context.check(comparison, _mismatch_in_list(context, listed, other))
         return comparison
-    is_mirrored = _readable_as(left) is not None or not _tables_read(left.node)
+    is_mirrored = _readable_as(left) is not None or not tables_read(left.node)
     value, bound = (right, left) if is_mirrored else (left, right)
     if value.type.is_stated_text or (value.type.column and value.type.column.labels):
         return comparison
     comparison = context.check(comparison, find_mismatch(context, value, bound))
-    tables = _tables_read(value.node)
-    if _tables_read(bound.node) - tables:  # A guard would slow down a join.
+    tables = tables_read(value.node)
+    if tables_read(bound.node) - tables:  # A guard would slow down a join.
         for pair in ((value, bound), (bound, value)):
             comparison = context.check(comparison, _mismatch_of_fields(context, *pair))
         return comparison
@@ -81,13 +81,15 @@ def find_mismatch(context: Context, value: Value, bound: Value) -> Expression | 
         context.refuse(f"{date} is a subtraction; if you mean a date, write DATE '{date}'")
         return None
     readable = _readable_as(bound)
-    if readable is None and bound.kind is Kind.NUMBER and not _tables_read(bound.node):
+    if readable is None and bound.kind is Kind.NUMBER and not tables_read(bound.node):
         readable = {Kind.NUMBER}
     if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
         return None
     if value.type.sql == sql_types.DOUBLE and bound.literal in {"Infinity", "-Infinity"}:
         return None
     kinds = _known_kinds(context, value)
+    if lookalikes.is_unreadable_date(bound.literal or "") and _may_be_time(context, value):
+        kinds.add(Kind.TIME)
     if (
         bound.kind is Kind.NUMBER
         and readable
@@ -126,14 +128,15 @@ def check_literals(
     if is_order:
         return context.check(comparison, _first(problems))
     date = next(filter(lookalikes.is_unreadable_date, texts), None)
-    if date and Kind.TIME in _known_kinds(context, value):
+    if date and _may_be_time(context, value):
         message = (
             f"the times in {name} are compared with {date!r}, which is no time; write "
             f"'2026-03-01', or to compare strings, CAST({name} AS VARCHAR)"
         )
         problems.append(_for_kind(context, value, Kind.TIME, message))
     number = next(filter(lookalikes.is_unreadable_number, texts), None)
-    if number and Kind.NUMBER in _known_kinds(context, value):
+    has_numbers = value.kind is not Kind.TEXT  # For strings, the plan must not depend on more.
+    if number and has_numbers and Kind.NUMBER in _known_kinds(context, value):
         message = (
             f"the numbers in {name} are compared with {number!r}, which is no number; write only "
             f"its digits, or to compare strings, CAST({name} AS VARCHAR)"
@@ -159,7 +162,7 @@ def refuse_exclusion(context: Context, value: Value, excluded: Iterable[Value]) 
 
 def _epoch_problem(context: Context, value: Value, time: str) -> Expression | None:
     """The message for numbers that meet a time in a literal. They may count from 1970."""
-    if Kind.NUMBER not in _known_kinds(context, value):
+    if value.kind is Kind.TEXT or Kind.NUMBER not in _known_kinds(context, value):
         return None
     name = context.label(value) or UNNAMED
     message = (
@@ -177,7 +180,7 @@ def _for_kind(context: Context, value: Value, kind: Kind, message: str) -> Expre
         return None
     if kind is Kind.NUMBER:
         return tree.when(tree.disjunction(coercions.number_tests(value)), tree.string(message))
-    return tree.when(_is_time(context, value), tree.string(message))
+    return tree.when(coercions.is_time(context, value), tree.string(message))
 
 
 def _mismatch_in_list(context: Context, listed: Value, other: Value) -> Expression | None:
@@ -236,14 +239,24 @@ def _readable_as(bound: Value) -> set[Kind] | None:
 
 
 def _known_kinds(context: Context, value: Value) -> set[Kind]:
-    """The kinds that some values certainly have. DuckDB itself checks bounds of typed times."""
+    """The kinds that some values may have. DuckDB itself checks bounds of typed times."""
     kinds = {kind for kind in _EXAMPLES if coercions.parts_of(value, kind)}
     kinds |= {value.type.typed.kind} & {Kind.NUMBER, Kind.OBJECT}
-    if value.type.numeric or (value.kind is Kind.MIXED and value.type.tags & {"int", "float"}):
+    tags = value.type.tags
+    may_be_number = tags & {"int", "float"} if tags else value.type.may_hold(Kind.NUMBER)
+    if value.type.numeric or (value.kind is Kind.MIXED and may_be_number):
         kinds.add(Kind.NUMBER)
     if text_times.has_times(context.stored_spellings(value)):
         kinds.add(Kind.TIME)
     return kinds
+
+
+def _may_be_time(context: Context, value: Value) -> bool:
+    """Unlike :func:`_known_kinds`, this includes strings about which nothing is known."""
+    if not coercions.is_flexible(value) or value.kind is Kind.OBJECT:
+        return False
+    has_times = text_times.has_times(context.spellings(value.type.string_origins))
+    return has_times or bool(coercions.parts_of(value, Kind.TIME))
 
 
 def _has_numerals(context: Context, value: Value) -> bool:
@@ -256,8 +269,8 @@ def _mismatch_tests(context: Context, value: Value, bound: Value) -> Sequence[Ex
         return []
     if isinstance(bound.node, Placeholder):
         raise placeholders.ValuesNeeded(bound.node)
-    tests = [tree.comparison("<>", _is_time(context, value), _is_time(context, bound))]
-    if bound.kind is Kind.MIXED or _tables_read(bound.node):
+    tests = [tree.comparison("<>", *(coercions.is_time(context, one) for one in (value, bound)))]
+    if bound.kind is Kind.MIXED or tables_read(bound.node):
         return tests
     text, limit = coercions.text(value), coercions.text(bound)
     numbers = (fill_template(coercions.NUMBER_OF_TEXT, one) for one in (text, limit))
@@ -276,20 +289,12 @@ def _mismatch_tests(context: Context, value: Value, bound: Value) -> Sequence[Ex
     return tests
 
 
-def _is_time(context: Context, value: Value) -> Expression:
-    if value.literal is not None:
-        return tree.TRUE if text_times.key_of(value.literal) else tree.FALSE
-    time = text_times.timestamp_sql("a0", context.spellings(value.type.string_origins))
-    template = f"CASE WHEN a0 IS NOT NULL THEN ({time}) IS NOT NULL END"
-    return fill_template(template, coercions.text(value))
-
-
-def _tables_read(node: Node) -> set[tuple[str, ...]]:
+def tables_read(node: Node) -> set[tuple[str, ...]]:
     """The qualifiers of an expression's columns, except for those in subqueries."""
     if isinstance(node, ColumnRef):
         return {node.names[:-1]}
     children = () if isinstance(node, Subquery) else tree.children(node)
-    return {table for child in children for table in _tables_read(child)}
+    return {table for child in children for table in tables_read(child)}
 
 
 def _literal_text(node: Expression) -> str | None:

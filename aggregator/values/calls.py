@@ -209,9 +209,10 @@ def _pass_argument(context: Context, call: Call, value: Value, parameter: Type) 
         return coercions.as_list(context, value) if parameter.kind is Kind.LIST else value
     if parameter.kind is Kind.TIME:
         parameter = types.named_type("TIMESTAMP_NS" if call.name in _NANOSECONDS else "TIMESTAMP")
-    if parameter.kind is Kind.NUMBER and value.kind is Kind.TEXT:
-        coercions.refuse_times(context, value)
-    return coercions.to(context, value, parameter)
+    coerced = coercions.to(context, value, parameter)
+    if parameter.kind is Kind.NUMBER:
+        return coercions.check_for_times(context, value, coerced)
+    return coerced
 
 
 def _numbers_or_times(choice: Choice, as_times: Choice) -> list[int]:
@@ -229,8 +230,8 @@ def _number_or_time(
 ) -> Value:
     """A call, such as ``a - b`` or ``avg(a)``, that has another result type for times.
 
-    If the columns have both, the result is a mixed value: that of the numbers, or else of the times.
-    If nothing is known about them, they are numbers, and the query fails where it finds times.
+    If the columns have both, the result is that of the numbers, or else that of the times. If
+    nothing is known about them, the query fails where it finds only times.
     """
     unclear = [call.arguments[at] for at in positions if coercions.is_flexible(call.arguments[at])]
     contents = []
@@ -246,27 +247,33 @@ def _number_or_time(
         return _chosen(context, call, choices[0], None, False)
     if any(not numbers for _, numbers in contents):
         return _chosen(context, call, choices[1], None, False)
-    as_number, as_time = (_chosen(context, call, one, None, False) for one in choices)
+    as_number = _chosen(context, call, choices[0], None, False)
+    with context.unchecked():
+        as_time = _chosen(context, call, choices[1], None, False)
     if as_number.kind is as_time.kind:
         return Value(tree.first_of([as_number.node, as_time.node]), as_number.type)
     as_interval = as_time.node if call.name == "-" else None
+    message = (
+        f"{call.describe()} takes numbers or times, and its arguments could be either; cast them, "
+        "as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)"
+    )
     if all(context.stored_spellings(one) or one.type.stored for one in unclear):
+        message = context.refusal_of_mixed(call.name, unclear, message)
+        evidence = as_time.node
+    else:
+        evidence = call.build(
+            [_mark_time(one) if one in unclear else one for one in call.arguments]
+        )
+    if not message:
         is_time = tree.operation("IS NULL", as_number.node)
         as_time = Value(tree.when(is_time, as_time.node), as_time.type)
         return replace(coercions.either(context, as_number, as_time), as_interval=as_interval)
-    marks = [
-        Value(fill_template(_ONE_IF_TIME, coercions.text(one)), types.NUMBER)
-        if one in unclear
-        else one
-        for one in call.arguments
-    ]
-    node = unless_null(
-        as_number.node,
-        call.build(marks),
-        f"{call.describe()} takes numbers or times, and its arguments could be either; cast them, "
-        "as in TRY_CAST(value AS TIMESTAMP) or TRY_CAST(value AS DOUBLE)",
-    )
+    node = unless_null(as_number.node, evidence, message)
     return Value(node, as_number.type, as_interval=as_interval)
+
+
+def _mark_time(value: Value) -> Value:
+    return Value(fill_template(_ONE_IF_TIME, coercions.text(value)), types.NUMBER)
 
 
 def unless_null(result: Expression, evidence: Expression, message: str) -> Expression:

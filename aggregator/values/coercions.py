@@ -296,13 +296,14 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
         # This lets the planner derive a range of strings from a range of times.
         node = TextTime(node.sql, node.arguments)
     if not is_zoned:
-        return _checked_time(context, value, Value(node, known))
+        return checked_time(context, value, Value(node, known))
     is_finite = not (exact or parts_of(value, Kind.TIME))
     zoned = Value(instants.from_utc(node, sql_type, is_finite), time_zones.zoned_type(known))
-    return _checked_time(context, value, zoned)
+    return checked_time(context, value, zoned)
 
 
-def _checked_time(context: Context, value: Value, coerced: Value) -> Value:
+def checked_time(context: Context, value: Value, coerced: Value) -> Value:
+    """A value's coercion to a time, which fails where a string only looks like one."""
     node = context.check(coerced.node, unreadable_time(context, value))
     return guard(context, value, replace(coerced, node=node))
 
@@ -386,15 +387,27 @@ def guard(context: Context, value: Value, coerced: Value) -> Value:
     return Value(node, coerced.type)
 
 
-def refuse_times(context: Context, value: Value) -> None:
-    """Refuses strings that are used as numbers although they have times and no numbers."""
-    spellings = context.stored_spellings(value)
-    if text_times.has_times(spellings) and not text_times.has_numbers(spellings):
-        name = context.label(value) or UNNAMED
-        context.refuse(
-            f"the times in {name} are used as numbers; write "
-            f"CAST({name} AS DATE) or CAST({name} AS TIMESTAMP)"
-        )
+def is_time(context: Context, value: Value) -> Expression:
+    """The condition that a value is a time, or a string that parses as one."""
+    if value.literal is not None:
+        return tree.TRUE if text_times.key_of(value.literal) else tree.FALSE
+    time = text_times.timestamp_sql("a0", context.spellings(value.type.string_origins))
+    template = f"CASE WHEN a0 IS NOT NULL THEN ({time}) IS NOT NULL END"
+    return fill_template(template, text(value))
+
+
+def check_for_times(context: Context, value: Value, number: Value) -> Value:
+    """The coercion of strings to ``number``. It fails on times if the strings have no numbers."""
+    spellings = context.stored_spellings(value) if value.kind is Kind.TEXT else frozenset()
+    if not text_times.has_times(spellings) or text_times.has_numbers(spellings):
+        return number
+    name = context.label(value) or UNNAMED
+    message = (
+        f"the times in {name} are used as numbers; write CAST({name} AS DATE) or "
+        f"CAST({name} AS TIMESTAMP)"
+    )
+    problem = tree.when(is_time(context, value), tree.string(message))
+    return replace(number, node=context.check(number.node, problem))
 
 
 def either(context: Context, *values: Value) -> Value:

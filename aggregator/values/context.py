@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import reduce
 from typing import Final
 
+from aggregator.statement import sorted_numbers
 from aggregator.statement.access import MemberRead
 from aggregator.statement.bounded_functions import limit_sizes
 from aggregator.statement.evaluator import Evaluator
@@ -143,6 +144,19 @@ class Context:
         """False if the plan may assume that some fields have no number among their sorted rows."""
         known = self._bindings.assumptions.sorted_numbers
         return known is None or key in known
+
+    def refusal_of_mixed(self, name: str, values: Sequence[Value], message: str) -> str:
+        """The error for a call whose result is no number after all; "" to return mixed values.
+
+        That error makes the query run again. If it can't, the user gets ``message``.
+        """
+        known = self._bindings.assumptions.sorted_numbers
+        key = sorted_numbers.key_of(
+            [name, *(one for value in values for one in value.type.origins)]
+        )
+        if known is None:
+            return message
+        return "" if key in known else sorted_numbers.failure_message(key)
 
     def reads_nanoseconds(self) -> bool:
         """True if the statement, as far as it is bound, reads timestamps with nanoseconds."""

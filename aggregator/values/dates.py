@@ -42,11 +42,16 @@ def add_or_subtract(context: Context, call: Call) -> Value:
     is_plain = not (coercions.is_flexible(dated) or coercions.is_flexible(other) or other.parts)
     if not is_count or (is_plain and not coercions.has_hidden_forms(other)):
         return by_signature(context, call)
-    days = Value(fill_template(_DAYS, coercions.number(other)), named_type(sql_types.INTEGER))
+    count = context.check(coercions.number(other), coercions.unreadable_number(context, other))
+    days = Value(fill_template(_DAYS, count), named_type(sql_types.INTEGER))
     if not _has_numbers(context, dated):
+        date = coercions.checked_time(context, dated, _as_date(dated))
         if dated.kind is Kind.TEXT and not _has_only_dates(context, dated):
-            coercions.refuse_times(context, dated)
-        return Value(call.build([coercions.guard(context, dated, _as_date(dated)), days]), _DATE)
+            failure = coercions.check_for_times(
+                context, dated, Value(coercions.null("DATE"), _DATE)
+            )
+            date = Value(tree.first_of([date.node, failure.node]), _DATE)
+        return Value(call.build([date, days]), _DATE)
     with context.guarding(None):
         number = by_signature(context, call)
     date = call.build([_as_date(dated), days])
@@ -61,7 +66,7 @@ def _difference(context: Context, call: Call) -> Value:
     if not any(map(coercions.is_flexible, call.arguments)):
         return by_signature(context, call)
     are_dates = all(_has_only_dates(context, one) for one in call.arguments)
-    dates = (coercions.guard(context, one, _as_date(one)) for one in call.arguments)
+    dates = (coercions.checked_time(context, one, _as_date(one)) for one in call.arguments)
     if are_dates and all(_has_numbers(context, one) for one in call.arguments):
         with context.guarding(None):
             numbers = [coercions.to(context, one, types.NUMBER) for one in call.arguments]

@@ -78,7 +78,15 @@ def extreme(context: Context, value: Value, aggregate: Aggregate, greatest: bool
         pair = fill_template(_KEY_AND_TEXT, ordering.rest_key(value, rest), rest)
         last = aggregate(Value(pair, types.OTHER)).node
         found.append(fill_template("a0[2]::JSON::VARIANT", last))
-    return Value(tree.first_of(found), _result_type(value.type))
+    node = tree.first_of(found)
+    if numbers and (problem := coercions.unreadable_number(context, value)):
+        has_number = tree.disjunction(
+            [tree.operation("IS NOT NULL", one.variant) for one in numbers]
+        )
+        node = context.check(
+            node, tree.when(has_number, aggregate(Value(problem, types.TEXT)).node)
+        )
+    return Value(node, _result_type(value.type))
 
 
 def _number_to_variant(known: Type) -> str:

@@ -195,18 +195,14 @@ def _quantile(context: Context, call: Call) -> Value:
     found = _quantile_of_one_kind(context, call)
     if not (_has_numbers_and_strings(value) and (string := coercions.sent_string(value))):
         return found
-    of_strings = _quantile_of_one_kind(context, call.having(string))
-    if any(one.kind is Kind.LIST for one in fractions):
-        lengths = Value(tree.function("strlen", string.node), types.BIGINT)
-        return Value(
-            _unless_only_strings(call, found.node, call.build([lengths, *fractions])), found.type
-        )
     marks = found.node
     if text_times.has_numbers(context.spellings(value.type.origins)):
         # Strings count as numbers only beside numbers, as in `max`.
         mark = tree.when(tree.disjunction(coercions.number_tests(value)), tree.integer(1))
         marks = call.build([Value(mark, types.BIGINT), *fractions])
-    return _number_or_string(context, tree.operation("IS NOT NULL", marks), found, of_strings)
+    has_number = tree.operation("IS NOT NULL", marks)
+    of_strings = _quantile_of_one_kind(context, call.having(string))
+    return _number_or_string(context, call, has_number, found, of_strings)
 
 
 def _has_numbers_and_strings(value: Value) -> bool:
@@ -216,14 +212,17 @@ def _has_numbers_and_strings(value: Value) -> bool:
 
 
 def _number_or_string(
-    context: Context, has_number: Expression, number: Value, string: Value
+    context: Context, call: Call, has_number: Expression, number: Value, string: Value
 ) -> Value:
-    is_string = tree.operation("NOT", has_number)
-    return coercions.either(
-        context,
-        Value(tree.when(has_number, number.node), number.type),
-        Value(tree.when(is_string, string.node), string.type),
-    )
+    """The result of a call that orders numbers if it gets any, and else strings."""
+    number = replace(number, node=tree.when(has_number, number.node))
+    string = Value(tree.when(tree.operation("NOT", has_number), string.node), string.type)
+    message = _only_strings_message(call)
+    if number.kind is not Kind.LIST:
+        message = context.refusal_of_mixed(call.name, call.arguments, message)
+    if message:
+        return Value(unless_null(number.node, string.node, message), number.type)
+    return coercions.either(context, Value(number.node, number.type), string)
 
 
 def _quantile_of_one_kind(context: Context, call: Call) -> Value:
@@ -309,11 +308,14 @@ def _has_no_schema(value: Value) -> bool:
 
 def _unless_only_strings(call: Call, result: Expression, any_value: Expression) -> Expression:
     """Fails if there were values but no number, since the user then meant to order strings."""
-    message = (
-        f"{call.describe()} orders JSON values as numbers, and found none; to order strings or "
+    return unless_null(result, any_value, _only_strings_message(call))
+
+
+def _only_strings_message(call: Call) -> str:
+    return (
+        f"{call.describe()} orders mixed values as numbers, and found none; to order strings or "
         "times, cast them, as in CAST(value AS VARCHAR) or CAST(value AS TIMESTAMP)"
     )
-    return unless_null(result, any_value, message)
 
 
 @_RULES.register("sum")
@@ -357,10 +359,9 @@ def _interpolates(context: Context, call: Call) -> Value:
 @_RULES.register("greatest least")
 def _one_of(context: Context, call: Call) -> Value:
     first, *others = call.arguments
-    found = _pick_one(context, call)
-    are_flexible = all(coercions.is_flexible(one) for one in call.arguments)
-    if are_flexible and any(map(_has_numbers_and_strings, call.arguments)):
-        found = _pick_number_or_string(context, call)
+    are_flexible = all(map(coercions.is_flexible, call.arguments))
+    is_mixed = are_flexible and any(map(_has_numbers_and_strings, call.arguments))
+    found = (_pick_number_or_string if is_mixed else _pick_one)(context, call)
     for other in others:
         for pair in ((first, other), (other, first)):
             if problem := find_mismatch(context, *pair):
@@ -381,7 +382,7 @@ def _pick_number_or_string(context: Context, call: Call) -> Value:
     strings = [_keeping_origins(context, one, types.TEXT) for one in values]
     tests = [test for one in values for test in coercions.number_tests(one)]
     each = (_pick_one(context, call.having(*own)) for own in (numbers, strings))
-    return _number_or_string(context, tree.disjunction(tests), *each)
+    return _number_or_string(context, call, tree.disjunction(tests), *each)
 
 
 def _pick_one(context: Context, call: Call) -> Value:

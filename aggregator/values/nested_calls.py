@@ -8,6 +8,7 @@ from typing import Final
 from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
+    comparison_keys,
     comparisons,
     nested,
     ordering,
@@ -156,16 +157,16 @@ def _searches(context: Context, call: Call) -> Value:
             tests = context.mapped(
                 listed,
                 lambda one: Value(
-                    comparisons.compare_values(context, "=", one, other), types.BOOLEAN
+                    comparisons.compare_checked(context, "=", one, other), types.BOOLEAN
                 ),
             )
             wanted_test = tree.when(tree.operation("IS NOT NULL", other.node), tree.TRUE)
             return Value(call.build([tests, Value(wanted_test, types.BOOLEAN)]), result)
     listed, other = wide_numbers.operands(context, listed, other)
     wanted = other.type if takes_list else types.list_of(other.type)
-    target = comparisons.comparison_type(context, listed.type, wanted, True)
+    target = comparison_keys.comparison_type(context, listed.type, wanted, True)
     inner = target if takes_list else target.element or types.NULL
-    keys = [comparisons.key(context, *one, True) for one in ((listed, target), (other, inner))]
+    keys = [comparison_keys.key(context, *one, True) for one in ((listed, target), (other, inner))]
     return Value(call.build(keys), result)
 
 

@@ -17,7 +17,7 @@ from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder.catalog.sql_types import SqlType
-from alder_common.sql import text_times
+from alder_common.sql import lookalikes, text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, Order
 
@@ -130,6 +130,8 @@ def _ranks(context: Context, value: Value) -> list[Expression | None]:
         number = (
             wide_numbers.key(context, value, target).node if target else coercions.number(value)
         )
+        if string and value.type.stored and value.type.may_hold(Kind.NUMBER):
+            number = context.check(number, coercions.unreadable_number(context, value))
         string = string and Value(fill_template(_NO_NUMBER, string.node), string.type)
     return [
         number,
@@ -148,7 +150,8 @@ def _unless_numbers(context: Context, value: Value) -> Expression | None:
     key = sorted_numbers.key_of(fields)
     if context.has_sorted_numbers(key):
         return None
-    if not text_times.has_numbers(context.spellings(value.type.origins)):
+    has_numerals = text_times.has_numbers(context.spellings(value.type.origins))
+    if not (has_numerals or context.may_have(value, lookalikes.numbers_key, lookalikes.UNREADABLE)):
         return None
     tests = coercions.number_tests(value)
     return sorted_numbers.no_number(tree.disjunction(tests or [tree.FALSE]), key)
@@ -207,7 +210,8 @@ def orders(context: Context, order: Order, value: Value) -> list[Order]:
         return [order.replace(expression=sort_key(context, value).node)]
     number, text, rest = _ranks(context, value)
     numbers, times = coercions.parts_of(value, Kind.NUMBER), _typed_time_ranks(context, value)
-    if len(numbers) == 1 and value.narrowed and value.narrowed(Kind.NUMBER):
+    is_suspect = bool(numbers) and coercions.unreadable_number(context, value) is not None
+    if len(numbers) == 1 and value.narrowed and value.narrowed(Kind.NUMBER) and not is_suspect:
         [number] = numbers.values()  # An index can give the order of a stored column.
     ranks = [number if numbers or not times else None, *(times or [text]), rest]
     terms = [Order(rank, order.direction, "LAST") for rank in ranks if rank]

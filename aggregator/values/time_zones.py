@@ -137,7 +137,7 @@ def apply_offset(context: Context, value: Value, target: Type) -> Value:
         return value
     if context.zone:
         return instant_literal(text, moment)
-    in_utc = moment.replace("T", " ").rstrip("Z").rstrip("0").rstrip(".")
+    in_utc = text_times.without_offset(text)
     return replace(value, node=tree.string(in_utc), literal=in_utc)
 
 

@@ -40,9 +40,10 @@ DATE_LIKE: Final = (
     " *(?:[A-Za-z]{3,9},? )?(?:[0-9]{4}[-/.][0-9]{1,2}[-/.][0-9]{1,2}"
     "|[0-9]{1,2}[-/.][0-9]{1,2}[-/.][0-9]{4}|[0-9]{1,2}/[0-9]{1,2}/[0-9]{2}"
     f"|{_DAY}[-/ ]{_MONTH}[-/, ]+[0-9]{{2,4}}|{_MONTH} +{_DAY},? [0-9]{{2,4}})"
-    "(?:[-T ,:_].*)? *"
+    "(?:[-T ,:_]+(?:at )?[0-9]{1,2}(?:[:.]?[0-9]{1,2}){0,2}(?:[.,:][0-9]+)?"
+    "(?: ?[A-Za-z/_]{1,30})?(?: ?[-+][0-9:]+)?(?: [A-Za-z]{1,5})?)? *"
 )
-"""Dates in any order, with anything after them. Most readable times match too."""
+"""Dates in any order, perhaps with a time of day and a zone. Most readable times match too."""
 TIME_LIKE: Final = f"{DATE_LIKE}|[0-9]{{8,19}}(?:[.][0-9]+)?"
 """Also dates without separators, and counts of seconds or less since 1970."""
 

@@ -56,6 +56,7 @@ __all__ = [
     "spellings_of",
     "spellings_of_text",
     "timestamp_sql",
+    "without_offset",
 ]
 
 _ISO: Final = r"\d{4}-\d\d-\d\d" + ISO_CLOCK.replace("?P<zone>", "?:")
@@ -68,6 +69,12 @@ OFFSET: Final = r"(:\d\d?|\d[T ]\d{2,6})([.,]\d+)? ?([+-]\d|[A-Za-z])"
 def has_offset(time: str) -> bool:
     """True if a string that is a time has an offset or the name of a zone."""
     return re.search(OFFSET, time) is not None
+
+
+def without_offset(text: str) -> str:
+    """A time with an offset as the same time in UTC; any other string as it is."""
+    moment = key_of(text) if has_offset(text) else None
+    return moment.replace("T", " ").rstrip("Z").rstrip("0").rstrip(".") if moment else text
 
 
 def timestamp_sql(text: str, spellings: Spellings, local: str = "") -> str:

@@ -156,7 +156,7 @@ def test_literal_arguments_have_the_same_values_as_in_duckdb(cluster: Cluster) -
         "DATE '2026-01-31'": datetime.date(2026, 1, 31),
         "date '1969-12-30'": datetime.date(1969, 12, 30),
         "DATE '1969-12-31'": datetime.date(1969, 12, 31),
-        "timestamp '2026-01-31 12:30:00+02:00'": datetime.datetime(2026, 1, 31, 12, 30),
+        "timestamp '2026-01-31 12:30:00+02:00'": datetime.datetime(2026, 1, 31, 10, 30),
     }
     for text, value in texts.items():
         assert cluster.rows(f"SELECT {text}") == [(value,)]

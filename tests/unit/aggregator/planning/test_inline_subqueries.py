@@ -39,7 +39,7 @@ STATEMENTS = [
     # Correlated, volatile or of more than one reference: rows are gathered.
     ("select name, (select max(n) from ev where ev.actor.id = pe.id) from pe order by name", "ee"),
     ("select name, (select max(n) + pe.n from ev) from pe order by name", "ee"),
-    ("select k, (select count(*) + k from ev) from (values (1), (2)) t(k) order by 1", "e"),
+    ("select k, (select count(*) + t.k from ev) from (values (1), (2)) t(k) order by 1", "e"),
     ("select k, (select count(*) from ev where n < k) from (values (3), (9)) t(k) order by 1", "e"),
     ("select k, (select count(*) from ev where n < t.k) from (values (3)) t(k) order by 1", "e"),
     ("select e.n, l.m from ev e, lateral (select p.n + e.n as m from pe p order by p.n limit 1) l "

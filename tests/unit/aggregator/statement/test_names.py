@@ -55,11 +55,12 @@ def one(cluster: Cluster, expression: str, n: int = 0) -> object:
 @pytest.mark.parametrize(
     ("expression", "wanted"),
     [
-        ("_id", "log/0/0"),
+        ("_id", "mine"),
+        ('"\\system"._id', "log/0/0"),
         ('"\\_id"', "mine"),
         ("_doc._id", '"mine"'),
         ('"\\_offset.deep"', 7),
-        ("_offset", 0),
+        ('"\\system"._offset', 0),
         ("_source", "log"),
         ("_partition", 0),
         ("_time", datetime.datetime(2020, 1, 1)),
@@ -144,7 +145,7 @@ def test_star_of_using_names_the_column_once(cluster: Cluster) -> None:
 
 
 def test_a_document_comes_back_whole(cluster: Cluster) -> None:
-    rows = cluster.rows("select _doc from odd order by _offset")
+    rows = cluster.rows("select _doc from odd order by n")
     assert [json.loads(row[0]) for row in rows] == ODD
 
 
@@ -182,7 +183,7 @@ def test_a_field_without_a_column_is_read_from_the_document() -> None:
     for leaf in cluster.leaves.values():
         leaf.overflow = True
         leaf.hidden = frozenset({"wide.x", "other"})
-    rows = cluster.rows("select n, other, wide.x, c.other->>'$' from c order by n")
+    rows = cluster.rows("select n, _doc.other, _doc.wide.x, c._doc.other->>'$' from c order by n")
     assert rows == [(1, None, "[5]", None), (2, '"y"', None, "y")]
     cluster.close()
 

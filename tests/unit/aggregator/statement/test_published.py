@@ -266,7 +266,10 @@ def test_publishing_again_binds_to_the_new_field(cluster: Cluster) -> None:
     cluster.rows(f"CREATE VIEW v AS {sql}")
     cluster.append("ev", {"deletedat": "x"})
     cluster.rows(f"CREATE OR REPLACE VIEW v AS {sql}")
-    assert cluster.rows("FROM v") == cluster.rows(sql) == [("x",)]
+    for statement in ("FROM v", sql):
+        with pytest.raises(AlderError, match="deletedAt and deletedat differ only in letter case"):
+            cluster.rows(statement)
+    assert cluster.rows("SELECT _doc.deletedat AS d FROM ev WHERE d IS NOT NULL") == [("x",)]
     assert cluster.rows("FROM v@1") == [("mon",)]
 
 

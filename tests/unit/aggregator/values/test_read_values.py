@@ -38,7 +38,7 @@ IDS = {
     "ts IN ('2026-03-01T13:30:00Z', 'soon')": [3, 4],
     "ts > TIMESTAMP '2026-03-01 12:30:00'": [3],
     "ts::DATE = DATE '2026-03-01' AND id < 4": [1, 2, 3],
-    "ts > 'r'": [4],
+    "ts::VARCHAR > 'r'": [4],
     "ts = 'epoch'": [5],
     "hour(ts) = 13": [3],
     "ts + INTERVAL 1 DAY > TIMESTAMP '2026-03-02 12:30:00'": [3],

@@ -85,7 +85,7 @@ RESULTS = {
     "SELECT avg(s.due), quantile_disc(s.town, 0.1) FROM {} t, unnest(stops) u(s) WHERE id = 1": [
         (datetime(2026, 5, 4, 8, 45), "Aarau")
     ],
-    "SELECT least(stops[1].due, stops[2].due), greatest(stops[2].wait, stops[1].unknown) "
+    "SELECT least(stops[1].due, stops[2].due), greatest(stops[2].wait, stops[3].wait) "
     "FROM {} t WHERE id = 1": [("2026-05-04T10:30:00+02:00", 70)],
     "SELECT median(back), median(back) FILTER (id = 2), list_median([min(back), max(line)]) "
     "FROM {} t": [
