@@ -81,6 +81,10 @@ def typed_texts(texts: pa.Array, target: SqlType) -> pa.Array:
     is_odd = texts.is_valid()
     if pattern:
         is_odd = pc.invert(pc.match_substring_regex(texts, f"^({pattern})$")).fill_null(False)
+    if pattern and target == sql_types.UUID and is_odd.true_count:
+        # Some platforms write all their UUIDs in upper case.
+        is_usual = pc.match_substring_regex(lowered := pc.ascii_lower(texts), f"^({pattern})$")
+        texts, is_odd = pc.if_else(is_usual, lowered, texts), pc.invert(is_usual).fill_null(False)
     if not is_odd.true_count:
         return texts
     with _DATABASE_LOCK:

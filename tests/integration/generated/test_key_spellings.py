@@ -239,6 +239,14 @@ def test_an_insert_counts_only_the_rows_that_took_effect(db):
     assert (cursor.fetchall()[0][0], list(cursor.trailer.warnings)) == (1, [])
 
 
+def test_a_new_table_counts_only_the_rows_that_took_effect(db):
+    source = "SELECT 1 AS id, unnest([5, 1]) AS v"
+    for _ in range(2):
+        sql = f"CREATE OR REPLACE TABLE newest WITH (key = 'id', version = 'v') AS {source}"
+        assert db.execute(sql).fetchone()[0] == 1
+        assert rows(db, "SELECT v FROM newest") == [(5,)]
+
+
 def test_each_insert_of_a_pipeline_has_its_own_count(server, db):
     name = create(db, "(id int, v int)", "key = 'id', version = 'v'")
     append(db, name, [{"id": n, "v": 5} for n in range(0, 40, 4)])

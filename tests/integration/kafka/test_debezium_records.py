@@ -171,16 +171,10 @@ def test_a_collection_that_keeps_no_values_refuses_placeholders(load):
 
 
 @pytest.mark.parametrize("flag", ["", "__deleted"])
-def test_deleted_rows_that_stay_are_warned_of(connection, flag):
-    def is_warned(sql):
-        cursor = connection.execute(sql, min_positions=token)
-        cursor.fetchall()
-        return "marked as deleted" in "".join(cursor.trailer.warnings)
-
+def test_a_row_that_is_marked_as_deleted_deletes_its_key(connection, flag):
     name, settings = f"marked{flag}", CollectionSettings(deleted_path=flag)
     connection.create_collection(name, key_path="id", settings=settings)
     token = connection.append(
         name, [{"id": 1, "__deleted": "false"}, {"id": 2, "__deleted": "true"}]
     )
-    assert is_warned(f"SELECT count(*) FROM {name}") == (not flag)
-    assert not is_warned(f"SELECT id FROM {name} WHERE __deleted = 'false'")
+    assert connection.execute(f"SELECT id FROM {name}", min_positions=token).fetchall() == [(1,)]
