@@ -15,6 +15,7 @@ from aggregator.values import coercions, types
 from aggregator.values.value import Elements, Value
 from alder.catalog import sql_types
 from alder.catalog.sql_types import SqlType
+from alder.errors import Reason
 from alder_common.catalog import members
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression
@@ -41,21 +42,21 @@ class StoredLists:
             return None
         return Elements(Value(node, _STRUCTS), partial(self._value, inner))
 
-    def _value(self, schema: MemberSchema, struct: Expression, warning: str = "") -> Value:
+    def _value(self, schema: MemberSchema, struct: Expression, refusal: str = "") -> Value:
         """An element, or one of its members, given the struct that stands for the element."""
         [(_, path)] = schema.sources
 
         def column(tag: str, sql_type: str) -> Expression:
             name = self.bindings.member(self.reference, Field(path, sql_type, (tag,)))
-            if warning:
-                self.bindings.refuse(warning, name)
+            if refusal:
+                self.bindings.refuse(refusal, name, Reason.UNKNOWN_COLUMN)
             return MemberRead(struct, name)
 
         def member(key: str) -> Value | None:
             _, inner = schema.member(key)
             if inner.tags() is None:
                 return None
-            return self._value(inner, struct, warning or schema.warning(key))
+            return self._value(inner, struct, refusal or schema.refusal(key))
 
         def elements() -> Elements | None:
             return self._elements(schema, column(members.LIST, _STRUCTS.sql))

@@ -16,7 +16,7 @@ from aggregator.statement.access import MemberRead
 from aggregator.statement.barriers import Barrier
 from aggregator.statement.instants import Instant
 from aggregator.statement.scope import Bindings
-from aggregator.values import coercions, types
+from aggregator.values import coercions, nested, types
 from aggregator.values.context import Context
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
@@ -162,17 +162,18 @@ class BoundQuery:
     def convert_times(self, typed: bool = False) -> Query:
         """A closed query as a SELECT in which stored timestamps are converted, too.
 
-        ``typed``: values from stored lists have their own types instead of JSON.
+        Members of lists get their own types. ``typed``: so do mixed values that are all numbers.
         """
 
         def outside(value: Value, column: Expression) -> Expression:
             node = instants.converted_like(value.node, column)
-            own = coercions.narrow_type(Value(node, value.type))
-            return node if not typed else coercions.number(own) if own.type.numeric else own.node
+            own = nested.with_own_types(self.outputs.context, Value(node, value.type))
+            return coercions.number(own) if typed and own.type.numeric else own.node
 
         values = (one.value for one in self.columns)
         if not any(
-            isinstance(one.node, Instant) or one.type.scalar or one.type.numeric for one in values
+            isinstance(one.node, Instant) or one.type.numeric or nested.has_typed_members(one.type)
+            for one in values
         ):
             return self.node
         alias = self.outputs.bindings.generated_name("t", "subquery")

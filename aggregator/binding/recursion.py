@@ -9,9 +9,10 @@ from typing import Final
 
 from aggregator.binding.query import Outputs
 from aggregator.values import coercions, nested, types
-from aggregator.values.context import element_example
+from aggregator.values.context import Context, element_example
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
+from alder.errors import AlderError, Reason
 from alder_common.syntax import budget
 from alder_common.syntax.nodes import Expression, Node
 
@@ -19,6 +20,7 @@ ROUNDS_MAX: Final = 10
 """After this many rounds the values count as JSON whose types are not known."""
 _OUTLINE_STEPS: Final = 1000
 """Types share their parts, so a short statement can have a type with a huge outline."""
+Applied = Callable[[list[Value]], tuple[Value, Expression]]
 
 
 def settle_types[N: Node](
@@ -51,19 +53,31 @@ def reduction(
     outputs: Outputs,
     listed: Value,
     initial: list[Value],
-    applied: Callable[[list[Value]], tuple[Value, Expression]],
+    applied: Applied,
 ) -> tuple[list[Value], Expression, Value]:
     """Binds ``list_reduce``. Returns its other arguments, and its lambda's parameters and body.
 
     ``applied`` binds the lambda for examples of its parameters. The body gets the result's type.
     """
     context, own = outputs.context, element_example(listed)
-    # Each step can give the next one strings that the list does not have.
-    later = element_example(Value(listed.node, listed.type.made_from([listed.type])))
-    body, parameters = applied([[*initial, later][0], own if own.type.has_schema else later])
-    result = types.common_type([body.type, *(one.type for one in initial or [later])])
+    body, parameters, result = _bind_step(listed, initial, applied)
     if not result.has_dynamic:
         return [listed, *initial], parameters, Value(body.node, result)
+
+    # As JSON, a row would be a list, in which the next step finds no member by its name.
+    first = [*initial, own][0]
+    names = [name for name in first.type.fields() if not types.position_of(name)]
+    loses_names = bool(names) and any(map(_is_row, body.type.alternatives or [body.type]))
+    is_struct = loses_names or first.kind is Kind.STRUCT
+    if is_struct and (reduced := _reduce_structs(context, listed, initial, applied)):
+        return reduced
+    if loses_names:
+        members = ", ".join(f"'{name}': ..." for name in names)
+        raise AlderError(
+            Reason.WRONG_TYPE,
+            "the lambda of list_reduce returns row(...) for an object with members that are "
+            f"mixed, nested or numbers in strings; name the members, as in {{{members}}}",
+        )
 
     # DuckDB gives the start, the elements and the result of each step one type.
     def as_json(one: Value, known: Type = types.JSON) -> Value:
@@ -79,6 +93,58 @@ def reduction(
     [result], parameters, [body] = settle_types(outputs, [start], step)
     arguments = [context.mapped(listed, as_json), *map(as_json, initial)]
     return arguments, parameters, as_json(body, result)
+
+
+def _bind_step(
+    listed: Value, initial: list[Value], applied: Applied
+) -> tuple[Value, Expression, Type]:
+    """The body and the parameters of a reduction's lambda, and the type of the reduction."""
+    own = element_example(listed)
+    # Each step can give the next one strings that the list does not have.
+    later = element_example(Value(listed.node, listed.type.made_from([listed.type])))
+    body, parameters = applied([[*initial, later][0], own if own.type.has_schema else later])
+    start = [*initial, later][0].type
+    return body, parameters, types.common_type([body.type, start])
+
+
+def _reduce_structs(
+    context: Context, listed: Value, initial: list[Value], applied: Applied
+) -> tuple[list[Value], Expression, Value] | None:
+    """Like :func:`reduction`, over structs of typed members; None if a member has no one type."""
+
+    def convert(value: Value) -> Value:
+        return nested.with_own_types(context, nested.as_struct(context, value))
+
+    def apply_typed(examples: list[Value]) -> tuple[Value, Expression]:
+        body, parameters = applied(examples)
+        return nested.with_own_types(context, body), parameters
+
+    if _has_numerals([*initial, element_example(listed)][0].type):
+        return None
+    if not initial:
+        listed = context.mapped(Value(listed.node, listed.type), convert)
+    initial = list(map(convert, initial))
+    body, parameters, result = _bind_step(listed, initial, apply_typed)
+    start = [*initial, element_example(listed)][0].type
+    # JSON lets a step return other members than it got, which a struct does not.
+    if result.has_dynamic or not (_is_row(body.type) or _kinds(body.type) == _kinds(start)):
+        return None
+    return [listed, *initial], parameters, Value(body.node, result)
+
+
+def _kinds(struct: Type) -> dict[str, Kind]:
+    return {name: member.kind for name, member in struct.fields().items()}
+
+
+def _is_row(known: Type) -> bool:
+    return any(map(types.position_of, known.fields()))
+
+
+def _has_numerals(known: Type) -> bool:
+    """True if some strings are ordered as numbers, which they would not be as VARCHAR."""
+    inner = known.innermost
+    is_numeral = bool(inner.scalar) and inner.ordered.is_dynamic
+    return is_numeral or any(map(_has_numerals, inner.fields().values()))
 
 
 def _widen_type(known: Type, added: Type) -> Type:

@@ -16,7 +16,7 @@ from aggregator.statement import instants
 from aggregator.statement.filters import as_filter
 from aggregator.statement.guards import guard_matches
 from aggregator.statement.security import Catalog, is_scan, is_volatile
-from aggregator.values import coercions, ordering, time_zones
+from aggregator.values import coercions, nested, ordering, time_zones
 from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder.errors import AlderError, Reason
@@ -171,7 +171,8 @@ class SelectBinder:
         """A term that refers to an item, so that DuckDB evaluates the item only once."""
         column = self._bound[position]
         if self._closed:
-            return column.value.node if self._is_json(column.value) else tree.integer(position + 1)
+            is_converted = self._is_json(column.value) or self._gets_own_types(column.value)
+            return column.value.node if is_converted else tree.integer(position + 1)
         return tree.column(self._query.export(column.value.node, column.name, optional=False))
 
     def _is_json(self, value: Value) -> bool:
@@ -183,6 +184,19 @@ class SelectBinder:
         if not (self._node.is_stored and (rounds_json or coercions.has_hidden_forms(value))):
             return False
         return not value.type.sql.is_exact and coercions.can_repeat(value.node)
+
+    def _gets_own_types(self, value: Value) -> bool:
+        """True for members of lists in a result. A subquery and a write keep them as JSON."""
+        is_written = self._node.is_stored or self._context.is_write
+        is_result = self._scope.parent is None and not is_written
+        return is_result and nested.has_typed_members(value.type)
+
+    def _result_node(self, value: Value) -> Expression:
+        if self._is_json(value):
+            return coercions.json(value)
+        if self._gets_own_types(value):
+            return nested.with_own_types(self._context, value).node
+        return instants.strip_conversion(value.node)
 
     def _group(self) -> list[Value]:
         """Binds the GROUP BY. From then on, a dynamic value that is grouped by means its key."""
@@ -313,10 +327,7 @@ class SelectBinder:
         node, query = self._query.select, self._query
         if self._closed:
             node.items[:] = [
-                tree.named(coercions.json(one.value), one.name)
-                if self._is_json(one.value)
-                else tree.named(instants.strip_conversion(one.value.node), one.name)
-                for one in query.columns
+                tree.named(self._result_node(one.value), one.name) for one in query.columns
             ]
             return
         is_grouped = query.is_grouped = bool(

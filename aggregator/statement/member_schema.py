@@ -152,8 +152,8 @@ class MemberSchema:
         is_index = key.isdecimal() and members.LIST in (self.tags() or ())
         return name, found.incomplete() if is_index else found
 
-    def warning(self, key: str) -> str:
-        """The warning for a key that no object is known to have; "" for any other key."""
+    def refusal(self, key: str) -> str:
+        """The error for a key that no object is known to have; "" for any other key."""
         known = self._known_keys()
         if not known or not self._is_closed() or paths.matching(key, known) is not None:
             return ""
@@ -162,7 +162,9 @@ class MemberSchema:
             members.shown(members.child(path, one)) for one in (key, *nearest_of(key, known))
         )
         name = TableName.decode(collection).name
-        return f"{name} has no field {missing}{did_you_mean(similar)}"
+        literal = key.replace("'", "''")
+        advice = f"to read a member that may be absent, write element ->> '{literal}'"
+        return f"{name} has no field {missing}; {advice}{did_you_mean(similar)}"
 
     def incomplete(self) -> MemberSchema:
         """Describes these values together with unknown ones."""

@@ -98,11 +98,24 @@ def by_signature(
     """
     described = tuple(map(Argument.of, call.arguments))
     choice = choose(call.name, described)
+    if choice is not None and (narrowed := _with_integer_members(call, choice)):
+        return by_signature(context, narrowed, result, checked)
     if choice is not None and any(map(coercions.is_flexible, call.arguments)):
         as_times = choose(call.name, described, Kind.TIME)
         if as_times is not None and (unclear := _numbers_or_times(choice, as_times)):
             return _number_or_time(context, call, (choice, as_times), unclear)
     return _chosen(context, call, choice, result, checked)
+
+
+def _with_integer_members(call: Call, choice: Choice) -> Call | None:
+    """The call that computes with members of integers as integers; None if it has none."""
+    arguments = [
+        coercions.narrow_type(value)
+        if value.type.scalar == sql_types.BIGINT and parameter and parameter.kind is Kind.NUMBER
+        else value
+        for value, parameter in zip(call.arguments, choice.parameters, strict=True)
+    ]
+    return None if arguments == list(call.arguments) else call.having(*arguments)
 
 
 def _chosen(

@@ -110,7 +110,7 @@ def _choose(candidates: Sequence[_Candidate], greatest: bool) -> Expression:
 
 
 def _result_type(known: Type) -> Type:
-    if known.tags and known.tags <= {OBJECT, LIST}:
+    if known.scalar or (known.tags and known.tags <= {OBJECT, LIST}):
         return replace(known, sql=sql_types.VARIANT)
     return replace(
         types.VARIANT,

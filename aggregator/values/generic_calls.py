@@ -63,6 +63,11 @@ def canonical_name(name: str) -> str:
     return (known[0].alias_of or name) if known else name
 
 
+@_RULES.register("typeof")
+def _names_type(context: Context, call: Call) -> Value:
+    return by_signature(context, call.having(nested.with_own_types(context, call.arguments[0])))
+
+
 def coerce_call(context: Context, call: Call) -> Value:
     """The call with coerced arguments, and its type. Raises AlderError(WRONG_TYPE)."""
     rule, arguments_min = _RULES.get(call.name, (time_calls.coerce_call, 0))
@@ -283,10 +288,11 @@ def _median_time(context: Context, call: Call, lower: Value) -> Value:
 
 
 def _unless_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """Mixed values in their own type, if they are times, strings or booleans but no numbers."""
+    """Mixed values in their own type, if they are times, strings, booleans or integer members."""
     values = [_without_numbers(context, one) for one in values]
     kinds = {one.type.ordered.kind for one in values} - {Kind.NULL}
-    is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN})
+    are_integers = all(one.type.scalar in {sql_types.UNKNOWN, sql_types.BIGINT} for one in values)
+    is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN}) or (kinds == {Kind.NUMBER} and are_integers)
     return [coercions.narrow_type(one) for one in values] if is_typed else values
 
 

@@ -26,6 +26,7 @@ from alder.catalog import paths, sql_types
 from alder.catalog.field_types import NULL_TYPE
 from alder.catalog.paths import matching
 from alder.common_errors import invalid
+from alder.errors import Reason
 from alder_common.catalog.members import OTHER
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Expression, OperatorKind
@@ -54,8 +55,8 @@ def member(context: Context, value: Value, key: str) -> Value:
     if found is not None:
         return found
     if (schema := value.type.schema) and (schema.is_member or not value.type.fields()):
-        if warning := schema.warning(key):
-            context.refuse(warning)
+        if refusal := schema.refusal(key):
+            context.refuse(refusal, Reason.UNKNOWN_COLUMN)
         key, _ = schema.member(key)
         return replace(_extract_member(value, key, None), type=value.type.member(key))
     if is_map_of_members(value):
@@ -146,6 +147,44 @@ def element(context: Context, value: Value, index: Value) -> Value:
         return stored
     # A leaf would extract the JSON of all elements, although only one is needed.
     return replace(stored, node=tree.operation("INDEX", listed.node, index.node))
+
+
+def with_own_types(context: Context, value: Value) -> Value:
+    """A value as a result has it: members that have one type are in that type, and not JSON.
+
+    That also holds inside the lists, structs and maps that a statement has made of such members.
+    """
+    known = value.type
+    if not has_typed_members(known):
+        return value
+    if known.scalar:
+        return coercions.narrow_type(value)
+    # After GROUP BY, only the whole list or struct can be read, and not its member columns.
+    whole = Value(value.node, known)
+    if known.kind is Kind.LIST:
+        return context.mapped(whole, partial(with_own_types, context))
+    if not coercions.can_repeat(whole.node):
+        listed = Value(tree.function("list_value", whole.node), types.list_of(known))
+        converted = with_own_types(context, listed)
+        return Value(fill_template("a0[1]", converted.node), converted.type.extracted)
+    context.measure(whole.node)
+    if is_map_of_members(whole):
+        keys, values = (
+            Value(tree.function(f"map_{name}s", whole.node), types.list_of(known.fields()[name]))
+            for name in ("key", "value")
+        )
+        lists = with_own_types(context, keys).node, with_own_types(context, values).node
+        return Value(tree.function("map", *lists), types.OTHER)
+    return with_members(context, whole, known.fields(), lambda one, _: with_own_types(context, one))
+
+
+def has_typed_members(known: Type) -> bool:
+    """True if :func:`with_own_types` changes values of this type."""
+    if known.kind is Kind.STRUCT or known.sql.base == "MAP":
+        return any(map(has_typed_members, known.fields().values()))
+    if known.kind is Kind.LIST:
+        return known.element is not None and has_typed_members(known.element)
+    return bool(known.scalar)
 
 
 def is_map_of_members(value: Value) -> bool:

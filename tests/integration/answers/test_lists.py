@@ -170,11 +170,12 @@ def differences(server, config, kind, layouts, expected_of):
     return wrong
 
 
+REFUSED = "has no field"
 ARRIVALS = [
     ([], (None, 0, 0, None)),
-    ([{"qty": 2, "at": "2026-03-01T10:00:00Z"}], (2, 1, 0, "2026-03-01T10:00:00Z")),
-    ([{"qty": 2.5}], (4.5, 2, 0, "2026-03-01T10:00:00Z")),
-    ([{"qty": "3"}], (7.5, 3, 0, "2026-03-01T10:00:00Z")),
+    ([{"qty": 2, "at": "2026-03-01T10:00:00Z"}], (2, 1, REFUSED, "2026-03-01T10:00:00Z")),
+    ([{"qty": 2.5}], (4.5, 2, REFUSED, "2026-03-01T10:00:00Z")),
+    ([{"qty": "3"}], (7.5, 3, REFUSED, "2026-03-01T10:00:00Z")),
     ([{"parts": [{"name": "lid"}]}], (7.5, 3, 1, "2026-03-01T10:00:00Z")),
     ([{"at": "2026-03-01T09:00:00-02:00"}], (7.5, 3, 1, "2026-03-01T09:00:00-02:00")),
     ([*({f"k{n}": n} for n in range(300)), {"qty": 4}], (11.5, 4, 1, "2026-03-01T09:00:00-02:00")),
@@ -198,6 +199,10 @@ def test_cached_plans_see_new_members_and_types(tmp_path, sealed):
                 await_sealed(connection, "growing")
             # The first statement finds the change, so each of them must be the first at times.
             for index in [(number + sealed + n) % len(REPEATED) for n in range(len(REPEATED))]:
+                if expected[index] is REFUSED:
+                    with pytest.raises(alder.client.Error, match=REFUSED):
+                        connection.execute(REPEATED[index])
+                    continue
                 assert connection.execute(REPEATED[index]).fetchall() == [(expected[index],)], items
 
 

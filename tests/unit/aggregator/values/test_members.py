@@ -6,7 +6,7 @@ import pytest
 from aggregator_model import Cluster
 
 from aggregator.binding import recursion
-from alder.errors import AlderError
+from alder.errors import AlderError, Reason
 from alder_common.catalog import members
 
 WIDE = (1 << 60) + 1
@@ -26,7 +26,7 @@ FROM_COLUMNS = {
     f"SELECT min(i.sku)::VARCHAR, max(i.sku)::VARCHAR {EACH}": [("00aa", "eeee")],
     f"SELECT max(i.ns) - min(i.ns), sum(coalesce(i.ns, 0)) {EACH}": [(2, 2 * WIDE + 2)],
     f"SELECT i.sku[1:2] {EACH} WHERE i.qty > 0 ORDER BY i.sku": [("00",), ("55",)],
-    f"SELECT i.unitPrice, count(*) {EACH} GROUP BY 1 HAVING i.unitPrice > 1": [("2", 2)],
+    f"SELECT i.unitPrice, count(*) {EACH} GROUP BY 1 HAVING i.unitPrice > 1": [(2.0, 2)],
     f"SELECT grouping(i.sku) {EACH} GROUP BY ROLLUP (i.sku) ORDER BY 1 DESC LIMIT 1": [(1,)],
     f"SELECT histogram(i.sku)['eeee'] {EACH}": [(1,)],
     f"SELECT min, max FROM (SUMMARIZE SELECT i.qty {EACH})": [("9", "23")],
@@ -132,8 +132,8 @@ def test_what_is_known_about_one_value_is_not_assumed_of_the_others(cluster):
     assert cluster.rows(f"SELECT sum(i.qty), count(i.qty) FROM c, unnest({unknown}) t(i)") == [
         (32, 3)
     ]
-    [warning] = cluster.ask(f"SELECT unnest(i) FROM c, unnest({unknown}) t(i)")[1].warnings
-    assert warning.startswith("unnest does not expand an object")
+    with pytest.raises(AlderError, match="unnest does not expand an object"):
+        cluster.rows(f"SELECT unnest(i) FROM c, unnest({unknown}) t(i)")
 
 
 def test_a_list_of_keys_and_values_can_be_read_as_a_map():
@@ -144,7 +144,7 @@ def test_a_list_of_keys_and_values_can_be_read_as_a_map():
             map_contains(m, 'c'), greatest(m['5'].id, map_extract(m, 'b')[1].id), map_keys(m)
             FROM (SELECT map_from_entries(pairs) AS m FROM c)"""
         )
-    assert found == [("5555", "eeee", "eeee", True, False, "eeee", ['"5"', '"b"'])]
+    assert found == [("5555", "eeee", "eeee", True, False, "eeee", ["5", "b"])]
 
 
 THREAD = """WITH RECURSIVE r(post) AS (
@@ -184,17 +184,69 @@ def chained(expression):
 
 @pytest.mark.slow
 def test_types_that_double_with_each_cte_do_not_block_the_planner(cluster):
-    wide = chained("coalesce(items, [], v.a, v.a)")
+    wide = chained("coalesce(items, [], v[1], v[1])")
     assert cluster.rows(f"{wide} SELECT count(v) FROM x30") == [(4,)]
     deep = chained("coalesce(items, {'a': v, 'b': v})")
     with pytest.raises(AlderError, match="too large"):
         cluster.rows(f"{deep}, r AS (SELECT v FROM x30 UNION FROM r) SELECT count(*) FROM r")
 
 
-def test_results_have_the_types_that_released_programs_expect(cluster):
-    items = "items, items[1].sku, i, i.qty + 1, max(i.qty) OVER (), list(i.sku) OVER ()"
-    found = [row[1] for row in cluster.rows(f"DESCRIBE SELECT {items} {EACH}")]
-    assert found == ["JSON", "JSON", "JSON", "DOUBLE", "VARIANT", "JSON[]"]
+@pytest.mark.parametrize(
+    ("item", "sql_type", "value"),
+    [
+        ("items[1].sku", "VARCHAR", "00aa"),
+        ("i.unitPrice", "DOUBLE", 2.0),
+        ("i.size.w", "BIGINT", 3),
+        ("i.size", "JSON", '{"w":3}'),
+        ("i.qty + 1", "BIGINT", 10),
+        ("greatest(i.qty, 1)", "BIGINT", 9),
+        ("coalesce(i.sku, 'none')", "VARCHAR", "00aa"),
+        ("sum(i.qty) OVER ()", "HUGEINT", 9),
+        ("min(i.sku) OVER ()", "VARCHAR", "00aa"),
+        ("list(i.sku) OVER ()", "VARCHAR[]", ["00aa"]),
+        ("{'n': [i.qty]}", "STRUCT(n BIGINT[])", {"n": [9]}),
+        (f"(SELECT {{'n': max(i.qty)}} {EACH})", "STRUCT(n BIGINT)", {"n": 23}),
+        ("CASE WHEN id = 1 THEN i.qty ELSE i.sku END", "JSON", "9"),
+    ],
+)
+def test_a_member_that_has_one_type_is_returned_in_it(cluster, item, sql_type, value):
+    query = f"SELECT {item} AS v {EACH} WHERE i.qty = 9"
+    assert cluster.rows(f"DESCRIBE {query}")[0][1] == sql_type
+    assert cluster.rows(f"SELECT typeof(v) FROM ({query})") == [(sql_type,)]
+    grouped = f"SELECT v FROM ({query}) GROUP BY 1 ORDER BY 1"
+    for sql in query, f"FROM ({query})", f"{query} UNION ALL {query} LIMIT 1", grouped:
+        assert cluster.ask(sql)[0].schema[0].metadata[b"alder.type"].decode() == sql_type
+        assert cluster.rows(sql) == [(value,)]
+
+
+@pytest.mark.parametrize(
+    ("reduction", "expected"),
+    [
+        ("items, lambda a, b: row(b.sku, a.qty + b.qty)", {"sku": "pen", "qty": 9}),
+        ("items, lambda a, b: IF(b.qty < 4, row(b.sku, a.qty + 1), a)", {"sku": "cap", "qty": 3}),
+        ("items, lambda a, b: row(b.sku, a.n + b.qty), {'s': '', 'n': 0}", {"s": "pen", "n": 9}),
+        ("[{'s': i.sku} FOR i IN items], lambda a, b: row(a.s || b.s)", {"s": "mugcappen"}),
+        ("[{'s': i.sku} FOR i IN items], lambda a, b: {'s': 1}", '{"s":1}'),
+    ],
+)
+def test_a_reduction_finds_the_members_of_its_own_rows(reduction, expected):
+    items = [{"sku": sku, "qty": qty} for qty, sku in enumerate(["mug", "cap", "pen"], 2)]
+    with closing(Cluster({"c": [{"items": items}]})) as cluster:
+        assert cluster.rows(f"SELECT list_reduce({reduction}) FROM c") == [(expected,)]
+
+
+def test_a_map_of_members_is_returned_in_their_types(cluster):
+    assert cluster.rows(f"SELECT map([i.sku], [i.qty]) {EACH} WHERE i.qty = 9") == [
+        ([("00aa", 9)],)
+    ]
+
+
+def test_a_row_for_an_object_with_mixed_members_is_refused():
+    with closing(Cluster({"c": [{"items": [{"n": 1}, {"n": "2"}, {"n": 3}]}]})) as cluster:
+        with pytest.raises(AlderError, match=r"name the members, as in \{'n': \.\.\.\}"):
+            cluster.rows("SELECT list_reduce(items, lambda a, b: row(a.n + b.n)) FROM c")
+        sql = "SELECT list_reduce(items, lambda a, b: {'n': a.n + b.n}).n + 0 FROM c"
+        assert cluster.rows(sql) == [(6,)]
 
 
 def test_strings_are_ordered_as_numbers_while_all_of_them_are_numerals():
@@ -221,7 +273,7 @@ def test_describe_lists_members_by_names_that_can_be_selected(cluster):
         ("items[].tags[].k", "VARCHAR"),
     ]  # fmt: skip
     sql = 'SELECT "grid[][]", c."items[]"."tags[]".k FROM c WHERE id = 1'
-    assert cluster.rows(sql) == [([["1", "2"], ["3"]], [['"a"'], []])]
+    assert cluster.rows(sql) == [([[1, 2], [3]], [["a"], []])]
 
 
 @pytest.mark.slow
@@ -230,7 +282,6 @@ def test_describe_lists_members_by_names_that_can_be_selected(cluster):
     [
         (f"SELECT sum(i.qty) {EACH}", [{"qty": "8"}], 40),
         (f"SELECT sum(i.qty) {EACH}", [{"qty": WIDE}], WIDE + 32),
-        (f"SELECT sum(i.later) {EACH}", [{"Later": 1}], 1),
         (f"SELECT count(qty) FROM (SELECT i.* {EACH})", [[1], "x", {"qty": 1}], 3),
         (f"SELECT count(*) {EACH}", [1, 2], 6),
         (f"SELECT count(hour(i.sku)) {EACH}", [{"sku": "2026-01-01T08:00:00Z"}], 1),
@@ -257,14 +308,24 @@ def test_a_plan_outlasts_new_members_unless_it_expands_them():
         assert len(cluster.rows(f"SELECT i.* {EACH}")[0]) == 7
 
 
-def test_misspelt_members_and_those_without_a_schema_get_a_warning():
+@pytest.mark.parametrize("lists", ["items", "coalesce(items, [])"])
+def test_a_member_that_no_element_has_is_refused_until_one_has_it(lists):
+    with closing(Cluster({"c": CARTS})) as cluster:
+        each = f"FROM c, unnest({lists}) t(i)"
+        with pytest.raises(AlderError, match=r"no field items\[\].later; .* ->> 'later'") as caught:
+            cluster.rows(f"SELECT sum(i.later) {each}")
+        assert caught.value.reason is Reason.UNKNOWN_COLUMN
+        assert cluster.rows(f"SELECT count(i ->> 'later') {each}") == [(0,)]
+        cluster.append("c", {"items": [{"Later": 1}]})
+        assert cluster.rows(f"SELECT sum(i.later) {each}") == [(1,)]
+
+
+def test_a_misspelt_member_is_refused_unless_its_object_has_too_many_to_know():
     many = {f"k{number}": number for number in range(members.KEYS_MAX + 1)}
     with closing(Cluster({"c": [{"items": [{"price": 1, "map": many}]}]})) as cluster:
-        sql = f"SELECT sum(i.prize), sum(i.map.k7), sum(i.PRICE) {EACH}"
-        assert cluster.rows(sql) == [(None, 7, 1)]
-        misspelt, unknown = cluster.ask(sql)[1].warnings
-    assert misspelt == "c has no field items[].prize, so it is NULL; did you mean items[].price?"
-    assert unknown.startswith("items[].map has too many distinct members")
+        assert cluster.rows(f"SELECT sum(i.map.k7), sum(i.PRICE) {EACH}") == [(7, 1)]
+        with pytest.raises(AlderError, match=r"did you mean items\[\].price"):
+            cluster.rows(f"SELECT sum(i.prize) {EACH}")
 
 
 @pytest.mark.parametrize("table", ["c", "every"])
