@@ -23,6 +23,7 @@ from sqlalchemy.engine import URL, Connection, interfaces
 from sqlalchemy.engine.default import DefaultDialect
 
 import alder
+from alder.catalog.paths import system_column
 from alder.catalog.sql_types import SqlType
 from alder.errors import Reason
 from alder.sql.tokens import tokens
@@ -230,7 +231,7 @@ class AlderDialect(DefaultDialect):
         if not self.has_table(connection, table_name, schema, **options):
             raise exc.NoSuchTableError(table_name)
         is_view = table_name in self.get_view_names(connection, schema, **options)
-        items = "*" if is_view else "*, _id, _time"
+        items = "*" if is_view else f"*, {system_column('_id')}, {system_column('_time')}"
         table = self.identifier_preparer.quote_identifier(table_name)
         try:
             rows = connection.exec_driver_sql(f"DESCRIBE SELECT {items} FROM {table}").all()

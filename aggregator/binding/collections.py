@@ -33,7 +33,7 @@ from alder.catalog.table_copy import LOCAL_TIME
 from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
-from alder_common.sql.inner_strings import JSON_SCALARS, maps_key
+from alder_common.sql.inner_strings import JSON_SCALARS, maps_key, presence_key
 from alder_common.sql.integer_widths import bits_key, bits_max, numbers_key
 from alder_common.sql.spellings import (
     Spellings,
@@ -71,13 +71,20 @@ class CollectionTable(Table):
     """One occurrence of a collection in a FROM clause."""
 
     def __init__(
-        self, alias: str, names: Names, reference: Reference, bindings: Bindings, zoned: bool
+        self,
+        alias: str,
+        names: Names,
+        reference: Reference,
+        bindings: Bindings,
+        zoned: bool,
+        is_write: bool,
     ) -> None:
         """``zoned``: the statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
         super().__init__(alias, log_order=cache(partial(_log_order, reference, bindings)))
         if names.overflow:
             self.omitted = self._find_omitted
         self._zoned = zoned
+        self._is_write = is_write
         self._names = names
         self._reference = reference
         self._bindings = bindings
@@ -121,7 +128,12 @@ class CollectionTable(Table):
     def find(self, parts: Sequence[str]) -> Found | None:
         entry = self._names.resolve(parts)
         name = parts[0].lower()
-        if name == "_id" and name in self._names.shadowed:
+        # ERASE takes `_id` for the key, so it must not mean a field beside another key.
+        if (
+            name == "_id"
+            and name in self._names.shadowed
+            and not (self._is_write and self._names.is_keyed)
+        ):
             return self._find_id(parts[1:])
         if entry and name in self._names.shadowed:
             self._refuse(
@@ -181,12 +193,15 @@ class CollectionTable(Table):
         column = self._bindings.column(self._reference, entry)
         self._bindings.refuse(message, column, Reason.UNKNOWN_COLUMN)
 
-    def _refuse_overflow(self, entry: Field) -> None:
-        self._refuse(
-            entry,
-            f"{entry.path} has no column, because {self._reference.name.name} has too many fields, "
-            f"so the name may be misspelled; to read it from documents, write _doc.{entry.path}",
-        )
+    def _refuse_if_absent(self, entry: Field) -> None:
+        """Refuses a name beyond the column limit that no document has."""
+        key = presence_key(entry.path)
+        if self._bindings.assumptions.widths(self._reference.collection, key) == frozenset():
+            self._refuse(
+                entry,
+                f"no document of {self._reference.name.name} has a field {entry.path} in this "
+                f"letter case; to read a field that may be absent, write _doc.{entry.path}",
+            )
 
     def _find_omitted(self, parts: Sequence[str]) -> Found | None:
         return self.assume(parts) if parts and self._names.may_be_omitted(parts[0]) else None
@@ -199,7 +214,7 @@ class CollectionTable(Table):
 
     def assume(self, parts: Sequence[str]) -> Found | None:
         if entry := self._names.resolve_overflow(parts):
-            self._refuse_overflow(entry)
+            self._refuse_if_absent(entry)
         return self._found(parts, entry or self._names.assumed(parts))
 
     @property
@@ -425,7 +440,7 @@ class CollectionTable(Table):
         known = self._names.members(entry)[0]
         is_unknown = known and paths.matching(key, known) is None
         if is_unknown and self._names.overflow:
-            self._refuse_overflow(member)
+            self._refuse_if_absent(member)
         elif is_unknown:
             hint = did_you_mean([f"{entry.path}.{one}" for one in nearest_of(key, known)])
             name = self._reference.name.name

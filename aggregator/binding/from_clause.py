@@ -120,8 +120,10 @@ class FromClause:
             names = names.restricted(node.binding)
         if node.column_aliases:
             names = names.renamed(alias, node.column_aliases)
-        zoned = bool(self.expressions.context.zone)
-        scope.tables.append(CollectionTable(alias, names, reference, bindings, zoned))
+        context = self.expressions.context
+        scope.tables.append(
+            CollectionTable(alias, names, reference, bindings, bool(context.zone), context.is_write)
+        )
         return BaseTable(reference.table, alias=reference.alias, sample=node.sample)
 
     def _subquery(

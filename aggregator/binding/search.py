@@ -13,7 +13,7 @@ from aggregator.binding.collections import CollectionTable
 from aggregator.binding.scope import Joined, Scope, Table, find_in, unknown_column
 from aggregator.binding.search_pools import Pool
 from aggregator.binding.search_values import FALSE, Target
-from aggregator.functions.search_query import Search, Term, parse, terms
+from aggregator.functions.search_query import Bounds, Search, Term, parse, terms
 from aggregator.statement.filters import FalseForSomeNulls
 from aggregator.values.context import Context
 from alder.catalog.paths import ORIGIN_FIELD
@@ -88,10 +88,13 @@ def _expand_search(context: Context, search: Search, scope: Scope) -> Expression
         if found is not FALSE or not term.field or term.is_guess:
             return found
         if any(targets(one.field) for one in readings):
-            context.refuse(
-                f"{'.'.join(term.field)} has no value of a type that could match; correct the "
-                "value, or write _doc. before the name to search whatever the documents have"
-            )
+            # A word matches nothing until the field has strings, but a bound is a mistake.
+            is_range = isinstance(term.test, Bounds) and term.test.bounds[0][0] != "="
+            if is_range or context.is_write:
+                context.refuse(
+                    f"{'.'.join(term.field)} has no value of a type that could match; correct "
+                    "the value, or write _doc. before the name to search whatever documents have"
+                )
             return found
         error = unknown_column(scope.tables, readings[-1].field)
         message = (

@@ -362,6 +362,8 @@ class Queries:
         except AlderError as error:
             if not run.lent_by or error.reason not in VALUE_ERRORS:
                 raise
+            if key := sorted_numbers.failed_key(error):  # It shows nothing, and causes a new plan.
+                raise AlderError(error.reason, sorted_numbers.failure_message(key)) from None
             raise AlderError(
                 error.reason,
                 "an expression failed on a value in a row; the value is not shown because you "

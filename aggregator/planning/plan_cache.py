@@ -380,7 +380,7 @@ class PlanCache:
             name for name, path in sources.items() if path.lstrip("\\").partition(".")[0] == name
         )
         has_whole_maps = collection.baseline is not None
-        key = id(schema), changes, derived, has_whole_maps
+        key = id(schema), changes, derived, has_whole_maps, collection.keyed
         found = self._names.get(key)
         if found is None:
             found = schema, Names(schema, *key[1:])

@@ -25,8 +25,6 @@ class Ambiguity(Enum):
     """It begins with the name of an outer table, but means an object in a subquery's collection."""
     RESPELLED = auto()
     """It names a declared column, which the documents have only in another letter case."""
-    ABSENT = auto()
-    """A search takes it for a field that is yet to appear, which a definition would never see."""
 
 
 _IN_SUBQUERIES: Final = frozenset({Ambiguity.OUTER, Ambiguity.CONTESTED})

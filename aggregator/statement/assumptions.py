@@ -77,7 +77,7 @@ class Assumptions:
         return found
 
     def widths(self, collection: str, key: str) -> Spellings | None:
-        """The flags under a key about integers or a declared type; None if unknown."""
+        """The flags under a key about integers, a declared type or a path; None if unknown."""
         found = self._look_up(collection, key)
         return None if found >= ANY else found
 

@@ -34,8 +34,7 @@ class GuardedComparison(Expression, frozen=True):
 
 def fail_if(condition: Expression, reason: Expression, result: Expression) -> Expression:
     """``result``, except that a write fails for this reason where the condition is true."""
-    message = tree.operator("||", tree.string("nothing was changed, because "), reason)
-    return fail_on(tree.when(condition, message), result)
+    return fail_on(tree.when(condition, reason), result)
 
 
 def guard_matches(where: Expression | None) -> Expression | None:

@@ -139,7 +139,9 @@ class Names:
         changes: bool = False,
         derived: Container[str] = (),
         has_whole_maps: bool = False,
+        is_keyed: bool = False,
     ) -> None:
+        self.is_keyed = is_keyed
         self._has_whole_maps = has_whole_maps
         self.overflow = schema.overflow
         self.are_open = schema.is_empty

@@ -85,7 +85,9 @@ def find_mismatch(context: Context, value: Value, bound: Value) -> Expression | 
         readable = {Kind.NUMBER}
     if readable is None or value.type.is_stated_text or _readable_as(value) is not None:
         return None
-    if value.type.sql == sql_types.DOUBLE and bound.literal in {"Infinity", "-Infinity"}:
+    # A write gets NaN more likely from a failed computation in its client than on purpose.
+    special = {"infinity", "-infinity", *([] if context.is_write else ["nan"])}
+    if value.type.sql == sql_types.DOUBLE and (_literal_text(bound.node) or "").lower() in special:
         return None
     kinds = _known_kinds(context, value)
     if lookalikes.is_unreadable_date(bound.literal or "") and _may_be_time(context, value):

@@ -136,7 +136,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         if not equality and (rank := followed.rank(context, value, target.column)):
             return rank
     if target.kind in {Kind.TEXT, Kind.MIXED}:
-        is_text = target.kind is Kind.TEXT
+        has_numbers = equality and value.kind is Kind.MIXED and not value.type.explicit
+        is_text = target.kind is Kind.TEXT and not has_numbers
         string = coercions.text(value) if is_text else _equal_text(value)
         node = ordering.text_key(context, string, target.origins)
         return value if node is value.node else Value(node, types.TEXT)

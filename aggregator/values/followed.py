@@ -128,9 +128,9 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
 
 
 def has_order(context: Context, column: TableColumn) -> bool:
-    """True for an enum. Warns if the database orders the values in a way that Alder does not."""
+    """True for an enum. Refuses values that the database compares in a way that Alder does not."""
     if column.comparison_warning:
-        context.refuse(column.comparison_warning)
+        context.refuse(f"{column.comparison_warning}; write CAST({column.name} AS VARCHAR)")
     return bool(column.labels)
 
 

@@ -73,7 +73,9 @@ def has_exact_keys(left: Value, right: Value) -> bool:
 
 def truth_as_number(value: Value) -> Expression | None:
     """1 or 0 where a mixed value is a boolean; None if it never is."""
-    has_booleans = sql_types.BOOLEAN in value.type.stored or "bool" in value.type.tags
+    known = value.type
+    is_unknown = not (known.stored or known.tags or value.parts or known.numeric or known.made)
+    has_booleans = is_unknown or sql_types.BOOLEAN in known.stored or "bool" in known.tags
     if value.kind is not Kind.MIXED or not has_booleans:
         return None
     json = value.parts.get(sql_types.JSON) or coercions.json(value)
@@ -194,7 +196,7 @@ def _equal(context: Context, left: Value, right: Value) -> Expression:
 
 
 def _is_join(left: Value, right: Value) -> bool:
-    tables = tables_read(left.node), tables_read(right.node)
+    tables = [tables_read(one.node) - {()} for one in (left, right)]  # Without lambdas' variables.
     return all(tables) and tables[0] != tables[1]
 
 

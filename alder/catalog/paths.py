@@ -95,3 +95,8 @@ def key_sequences(
         else:
             inner = key_sequences(words[end:], members(fields[key]), members)
             yield from ((key, *rest) for rest in inner)
+
+
+def system_column(name: str) -> str:
+    """The SQL for a system column, whether or not documents have a field of that name."""
+    return f'"\\system".{name}'

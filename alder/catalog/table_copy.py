@@ -72,9 +72,3 @@ class TableCopy:
         """The copy as a protobuf message."""
         columns = [to_message(catalog_pb2.TableColumn, one) for one in self.columns]
         return to_message(catalog_pb2.TableCopy, self, columns=columns)
-
-
-def system_column(table: TableCopy | None, name: str) -> str:
-    """The SQL for a system column, which is qualified if the table has a column of its name."""
-    is_taken = table and any(one.name.lower() == name for one in table.columns)
-    return f'"\\system".{name}' if is_taken else name

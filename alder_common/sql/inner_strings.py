@@ -24,6 +24,8 @@ JSON_SCALARS: Final[Spellings] = frozenset({NUMBER, DIGIT})
 _INSIDE: Final = "\\[]"
 MAPS: Final[Spellings] = frozenset({"maps"})
 _MAPS: Final = "\\%"
+PRESENT: Final[Spellings] = frozenset({"present"})
+_PRESENCE: Final = "\\@"
 _STRUCTURE: Final = "\\{"
 _TAGS: Final = ("list<string>", "json")
 _MAY_BE_ESCAPED_TIME: Final = r"^(?:[^\\]|\\[/tnr]|\\u0[01][[:xdigit:]]{2})*$"
@@ -53,7 +55,9 @@ def structure_path(key: str) -> str:
 
 def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
     """Combines what two sets of rows have under a key."""
-    return a | b if structure_path(key) or is_about_values(key) else merged(a, b)
+    return (
+        a | b if structure_path(key) or presence_path(key) or is_about_values(key) else merged(a, b)
+    )
 
 
 def is_about_values(key: str) -> bool:
@@ -70,6 +74,19 @@ def maps_key(path: str) -> str:
 def maps_path(key: str) -> str:
     """The inverse of :func:`maps_key`; "" for any other key."""
     return key.removeprefix(_MAPS) if key.startswith(_MAPS) else ""
+
+
+def presence_key(path: str) -> str:
+    """The key that has the flag PRESENT if some document has a path that has no column.
+
+    A plan that relies on it stays right without it, so leaves don't check it.
+    """
+    return _PRESENCE + path
+
+
+def presence_path(key: str) -> str:
+    """The inverse of :func:`presence_key`; "" for any other key."""
+    return key.removeprefix(_PRESENCE) if key.startswith(_PRESENCE) else ""
 
 
 def is_inner(key: str) -> bool:

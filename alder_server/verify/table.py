@@ -17,9 +17,8 @@ import pyarrow as pa
 
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
-from alder.catalog.paths import json_pointer
+from alder.catalog.paths import json_pointer, system_column
 from alder.catalog.postgres_url import TableUrl, lsn_text
-from alder.catalog.table_copy import system_column
 from alder.client import Connection, Token
 from alder.common_errors import invalid
 from alder.sql import duckdb_engine
@@ -139,8 +138,8 @@ class TableComparison:
         return result.info.token
 
     def _documents(self, collection: Collection, token: Token) -> Iterator[pa.Array]:
-        name, table = collection.name, collection.table
-        document, offset = (system_column(table, one) for one in ("_doc", "_offset"))
+        name = collection.name
+        document, offset = (system_column(one) for one in ("_doc", "_offset"))
         sql = f"SELECT {document}::VARCHAR FROM {quote(name)} WHERE {offset} >= ? AND {offset} < ?"
         for begin in range(0, token.positions[name][LOG_SOURCE, 0], _OFFSETS_PER_READ):
             bounds = [begin, begin + _OFFSETS_PER_READ]

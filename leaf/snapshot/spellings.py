@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog import sql_types
+from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, column_name, single_sql_type, split_column_name
 from alder.catalog.sql_types import SqlType
 from alder.errors import AlderError, Reason
@@ -24,19 +24,23 @@ from alder_common.lru import LruCache
 from alder_common.sql import declared_types, integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
     MAPS,
+    PRESENT,
     columns_of,
     is_about_values,
     key_for,
     key_path,
     maps_path,
     merged_for,
+    presence_path,
     spellings_inside,
     structure_key,
     structure_path,
 )
 from alder_common.sql.spellings import ANY, NONE, Spellings, has_numbers, merged, spellings_of
+from alder_common.syntax.printing import quote_string
 from alder_common.telemetry.metrics import Cache
 from leaf.indexes.text import evaluated
+from leaf.segment.documents import DOCUMENTS
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
@@ -51,6 +55,8 @@ Before an SQL type, it stands for the flags of a conversion to that type. Before
 """
 _MAPS: Final = "]{"
 _BITS: Final = "]^"
+_PRESENCE: Final = "]@"
+"""Before a path, it stands for whether documents have that path."""
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _ASPECTS_MAX: Final = 65_536
@@ -91,6 +97,10 @@ class StoredSpellings:
                 continue
             if path := maps_path(key):
                 found.update(self._of_column(view, column_name("json", path), _MAPS))
+                continue
+            if path := presence_path(key):
+                if self._has_path(view, path):
+                    return PRESENT
                 continue
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
@@ -153,6 +163,13 @@ class StoredSpellings:
             structures = _of_parts(view, structure_key(path), columns, _structure(path))
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
+
+    def _has_path(self, view: ShardView, path: str) -> bool:
+        """Reads documents until one has the path, the newest first."""
+        aspect = _PRESENCE + path
+        tail = (_examined(DOCUMENTS, chunk.column(DOCUMENTS, None), aspect) for chunk in view.tail)
+        sealed = (self._of_segment(one, DOCUMENTS, aspect) for one in [*view.segments][::-1])
+        return any(tail) or any(sealed)
 
     def _bits(self, view: ShardView, column: str) -> Iterator[Spellings]:
         def of_segment(segment: Segment) -> Spellings:
@@ -224,6 +241,12 @@ class StoredSpellings:
 def _examined(column: str, values: pa.Array | pa.ChunkedArray, aspect: str) -> Spellings:
     if aspect == _WIDTH:
         return integer_widths.of_values(values)
+    if aspect.startswith(_PRESENCE):
+        pointer = quote_string(paths.json_pointer(paths.split(aspect.removeprefix(_PRESENCE))))
+        has_path = evaluated(
+            f"bool_or(json_exists(t::VARCHAR, {pointer}))", values.cast(pa.string())
+        )
+        return PRESENT if has_path[0].as_py() else NONE
     if aspect == _BITS:
         return integer_widths.bit_flags(*pc.min_max(values).as_py().values())
     if aspect == _MAPS:

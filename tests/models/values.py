@@ -123,13 +123,26 @@ def as_time(value: Value) -> datetime | None:
 # Comparisons
 
 
+def _as_compared(value: Value) -> Number | None:
+    """Beside a number, a boolean is 1 or 0."""
+    return int(value) if isinstance(value, bool) else as_number(value)
+
+
+def _as_boolean(value: Value) -> bool | None:
+    spellings = {True: {"true", "t", "1", "y", "yes"}, False: {"false", "f", "0", "n", "no"}}
+    text = (as_text(value) or "").lower()
+    return next((truth for truth, own in spellings.items() if text in own), None)
+
+
 def _same_kind(value: Value, literal: object) -> tuple[object, object]:
     """Coerces a value and a literal to the type in which they are compared."""
     if not isinstance(literal, Quoted):
-        read = {int: as_number, float: as_number, datetime: as_time}[type(literal)]
+        read = {int: _as_compared, float: _as_compared, datetime: as_time}[type(literal)]
         return read(value), literal
     if kind(value) == "number" and (number := as_number(literal.text)) is not None:
         return value, number
+    if kind(value) == "boolean" and (truth := _as_boolean(literal.text)) is not None:
+        return value, truth
     if (time := as_time(value)) is not None and (other := as_time(literal.text)) is not None:
         return time, other
     return as_text(value), literal.text
@@ -148,15 +161,17 @@ def compare_values(
     sign: str, left: Value, right: Value, left_path: frozenset[str], right_path: frozenset[str]
 ) -> bool | None:
     """Evaluates ``left sign right`` for values of two paths that hold the given types."""
-    if {"number"} in (left_path, right_path) or kind(left) == kind(right) == "number":
-        return _compared(sign, as_number(left), as_number(right))
     if {"time"} in (left_path, right_path):
         return _compared(sign, as_time(left), as_time(right))
+    if "number" in (kind(left), kind(right)):
+        return _compared(sign, _as_compared(left), _as_compared(right))
+    if "boolean" in (kind(left), kind(right)):
+        return _compared(sign, _as_boolean(left), _as_boolean(right))
     if sign not in {"=", "<>"}:
         truth = _compared(sign, as_number(left), as_number(right))
         # In lists, two strings that parse as numbers are numbers too.
         are_members = MIXED in (left_path, right_path) and {"text"} not in (left_path, right_path)
-        if "number" in (kind(left), kind(right)) or (are_members and truth is not None):
+        if are_members and truth is not None:
             return truth
         if kind(left) in _OTHERS and kind(right) in _OTHERS:
             return _compared(sign, _tokens(left), _tokens(right))

@@ -80,10 +80,10 @@ def test_a_string_literal_takes_the_type_of_the_value() -> None:
     assert compare("<", "2026-03-01T23:30:00-02:00", Quoted("2026-03-02")) is False
 
 
-def test_columns_compare_as_numbers_where_one_holds_only_numbers() -> None:
+def test_columns_compare_as_numbers_where_one_value_is_a_number() -> None:
     number, mixed = frozenset({"number"}), frozenset({"number", "text"})
     assert compare_values("=", "12.0", 12, mixed, number) is True
-    assert compare_values("=", "12.0", 12, mixed, mixed) is False
+    assert compare_values("=", "12.0", 12, mixed, mixed) is True
     assert compare_values("<", 9, 10, mixed, mixed) is True
     assert compare_values("=", "ann", 10, mixed, number) is None
 

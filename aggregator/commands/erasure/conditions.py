@@ -13,7 +13,6 @@ from numpy.typing import NDArray
 from aggregator.statement.names import SYSTEM
 from alder.catalog import paths
 from alder.catalog.model import Collection
-from alder.catalog.table_copy import system_column
 from alder.v1.erasure_pb2 import TextCondition
 from alder_common.catalog.sharding import Sharding
 from alder_common.records.erasures import text_matches
@@ -63,7 +62,8 @@ def named_keys(node: Expression, alias: str, collection: Collection) -> list[str
     key = paths.split(collection.key_path)
     is_key = _unescape(names) in (key, [alias, *key]) and not Sharding.of(collection).is_paired
     system = [[SYSTEM, "_id"], [alias, SYSTEM, "_id"]]
-    if system_column(collection.table, "_id") == "_id":
+    columns = collection.table.columns if collection.table else ()
+    if not any(one.name.lower() == "_id" for one in columns):
         system += [["_id"], [alias, "_id"]]
     return values if is_key or names in system else []
 

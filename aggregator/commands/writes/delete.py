@@ -32,6 +32,7 @@ from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion import log_records
 from alder.conversion.arrow_ipc import to_bytes
 from alder.conversion.documents import MESSAGE_RECORDS_MAX
+from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder_common.records.row_deletions import OFFSETS_MAX, RowDeletion
 from alder_common.sql.token_reader import TokenReader
@@ -172,7 +173,12 @@ async def query_of(
 
 async def matching_rows(run: Run, server: Server, collection: Collection, sql: str) -> pa.Table:
     """Runs the statement's query from :func:`query_of`."""
-    found = await source_rows(run, server, sql)
+    try:
+        found = await source_rows(run, server, sql)
+    except AlderError as error:
+        if error.reason not in {Reason.WRONG_TYPE, Reason.UNKNOWN_COLUMN}:
+            raise
+        raise AlderError(error.reason, f"nothing was changed, because {error.message}") from error
     if found.warnings:
         # The warning may name fields that a view hides from the caller.
         why = f"{run.lent_by} may lack rows" if run.lent_by else found.warnings[0]

@@ -11,6 +11,7 @@ import click
 from alder.catalog.field_types import quote
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.model import next_name
+from alder.catalog.paths import system_column
 from alder.catalog.positions import PositionVector, cut
 from alder.catalog.time_paths import AUTO, stored_time_path
 from alder.cli.connecting import connect
@@ -151,7 +152,8 @@ def _check_shard_key(connection: Connection, name: str, path: str) -> None:
 
 def _check_event_times(connection: Connection, name: str, time_path: str) -> None:
     """Warns of a path that is probably misspelled, if the user may query the collection."""
-    sql = f"SELECT bool_and(_time IS NULL OR _time = _log_time) FROM {quote(name)}"
+    time, log_time = map(system_column, ("_time", "_log_time"))
+    sql = f"SELECT bool_and({time} IS NULL OR {time} = {log_time}) FROM {quote(name)}"
     with suppress(Error):
         if connection.execute(sql).fetchall() == [(True,)]:
             instead = "NULL or the time of arrival" if time_path == AUTO else "NULL"

@@ -7,7 +7,7 @@ import duckdb
 import pyarrow as pa
 
 from alder.catalog.field_types import quote
-from alder.catalog.table_copy import system_column
+from alder.catalog.paths import system_column
 from alder.cli.connecting import connect
 from alder.cli.options import server_option
 from alder.cli.results import output
@@ -39,8 +39,7 @@ def tail(collection: str, search: str | None, lines: int, server: str | None) ->
     A document that replaces another is printed as a new one. Deletions are not shown.
     """
     with connect(server) as connection, output.text_engine() as engine:
-        tables = {one.name.lower(): one.table for one in connection.collections()}
-        columns = [system_column(tables.get(collection.lower()), one) for one in ("_doc", *_ORDER)]
+        columns = [*map(system_column, ("_doc", *_ORDER))]
         sql = f"SELECT {', '.join(columns)} FROM {quote(collection)}"
         sql, parameters = (f"{sql} WHERE search(?)", [search]) if search else (sql, [])
         newest = f"{sql} ORDER BY {' DESC, '.join(columns[1:])} DESC LIMIT {lines}"

@@ -8,6 +8,7 @@ from typing import Final
 
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE
+from alder.catalog.paths import system_column
 from alder.catalog.positions import PositionVector
 from alder.conversion import arrow_ipc
 from alder.errors import AlderError, Reason
@@ -17,6 +18,7 @@ from alder_server.gateways.intake import collections
 
 INDEXING_S: Final = 5.0
 """How long an upload waits for the records of the earlier one to be indexed."""
+_SOURCE, _PARTITION, _OFFSET = map(system_column, ("_source", "_partition", "_offset"))
 
 
 async def count_kept(backend: Backend, name: str, producer: str) -> int:
@@ -67,10 +69,10 @@ async def count_kept(backend: Backend, name: str, producer: str) -> int:
 
 def _count_sql(name: str, ranges: Sequence[log_pb2.ProducedRange]) -> str:
     tests = " OR ".join(
-        f"(_partition = {one.partition} AND _offset >= {one.begin} AND _offset < {one.end})"
+        f"({_PARTITION} = {one.partition} AND {_OFFSET} >= {one.begin} AND {_OFFSET} < {one.end})"
         for one in ranges
     )
-    return f"SELECT count(*) FROM {quote(name)} WHERE _source = '{LOG_SOURCE}' AND ({tests})"
+    return f"SELECT count(*) FROM {quote(name)} WHERE {_SOURCE} = '{LOG_SOURCE}' AND ({tests})"
 
 
 async def _count(backend: Backend, request: query_pb2.ExecuteRequest) -> int:

@@ -209,7 +209,7 @@ def test_a_write_is_refused_or_does_what_a_strict_model_does(admin, rng, options
         try:
             admin.execute(docs.named(write.sql))
         except Error as error:
-            if not re.match("nothing was changed|there is no column", error.message):
+            if not re.match("nothing was changed", error.message):
                 raise
             assert admin.log_end(docs.name) == end, write.sql
             expected, refused = before, refused + 1

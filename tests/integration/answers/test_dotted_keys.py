@@ -63,16 +63,7 @@ def test_one_spelling_can_still_be_named(connection):
     assert found.fetchall() == [("info", None), (None, "error"), ("info", "warn"), (None, "error")]
 
 
-def test_a_quoted_key_warns_of_the_nested_field(connection):
-    for name, count in {
-        '"log.level"': 1,
-        r'"log\.level"': 0,
-        "log.level": 0,
-        '"only.flat"': 0,
-    }.items():
-        cursor = connection.execute(f"SELECT {name} FROM t")
-        cursor.fetchall()
-        assert len(cursor.trailer.warnings) == count
+def test_a_quoted_key_leaves_out_the_nested_field(connection):
     assert connection.execute("""DELETE FROM t WHERE "log.level" = 'info'""").fetchone()[0] == 0
 
 

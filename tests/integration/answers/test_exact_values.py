@@ -135,16 +135,17 @@ def test_mixed_values_without_wide_integers_are_ordered_as_doubles(admin):
     assert ordered() == (["404", "500", f"{ID}", f"{ID + 1}", "n/a"], True)
 
 
-def test_arithmetic_warns_where_it_rounds(admin):
-    for sql, count in {
-        "m % 2": 0,
-        "abs(s)": 1,
-        "k % 2": 0,
-        "TRY_CAST(m AS HUGEINT) % 2": 0,
-    }.items():
-        cursor = admin.execute(f"SELECT {sql} FROM t")
-        cursor.fetchall()
-        assert len(cursor.trailer.warnings) == count
+def test_arithmetic_is_exact_or_refused(admin):
+    admin.execute("CREATE TABLE factors")
+    rows = [{"n": 3_000_000_001, "s": str(2**53 + 1)}, {"n": 0.5, "s": "7"}]
+    cursor = admin.execute(
+        "SELECT n * n, s % 2, abs(s) FROM factors ORDER BY n",
+        min_positions=admin.append("factors", rows),
+    )
+    assert cursor.fetchall() == [(0.25, 1, 7), (3_000_000_001**2, 1, 2**53 + 1)]
+    for sql in ("floor(s)", "sum(DISTINCT s)", "trim(s) % 2"):
+        with pytest.raises(Error, match="would round its integers"):
+            admin.execute(f"SELECT {sql} FROM factors")
     assert admin.execute("SELECT m % 2 FROM t ORDER BY id").fetchall() == [(1,), (0,), (1.5,)]
 
 
@@ -206,8 +207,11 @@ def test_a_clear_name_is_accepted(admin, condition):
 
 @pytest.mark.usefixtures("members")
 def test_a_stored_definition_fails_and_is_reported_until_its_names_are_clear(admin):
-    with patch(
-        "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
+    with (
+        patch(
+            "aggregator.commands.ambiguous_names.advice_for", AsyncMock(return_value=("", False))
+        ),
+        patch("aggregator.statement.scope.Bindings.raise_refusal"),
     ):
         admin.execute(f"CREATE VIEW old AS {AMBIGUOUS}")
         admin.execute(f"CREATE QUERY saved AS {AMBIGUOUS} AND current_user IS NULL")
@@ -218,7 +222,7 @@ def test_a_stored_definition_fails_and_is_reported_until_its_names_are_clear(adm
         with pytest.raises(Error, match=r"write members\.n or t\.n.*CREATE OR REPLACE"):
             admin.execute(sql)
     problems = {one.collection: one for one in admin.status().problems}
-    assert problems.keys() == {"old", "inner_view", "saved"}
+    assert problems.keys() == {"old", "inner_view", "outer_view", "saved"}
     assert problems["old"].state == "ambiguous"
     assert "write members.n or t.n" in problems["old"].message
     clear = "SELECT id FROM t WHERE EXISTS (FROM members)"
@@ -273,29 +277,18 @@ def test_a_tenant_view_keeps_a_declared_column_and_needs_a_clear_alias(admin):
     assert sorted(admin.execute("FROM of_kept", min_positions=token)) == [(1, None), (2, None)]
 
 
-def test_a_field_that_hides_an_outer_table_gets_a_warning(admin):
+def test_a_field_that_hides_an_outer_table_is_refused(admin):
     admin.execute("CREATE TABLE inside AS SELECT {id: 1} AS t")
-    cursor = admin.execute("SELECT id FROM t WHERE EXISTS (FROM inside WHERE t.id = 1)")
-    assert len(cursor.fetchall()) == len(DOCUMENTS)
-    assert "not the outer table" in cursor.trailer.warnings[0]
+    with pytest.raises(Error, match="not the outer table"):
+        admin.execute("SELECT id FROM t WHERE EXISTS (FROM inside WHERE t.id = 1)")
 
 
 @pytest.mark.parametrize("later", [2.5, "two"])
-def test_as_of_warns_if_a_later_value_may_have_changed_a_type(admin, later):
-    def warnings(sql, **options):
-        cursor = admin.execute(sql, **options)
-        cursor.fetchall()
-        return [one.partition(" the current")[0] for one in cursor.trailer.warnings]
-
+def test_a_later_value_of_another_type_changes_no_earlier_result(admin, later):
     admin.execute("CREATE OR REPLACE TABLE widened")
-    first = admin.append("widened", [{"x": 1, "y": 1}, {"x": 3, "y": 3}])
-    halves = "SELECT x // 2, count(*) FROM widened {} GROUP BY 1"
-    past = halves.format(f"AS OF POSITION '{first}'")
-    same = first | admin.append("widened", [{"x": 4}])
-    assert warnings(halves.format(""), min_positions=same) == warnings(past) == []
-
-    newest = same | admin.append("widened", [{"x": later}])
-    assert warnings(halves.format(""), min_positions=newest) == []
-    assert warnings(past) == warnings(halves.format(""), as_of=first) == ["AS OF uses"]
-    assert warnings("SELECT sum(y) FROM widened", as_of=first) == []
-    assert warnings(halves.format(""), as_of=newest) == []
+    first = admin.append("widened", [{"x": 1}, {"x": 3}])
+    halves = "SELECT x // 2, x = 3 FROM widened ORDER BY x"
+    wanted = admin.execute(halves, min_positions=first).fetchall()
+    admin.execute("FROM widened", min_positions=admin.append("widened", [{"x": later}]))
+    cursor = admin.execute(halves, as_of=first)
+    assert (cursor.fetchall(), cursor.trailer.warnings) == (wanted, ())

@@ -86,18 +86,17 @@ def warnings_of(db, sql, parameters=()):
         ("ms < ?", "1,000", "no number"),
         ("id < ?", "-Infinity", "no number"),
         ("id = (SELECT id + ? FROM other)", 0, "write other.id or"),
-        ("id <> ?", "undefined", "differs from 'undefined'"),
-        ("id NOT IN (?)", "1,2", "differs from '1,2'"),
+        ("id NOT IN (?)", "1,2", "'1,2', which is no number"),
         ("id = 1 OR ?", 2, "IN (1, 2)"),
-        ("f < ?", "NaN", "no number"),
         ("id < ?", float("nan"), "no number"),
         ("o > ?", "2030-01-01", "no object"),
         ("items.n IS DISTINCT FROM ?", 1, "items[1].n"),
         ("EXISTS (FROM other WHERE id > ?)", 0, "write other.id or"),
     ],
 )
-def test_what_stops_a_write_is_a_warning_in_a_query(db, events, condition, value, words):
-    assert words in warnings_of(db, f"FROM {events} WHERE {condition}", [value])
+def test_what_stops_a_write_stops_a_query(db, events, condition, value, words):
+    with pytest.raises(alder.Error, match=re.escape(words)):
+        db.execute(f"FROM {events} WHERE {condition}", [value])
     for verb in (f"DELETE FROM {events}", f"ERASE FROM {events}", f"UPDATE {events} SET n = 1"):
         assert_refused(db, events, f"{verb} WHERE {condition}", words, [value])
 
@@ -151,15 +150,23 @@ def test_a_condition_that_reads_its_rows_rightly_is_accepted(db, events, conditi
     assert line.startswith(f"would delete {rows} row")
 
 
+@pytest.mark.parametrize(
+    "condition", ["id <> 'undefined'", "NOT search('id:undefined')", "id / 2 < 'NaN'"]
+)
+def test_only_a_query_may_have_a_condition_that_every_number_meets(db, events, condition):
+    assert db.execute(f"SELECT count(*) FROM {events} WHERE {condition}").fetchall() == [(2,)]
+    assert_refused(db, events, f"DELETE FROM {events} WHERE {condition}", "")
+
+
 def test_a_corrected_row_no_longer_stops_a_write(db):
     name = create(db, EVENTS * 50)
     db.execute(f"UPDATE {name} SET due = NULL WHERE due = ''")
     assert db.execute(f"DELETE FROM {name} WHERE due < '2030-01-01'").fetchone()[0] == 50
 
 
-def test_a_truncate_warns_that_versions_remain(db):
+def test_a_delete_of_all_rows_warns_that_versions_remain(db):
     name = create(db, EVENTS, "key = 'name', version = 'id'")
-    assert "keep their versions" in warnings_of(db, f"TRUNCATE {name}")
+    assert "keep their versions" in warnings_of(db, f"DELETE FROM {name}")
     assert not warnings_of(db, f"TRUNCATE {create(db, EVENTS)}")
 
 
@@ -232,15 +239,19 @@ def test_an_update_may_ask_for_null_or_fill_an_empty_field(db, change, expected)
 def test_a_field_with_the_name_of_a_system_column_is_ambiguous(db):
     own = dict.fromkeys(["_source", "_offset", "_doc", "_time", "_log_time"], "x")
     name = create(db, [{"_id": "a", "n": "1", **own}, {"_id": "b"}, {"_id": "c"}])
-    for column in ("_id", *own):
+    assert db.execute(f"SELECT count(*) FROM {name} WHERE _id = 'b'").fetchall() == [(1,)]
+    for column in own:
         advice = f'"\\{column}" for the field'
-        assert advice in warnings_of(db, f"SELECT {column} FROM {name}")
+        with pytest.raises(alder.Error, match=re.escape(advice)):
+            db.execute(f"SELECT {column} FROM {name}")
         assert_refused(db, name, f"DELETE FROM {name} WHERE {column} IS NOT NULL", advice)
     assert not warnings_of(db, f"FROM {name}")
     db.execute(rf"""DELETE FROM {name} WHERE "\system"._offset = 2""")
     db.execute(rf"""ERASE FROM {name} WHERE "\_id" = 'b'""")
     db.execute(f"UPDATE {name} SET n = n + 1")
     assert db.execute(rf'SELECT "\_id", n FROM {name}').fetchall() == [("a", 2)]
+    other = create(db, [{"id": 1, "_id": "2"}, {"id": 2, "_id": "1"}], "key = 'id'")
+    assert_refused(db, other, f"ERASE FROM {other} WHERE _id = '1'", '"\\_id" for the field')
     keyed = create(db, [{"_id": "a"}, {"_id": "b"}], "key = '_id'")
     assert db.execute(f"DELETE FROM {keyed} WHERE _id <> 'a'").fetchone()[0] == 1
 
@@ -262,4 +273,8 @@ def test_names_beyond_the_column_limit(db):
     for hidden in ("secret FROM most", '"SECRET" FROM most', "_doc FROM most", "late FROM listed"):
         with pytest.raises(alder.Error, match="no column"):
             db.execute(f"SELECT {hidden}")
+    for sql in (f"FROM {name}", "FROM most", f"SELECT DISTINCT * FROM (FROM {name})"):
+        with pytest.raises(alder.Error, match='would leave out the field "late"'):
+            db.execute(sql)
+    assert len(db.execute(f"FROM {name} WHERE secret = 1").fetchall()) == 2
     assert db.execute(f"DELETE FROM {name} WHERE _doc.late IS NULL").fetchone()[0] == 2

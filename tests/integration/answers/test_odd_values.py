@@ -46,6 +46,7 @@ def rows(db, sql):
         ("bigint", str, 7.0, "x = 7"),
         ("text", int, "7", "x = '7'"),
         ("numeric(9, 2)", lambda n: n / 100, "0.07", "x = 0.07"),
+        ("numeric(9, 2)", lambda n: n / 100, 0.0651, "x = 0.07"),
         (
             "date",
             lambda n: str(date(2000, 1, 1) + timedelta(n)),
@@ -89,7 +90,7 @@ def test_a_declaration_can_be_changed_and_taken_back(db):
         ("variant", "VARIANT", [1, "2", "n/a"]),
     ]:
         db.execute(f"ALTER TABLE {name} ALTER COLUMN x SET DATA TYPE {sql_type}")
-        assert [x for (x,) in rows(db, f"SELECT x FROM {name} ORDER BY _offset")] == expected
+        assert [x for (x,) in rows(db, f"SELECT try(x) FROM {name} ORDER BY _offset")] == expected
         assert rows(db, f"DESCRIBE {name}")[0][:2] == ("x", shown)
     db.execute(f"INSERT INTO {name} VALUES ('08002')")
     assert rows(db, f"SELECT x FROM {name} ORDER BY _offset")[-1] == ("08002",)
@@ -97,13 +98,25 @@ def test_a_declaration_can_be_changed_and_taken_back(db):
         db.execute(f"ALTER TABLE {name} ALTER COLUMN y TYPE int")
 
 
-def test_only_a_value_that_does_not_fit_causes_a_warning(db):
-    name = create(db, [{"x": "1"}], "(x int)")
-    cursor = db.execute(f"SELECT x FROM {name}")
-    assert (cursor.fetchall(), cursor.trailer.warnings) == ([(1,)], ())
-    cursor = db.execute(f"SELECT x FROM {name}", min_positions=db.append(name, [{"x": "one"}]))
-    assert cursor.fetchall() == [(1,), (None,)]
-    assert "WHERE x IS NULL AND _doc.x IS NOT NULL" in cursor.trailer.warnings[0]
+def test_only_the_row_of_a_value_that_does_not_fit_fails_a_query(db):
+    name = create(db, [{"id": 1, "x": "1"}], "(x int)")
+    assert rows(db, f"SELECT x FROM {name}") == [(1,)]
+    token = db.append(name, [{"id": 2, "x": "one"}])
+    for items in ("x", "*", "sum(x)", "count(x)", "coalesce(x, 0)"):
+        with pytest.raises(Error, match='"one" in x does not fit its declared type INTEGER'):
+            db.execute(f"SELECT {items} FROM {name}", min_positions=token)
+    assert rows(db, f"SELECT sum(x) FROM {name} WHERE id = 1 AND x > 0") == [(1,)]
+    assert rows(db, f"SELECT sum(try(x)), sum(TRY_CAST(x AS INT)) FROM {name}") == [(1, 1)]
+    db.execute(f"UPDATE {name} SET x = 2 WHERE try(x) IS NULL AND _doc.x IS NOT NULL")
+    assert rows(db, f"SELECT sum(x) FROM {name} WHERE x > 0") == [(3,)]
+
+
+def test_appends_are_rounded_to_the_declared_scale_like_inserts(db):
+    sent = [1.2345678, 2.675, -2.675, "0.005", 7]
+    name = create(db, [{"x": one} for one in sent], "(x numeric(9, 2))")
+    db.execute(f"INSERT INTO {name} VALUES {', '.join(f'({one})' for one in sent)}")
+    wanted = [(Decimal(one), 2) for one in ("-2.68", "0.01", "1.23", "2.68", "7.00")]
+    assert rows(db, f"SELECT x, count(*) FROM {name} GROUP BY 1 ORDER BY 1") == wanted
 
 
 @pytest.mark.parametrize("change", ["x = x + 1", "x = x"])
@@ -116,11 +129,12 @@ def test_an_update_does_not_overwrite_a_value_that_does_not_fit(db, change):
 
 
 @pytest.mark.parametrize("verb", ["DELETE FROM {}", "ERASE FROM {}", "UPDATE {} SET y = 1"])
-def test_a_write_warns_of_the_values_that_its_condition_cannot_see(db, verb):
+@pytest.mark.parametrize("condition", ["x IS NULL", "x = 'one'", "coalesce(x, 0) = 0"])
+def test_a_value_that_does_not_fit_is_not_null_for_a_write(db, verb, condition):
     name = create(db, [{"x": "1"}, {"x": "one"}], "(x int)")
-    cursor = db.execute(f"{verb.format(name)} WHERE x = 'one'")
-    assert cursor.fetchall()[0][0] == 0
-    assert "_doc.x" in cursor.trailer.warnings[-1]
+    with pytest.raises(Error, match=r'nothing was changed.*"one".*_doc\.x'):
+        db.execute(f"{verb.format(name)} WHERE {condition}")
+    assert rows(db, f"SELECT count(_doc.x) FROM {name}") == [(2,)]
 
 
 def test_statements_store_integers_as_integers(db):

@@ -164,9 +164,7 @@ def test_mistakes_are_reported(admin: Connection) -> None:
     assert refusal(admin, "user.city:x").reason is Reason.UNKNOWN_COLUMN
     assert "ambiguous" in refusal(admin, "ms:1", "events JOIN logs USING (id)").message
     assert ids(admin, "id:1 e.ms:250 saved", "events e JOIN logs USING (id)") == [1]
-    cursor = admin.execute("FROM events WHERE search('ms:>slow')")
-    assert not cursor.fetchall()
-    assert "ms has no value of a type" in cursor.trailer.warnings[0]
+    assert "ms has no value of a type" in refusal(admin, "ms:>slow").message
 
 
 def test_cached_plans_see_new_fields_and_types(admin: Connection) -> None:

@@ -3,6 +3,7 @@
 import ipaddress
 import operator
 import random
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -14,6 +15,7 @@ from listening_server import ListeningServer, listening
 from waiting import eventually
 
 import alder
+from alder import Error
 from alder.client import Connection
 from alder.errors import Reason
 from alder_server.serve.standalone import StandaloneSettings
@@ -80,11 +82,14 @@ def append(who: Connection, name: str, documents: list) -> None:
     who.execute(f"SELECT count(*) FROM {name}", min_positions=token).fetchall()
 
 
-def ids(who: Connection, text: str, table: str, warning: str = "") -> list[int]:
+def ids(who: Connection, text: str, table: str) -> list[int]:
     cursor = who.execute(f"SELECT id FROM {table} WHERE search($1) ORDER BY id", [text])
-    found = [one for (one,) in cursor.fetchall()]
-    assert [warning in one for one in cursor.trailer.warnings] == [True] * bool(warning), text
-    return found
+    return [one for (one,) in cursor.fetchall()]
+
+
+def assert_refused(who: Connection, text: str, table: str, words: str) -> None:
+    with pytest.raises(Error, match=re.escape(words)):
+        ids(who, text, table)
 
 
 @pytest.mark.parametrize(
@@ -210,10 +215,10 @@ def test_fields_beyond_the_column_limit(who: Connection) -> None:
         who, "crowded", [{"id": 1, "a": {"b": "c"}, "late": "v", "li": [{"s": "v"}], "d.k": "v"}]
     )
     assert ids(who, "late.keyword:v li.s:v d.k:v late=v", "crowded") == [1]
-    assert ids(who, "id:* -typo:v", "crowded", "if the name is misspelled") == [0, 1]
+    assert_refused(who, "id:* -typo:v", "crowded", "if the name is misspelled")
     assert ids(who, "id:* -_doc.late:v", "crowded") == [0]
-    assert ids(who, "v", "(SELECT * EXCLUDE (a, pad) FROM crowded)", "* leaves them out") == []
-    assert ids(who, "v", "(SELECT id, late FROM crowded)", "write _doc.late") == [1]
+    assert_refused(who, "v", "(SELECT * EXCLUDE (a, pad) FROM crowded)", "* leaves them out")
+    assert ids(who, "v", "(SELECT id, late FROM crowded)") == [1]
     assert ids(who, "v", "(SELECT id, _doc.late FROM crowded)") == [1]
     with pytest.raises(alder.Error, match="another type"):
         who.execute("SELECT id FROM crowded WHERE a IS NULL").fetchall()
@@ -251,8 +256,8 @@ def test_decimals_are_compared_exactly(who: Connection, digits: int, scale: int)
 
 
 def test_an_unknown_field_is_an_error_only_where_it_must_match(who: Connection) -> None:
-    assert ids(who, "id:1 OR severity:error", "plain", "no column severity") == [1]
-    assert ids(who, "id:<2 -severity:*", "plain", "no column severity") == [0, 1]
+    assert_refused(who, "id:1 OR severity:error", "plain", "no column severity")
+    assert_refused(who, "id:<2 -severity:*", "plain", "no column severity")
     for text in "id:1 severity:error", "severity = error", "severity.keyword:a":
         with pytest.raises(alder.Error) as caught:
             ids(who, text, "plain")
@@ -270,7 +275,7 @@ def test_a_misspelled_field_changes_nothing(who: Connection, statement: str) -> 
 
 def test_a_cached_plan_sees_a_field_that_arrives_later(who: Connection) -> None:
     load(who, "late", [{"id": 1}])
-    assert ids(who, "-secret:true", "late", "no column secret") == [1]
+    assert_refused(who, "-secret:true", "late", "no column secret")
     assert ids(who, "a=b", "late") == []
     append(who, "late", [{"id": 2, "secret": True}, {"id": 3, "a": "b"}])
     assert ids(who, "-secret:true", "late") == [1, 3]
@@ -287,12 +292,12 @@ def test_a_definition_can_not_name_an_unknown_field(who: Connection, kind: str) 
 
 
 def test_values_after_one_field_get_a_hint(who: Connection) -> None:
-    assert ids(who, "id: 10 11", "plain", "id:(10 OR 11)") == []
+    assert_refused(who, "id: 10 11", "plain", "id:(10 OR 11)")
     assert ids(who, "id:10 AND 10", "plain") == [10]
 
 
 @pytest.mark.parametrize(
-    ("table", "text", "warning"),
+    ("table", "text", "words"),
     [
         ("plain", "v:10.0.0.0/33", "not a valid network"),
         ("wide", "10.0.0.256/8", "not a valid network"),
@@ -302,11 +307,11 @@ def test_values_after_one_field_get_a_hint(who: Connection) -> None:
         ("times", "text:>2026-10-32", "not a valid time"),
         ("times", "items.at:>2026-02-01T25:00", "not a valid time"),
         ("times", "_time:>2026-10-32", "no value of a type"),
-        ("times", "text:=2026-10-32", ""),
     ],
 )
-def test_an_invalid_network_or_bound_gets_a_warning(who, table, text, warning) -> None:
-    assert ids(who, text, table, warning) == []
+def test_an_invalid_network_or_bound_is_refused(who, table, text, words) -> None:
+    assert_refused(who, text, table, words)
+    assert ids(who, "text:=2026-10-32", "times") == []
 
 
 def test_a_pattern_reads_only_the_rows_with_its_words(who: Connection) -> None:

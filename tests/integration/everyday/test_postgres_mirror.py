@@ -274,8 +274,10 @@ def test_enums_keep_their_order_and_other_types_warn(t):
     assert t.db.execute(
         f"SELECT id FROM {t.name} WHERE c = ? AND s > ?", ["a ", "small"]
     ).fetchall() == [(1,)]
-    assert "compared as text" in t.warnings("SELECT max(a) FROM @")
-    assert "compared as text" in t.warnings("SELECT s FROM @ WHERE a = '9.0.0.1/32'")
+    for query in ("SELECT max(a) FROM @", "SELECT s FROM @ WHERE a = '9.0.0.1/32'"):
+        with pytest.raises(alder.Error, match=r"compared as text.*CAST\(a AS VARCHAR\)"):
+            t.read(query)
+    assert t.warnings("SELECT max(CAST(a AS VARCHAR)) FROM @") == ""
     assert t.warnings("SELECT a FROM @ ORDER BY s") == ""
     with pytest.raises(alder.Error, match="not a value of the enum"):
         t.read("SELECT 1 FROM @ WHERE s > 'huge'")

@@ -318,23 +318,19 @@ def test_a_mixed_list_parameter_can_be_cast_and_searched(client, table):
 
 
 @pytest.mark.parametrize(
-    ("time", "zone", "is_ignored"),
+    ("time", "zone", "local"),
     [
-        ("2026-01-01T00:00:00+02:00", "", True),
-        ("2026-01-01 00:00:00.5-0330", "", True),
-        ("2026-01-01T00:00:00Z", "Europe/Berlin", True),
-        ("2026-01-01T00:00:00Z", "", False),
-        ("2026-01-01T00:00:00+00:00", "UTC", False),
-        ("2026-01-01T00:00:00", "Europe/Berlin", False),
+        ("2026-01-01T00:00:00+02:00", "", "2025-12-31 22:00:00"),
+        ("2026-01-01 00:00:00.5-0330", "", "2026-01-01 03:30:00.5"),
+        ("2026-01-01T00:00:00Z", "Europe/Berlin", "2026-01-01 01:00:00"),
+        ("2026-01-01T00:00:00Z", "", "2026-01-01 00:00:00"),
+        ("2026-01-01T00:00:00", "Europe/Berlin", "2026-01-01 00:00:00"),
     ],
 )
-def test_a_cast_that_ignores_an_offset_warns(client, table, time, zone, is_ignored):
-    given = {"parameters": json.dumps([time]), "time_zone": zone}
-    for sql in "SELECT ?::TIMESTAMP", f"INSERT INTO {table} (t) VALUES (?::TIMESTAMP)":
-        *_, last = client.execute(sql=sql, **given)
-        assert any("ignores the offset" in one for one in last.trailer.warnings) == is_ignored
-    *_, last = client.execute(sql="SELECT ?::TIMESTAMPTZ", **given)
-    assert not last.trailer.warnings
+def test_a_cast_applies_an_offset(client, time, zone, local):
+    sql = f"SELECT 1 WHERE ?::TIMESTAMP = TIMESTAMP '{local}'"
+    *_, last = client.execute(sql=sql, parameters=json.dumps([time]), time_zone=zone)
+    assert (last.trailer.rows, list(last.trailer.warnings)) == (1, [])
 
 
 @pytest.mark.parametrize("rows", [1, 2_000])

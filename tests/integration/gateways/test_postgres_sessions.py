@@ -147,9 +147,11 @@ def test_an_error_has_its_sqlstate_and_the_session_continues(pg, sql, state):
 def test_a_warning_about_the_statement_is_a_notice(server):
     with connected(server.pg_port) as pg:
         warnings = warnings_of(pg)
-        assert pg.execute("SELECT 5 < '2018-02-05'").fetchall() == [(False,)]
+        pg.execute("CREATE TABLE noticed (a int)")
+        pg.execute("CREATE INDEX ON noticed (a)")
+        pg.execute("DROP TABLE noticed")
         [message] = warnings
-        assert "epoch_ms" in message
+        assert "has no effect" in message
 
 
 def test_a_parameter_has_the_same_type_in_every_zone(server):

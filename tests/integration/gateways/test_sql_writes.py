@@ -740,13 +740,13 @@ def is_behind(connection):
 
 
 @pytest.mark.quick
-def test_warnings_are_errors_and_explain_counts(ask, pg):
+def test_mistakes_are_errors_and_explain_counts(ask, pg):
     ask("CREATE COLLECTION t")
     ask("INSERT INTO t (ts, o, it) VALUES (1916199868, {'a': 1}, [{'sku': 'a'}]), (1, NULL, NULL)")
     for verb in ("DELETE FROM t", "ERASE FROM t", "UPDATE t SET n = 1"):
         for condition in ("ts < '2025-01-01'", "it[1].skuu IS NULL"):
             for sql in (f"{verb} WHERE {condition}", f"EXPLAIN {verb} WHERE {condition}"):
-                with pytest.raises(alder.Error, match="may be a mistake"):
+                with pytest.raises(alder.Error, match="nothing was changed"):
                     ask(sql)
         [(line,)] = pg.execute(f"EXPLAIN {verb} WHERE TS / 2 = %s", [0]).fetchall()
         assert re.fullmatch(rf"would {verb.split()[0].lower()} 1 \w+ of t", line)

@@ -33,13 +33,6 @@ def _exact(cell):
     return json.dumps(cell)
 
 
-def compare(sign, left, right, *kinds):
-    """Beside a column of strings, a mixed value equals the text that it was sent with."""
-    if {"text"} in kinds and {"number"} not in kinds and sign in {"=", "<>"}:
-        left, right = values.as_text(left), values.as_text(right)
-    return values.compare_values(sign, left, right, *kinds)
-
-
 def literal(constant):
     if isinstance(constant, Quoted):
         return f"'{constant.text}'"
@@ -67,7 +60,7 @@ class AwkwardStatements:
     def compare(self, sign, left, right):
         """Returns a function that compares two fields, each of one document."""
         kinds = [one.kinds(self._seen) or {"number"} for one in (left, right)]
-        return lambda a, b: compare(sign, left.of(a), right.of(b), *kinds)
+        return lambda a, b: values.compare_values(sign, left.of(a), right.of(b), *kinds)
 
     def pair(self, signs=SIGNS):
         """Two fields and a sign. In lists, strings and the text of floats have their own order."""

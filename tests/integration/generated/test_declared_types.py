@@ -9,7 +9,7 @@ import random
 import re
 import uuid
 from datetime import date, datetime
-from decimal import Decimal
+from decimal import ROUND_HALF_UP, Decimal
 
 import pytest
 import values
@@ -66,7 +66,7 @@ def as_decimal(text):
     value = json.loads(text, parse_float=Decimal)
     if values.as_number(value) is None or abs(Decimal(value)) >= 10**16:
         return None
-    return Decimal(value) if Decimal(value) == round(Decimal(value), 2) else None
+    return Decimal(value).quantize(Decimal("0.01"), ROUND_HALF_UP)
 
 
 def as_date(text):
@@ -123,17 +123,21 @@ def test_appended_values_are_read_as_their_declared_type(admin, sql_type):
         texts = rng.sample(SENT, len(SENT))
         expected, name = [*map(convert, texts)], f"t{rng.getrandbits(32)}"
         fill(admin, name, sql_type, way, texts)
-        cursor = admin.execute(f"SELECT x, _doc->>'id' FROM {name} ORDER BY id")
+        cursor = admin.execute(f"SELECT try(x), _doc->>'id' FROM {name} ORDER BY id")
         assert [(text, x) for text, (x, _) in zip(texts, cursor, strict=True)] == [
             *zip(texts, expected, strict=True)
         ]
-        assert "don't fit the declared type" in cursor.trailer.warnings[0]
+        with pytest.raises(Error, match="does not fit its declared type"):
+            admin.execute(f"SELECT count(x) FROM {name}")
         kept = admin.execute(f"SELECT count(_doc.x) FROM {name}").fetchone()
         assert kept == (len(texts) - 1,)
 
+        misfits = "try(x) IS NULL AND _doc.x IS NOT NULL"
+        admin.execute(f"CREATE VIEW {name}_fit AS SELECT id, x FROM {name} WHERE NOT ({misfits})")
         admin.execute(f"CREATE TABLE {name}_typed (id int, x {sql_type})")
         admin.cursor().executemany(
-            f"INSERT INTO {name}_typed VALUES (?, ?)", [*enumerate(expected)]
+            f"INSERT INTO {name}_typed VALUES (?, ?)",
+            [(n, x) for n, x in enumerate(expected) if x is not None or texts[n] == "null"],
         )
         queries = [
             (f"SELECT id FROM {{}} WHERE x {test} ORDER BY id", [one])
@@ -149,5 +153,5 @@ def test_appended_values_are_read_as_their_declared_type(admin, sql_type):
                 right = admin.execute(f"{head}{name}_typed{tail}", parameters).fetchall()
             except Error:
                 continue
-            found = admin.execute(f"{head}{name}{tail}", parameters).fetchall()
+            found = admin.execute(f"{head}{name}_fit{tail}", parameters).fetchall()
             assert is_same([*map(list, right)], [*map(list, found)]), (sql, parameters)

@@ -48,9 +48,7 @@ ODD = {
 }
 ROWS = 8
 EXCEPTIONS = {
-    r"(words|numerals)_.*": r"(median|quantile|quantile_disc)\(",
-    r"(days|dates)_.*": r"(avg|mean|mad|epoch_ms|quantile_cont)\(",
-    r"days_(flo|int|hug|num|dec).*|.*_longest": r".*(DATE|TIMESTAMP) '.*|\{0\} - \{0\}",
+    r".*_longest": r".*(DATE|TIMESTAMP) '.*|\{0\} - \{0\}",
     # Interpolation and these results have the type of the whole column.
     r"(floats|prices)_.*": r"greatest|\(CASE|quantile_cont",
     r"(wide|huge)_.*": r"mad\(",

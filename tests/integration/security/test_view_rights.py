@@ -223,12 +223,17 @@ def test_a_macro_that_aggregates_hides_the_rows(admin: Connection, reader: Conne
     assert rows(reader, "SELECT count(*) FROM v_mean") == [(1,)]
 
 
-def test_a_warning_does_not_name_hidden_fields(admin: Connection, reader: Connection) -> None:
-    admin.execute("CREATE VIEW v_warned AS SELECT n FROM people WHERE salary > '2018-02-05'")
-    for connection, count in (admin, 1), (reader, 0):
-        cursor = connection.execute("FROM v_warned")
-        cursor.fetchall()
-        assert len(cursor.trailer.warnings) == count
+def test_a_misread_value_is_not_shown_and_a_hidden_one_fails_nothing(admin, reader) -> None:
+    admin.execute("CREATE TABLE bills")
+    bills = [{"own": True, "n": 1, "cost": 5}, {"own": True, "n": 2, "cost": "1,200"}]
+    bills += [{"own": False, "n": 1, "cost": "7,000"}, {"own": True, "n": 3, "cost": "30"}]
+    admin.execute("FROM bills", min_positions=admin.append("bills", bills))
+    admin.execute("CREATE VIEW v_bills AS SELECT n, cost FROM bills WHERE own")
+    assert rows(reader, "SELECT sum(cost) FROM v_bills WHERE n = 1 AND cost > 0") == [(5,)]
+    assert rows(reader, "SELECT n FROM v_bills WHERE n <> 2 ORDER BY cost DESC") == [(3,), (1,)]
+    with pytest.raises(alder.Error, match="failed on a value") as caught:
+        rows(reader, "SELECT sum(cost) FROM v_bills")
+    assert ",200" not in caught.value.message
 
 
 def test_a_join_column_that_is_excluded_for_its_first_table_is_hidden(admin, reader) -> None:

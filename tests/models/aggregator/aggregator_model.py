@@ -56,8 +56,10 @@ from alder_common.interfaces.tiers import LeafClient, TailerClient
 from alder_common.lru import LruCache
 from alder_common.sql import integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
+    PRESENT,
     columns_of,
     is_inner,
+    presence_path,
     spellings_inside,
     structure_path,
 )
@@ -220,6 +222,10 @@ class LeafModel(Streaming):
                 pa.array([row.get(one) for row in rows], arrow_type(one[0])) for one in columns
             )
             return frozenset().union(*map(integer_widths.of_values, stored))
+        if path := presence_path(key):
+            documents = (row[1] for number in numbers for row in self.shards[number].rows)
+            known = (f"{one}." for document in documents for one in paths_of(document))
+            return PRESENT if any(one.startswith(f"{path}.") for one in known) else frozenset()
         if self.overflow:
             return ANY
         if lookalikes.is_key(key):

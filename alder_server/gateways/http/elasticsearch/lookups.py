@@ -33,13 +33,18 @@ async def read_rows(
 ) -> dict[str, Row]:
     """The row that each id had before ``offset``. Only with ``compares`` it has a digest."""
     name, version_path = collection.name, collection.settings.version_path
-    digest = "md5(_doc::VARCHAR)" if compares else f"'{UNKNOWN_CONTENT}'"
+    document = paths.system_column("_doc")
+    digest = f"md5({document}::VARCHAR)" if compares else f"'{UNKNOWN_CONTENT}'"
     version = "'null'"
     if version_path:
         pointer = sql_text(paths.json_pointer(paths.split(version_path)))
-        version = f"coalesce(json_extract(_doc, {pointer})::VARCHAR, 'null')"
-    own_offset = f"if(_source = '{LOG_SOURCE}' AND _partition = 0, _offset, -1)"
-    sql = f"SELECT _id, {digest}, {own_offset}, {version} FROM {quote(name)} WHERE _id = ANY (?)"
+        version = f"coalesce(json_extract({document}, {pointer})::VARCHAR, 'null')"
+    row_id, source, partition, position = map(
+        paths.system_column, ("_id", "_source", "_partition", "_offset")
+    )
+    own_offset = f"if({source} = '{LOG_SOURCE}' AND {partition} = 0, {position}, -1)"
+    items = f"{row_id}, {digest}, {own_offset}, {version}"
+    sql = f"SELECT {items} FROM {quote(name)} WHERE {row_id} = ANY (?)"
     service, rows = backend.unguarded_query or backend.query, dict[str, Row]()
     ends = accumulate(len(one) + 8 for one in ids)
     for _, batch in groupby(ids, lambda _: next(ends) // _QUERY_CHARACTERS):

@@ -8,6 +8,7 @@ import pyarrow as pa
 
 from alder.auth.model import UNRESTRICTED, Identity, Right
 from alder.catalog.field_types import quote
+from alder.catalog.paths import system_column
 from alder.common_errors import over_limit
 from alder.conversion.arrow_ipc import from_bytes, join_chunks
 from alder.errors import AlderError, Reason
@@ -155,7 +156,9 @@ class SystemCatalog:
         if not relation.readable:
             return []  # Looking up the columns would add a refusal to the audit log.
         # Tools for PostgreSQL rely on `*` having exactly the columns that the catalog lists.
-        items = "*, _id, _time" if relation.definition is None and not is_postgres else "*"
+        items = "*"
+        if relation.definition is None and not is_postgres:
+            items += f", {system_column('_id')}, {system_column('_time')}"
         sql = f"{PREFIX * is_postgres}SELECT {items} FROM {quote(relation.name)}"
         try:
             answer = await self._backend.query.describe_statement(DescribeStatementRequest(sql=sql))

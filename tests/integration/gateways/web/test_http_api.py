@@ -343,9 +343,11 @@ def test_a_silent_upload_makes_way_when_the_server_is_full(http, monkeypatch) ->
 
 
 def test_a_result_has_the_warnings_about_its_statement(http):
-    body = http("POST", "/v1/query", {"sql": "SELECT 5 < '2018-02-05'"}).body
+    http("POST", "/v1/query", {"sql": "CREATE TABLE noticed (a int)"})
+    body = http("POST", "/v1/query", {"sql": "CREATE INDEX ON noticed (a)"}).body
+    http("POST", "/v1/query", {"sql": "DROP TABLE noticed"})
     [warning] = json.loads(body)["info"]["warnings"]
-    assert "epoch_ms" in warning
+    assert "has no effect" in warning
 
 
 def test_a_request_names_its_time_zone(http):

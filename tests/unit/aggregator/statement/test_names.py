@@ -183,7 +183,7 @@ def test_a_field_without_a_column_is_read_from_the_document() -> None:
     for leaf in cluster.leaves.values():
         leaf.overflow = True
         leaf.hidden = frozenset({"wide.x", "other"})
-    rows = cluster.rows("select n, _doc.other, _doc.wide.x, c._doc.other->>'$' from c order by n")
+    rows = cluster.rows("select n, other, wide.x, c.other->>'$' from c order by n")
     assert rows == [(1, None, "[5]", None), (2, '"y"', None, "y")]
     cluster.close()
 

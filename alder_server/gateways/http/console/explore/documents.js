@@ -11,7 +11,7 @@ export const isScalar = (value) => typeof value !== "object" || JSON.isRawJSON(v
 // Identifies a field, also if its keys contain dots.
 export const pathOf = (keys) => keys.map((key) => key.replace(/[.\\]/g, "\\$&") || "\\e").join(".");
 
-// In SQL and in a search, a document's own _id is \_id, because _id is the system column.
+// In SQL and in a search, \_id always means a document's own field, and never the system column.
 function withColumnNames(document) {
   return Object.fromEntries(Object.entries(document).map(([key, value]) => [key.replace(RESERVED, "\\$&"), value]));
 }

@@ -29,15 +29,17 @@ export async function sourceOf(name, signal) {
   const fields = columns.filter(({ isField, isMember }) => isField && !isMember).map((one) => ({ ...one, path: pathOf(one.keys) }));
   const typed = fields.filter(({ type, path }) => TIME.test(type) && path !== table.time_path);
   const asTime = ({ path, type, sql: own }) => [path, type === "TIMESTAMP" ? own : `TRY_CAST(${own} AS TIMESTAMPTZ)`];
-  const system = table.isView ? [] : ["_time", table.time_path && "_log_time"].filter(Boolean).map((one) => [one, one]);
+  const isTaken = (name) => fields.some(({ keys }) => keys[0].toLowerCase().replace(/^\\/, "") === name);
+  const systemSql = (name) => (isTaken(name) ? `"\\system".${name}` : name);
+  const system = table.isView ? [] : ["_time", table.time_path && "_log_time"].filter(Boolean).map((one) => [one, systemSql(one)]);
   const texts = table.time_path && table.time_path !== "auto" ? [] : await textTimes(sql, fields, signal);
   // The first is the default. Without a time path, _time is only the time of arrival.
   const times = table.time_path ? [...system, ...[...typed, ...texts].map(asTime)] : [...typed.map(asTime), ...system, ...texts.map(asTime)];
   const scalars = fields.filter((one) => isNumeric(one) || one.type === "VARCHAR").slice(0, TIE_BREAKERS_MAX);
-  const tieBreakers = table.isView ? scalars.map((one) => one.sql) : ["_offset DESC", "length(_id) DESC", "_id DESC"];
+  const tieBreakers = table.isView ? scalars.map((one) => one.sql) : [systemSql("_offset"), `length(${systemSql("_id")})`, systemSql("_id")].map((key) => `${key} DESC`);
   const levels = fields.filter(({ type, path }) => LEVEL.test(path) && ["VARCHAR", "VARIANT"].includes(type));
   const level = levelSql(levels.sort((a, b) => a.keys.length - b.keys.length).slice(0, LEVELS_MAX));
-  return { ...table, sql, quote, fields, level, times: new Map(times), scalars, tieBreakers };
+  return { ...table, sql, quote, fields, level, times: new Map(times), scalars, tieBreakers, systemSql };
 }
 
 // The string fields that hold times in a few sample rows.

@@ -61,22 +61,23 @@ export function histogramSql(scope, time, width, { level, field, values }, zone)
 }
 
 // Ties are broken, so that a pinned link shows the same events.
-export function eventsSql({ isView, tieBreakers }, scope, time, limit, isOldestFirst, skipped) {
-  const columns = isView ? ["*", time && `${time} AS event_time`] : ["_id", "_doc", time];
+export function eventsSql({ isView, tieBreakers, systemSql }, scope, time, limit, isOldestFirst, skipped) {
+  const columns = isView ? ["*", time && `${time} AS event_time`] : [systemSql("_id"), systemSql("_doc"), time];
   const newestFirst = [time && `${time} DESC`, ...tieBreakers].filter(Boolean);
   const order = newestFirst.map((key) => (!isOldestFirst ? key : key.endsWith(" DESC") ? key.slice(0, -5) : `${key} DESC NULLS FIRST`)).join(", ");
   return lines(`SELECT ${columns.filter(Boolean).join(", ")}`, scope, order && `ORDER BY ${order}`, `LIMIT ${limit}`, skipped && `OFFSET ${skipped}`);
 }
 
-export function offsetSql({ sql }, time, { id, exactTime }) {
-  return `SELECT _offset AS position FROM ${sql} WHERE ${time} = ${literal(exactTime)} AND _id = ${literal(id)} LIMIT 1`;
+export function offsetSql({ sql, systemSql }, time, { id, exactTime }) {
+  const isEvent = `${time} = ${literal(exactTime)} AND ${systemSql("_id")} = ${literal(id)}`;
+  return `SELECT ${systemSql("_offset")} AS position FROM ${sql} WHERE ${isEvent} LIMIT 1`;
 }
 
 // An event's `place` among the `ties`: those with its time, and with its offset if it has one.
 export function placeSql(source, time, { id, document, exactTime, offset }, filter) {
   const isEqual = ({ name, sql }) => `${sql} ${document[name] === null ? "IS NULL" : `= ${literal(textOf(document[name]))}`}`;
-  const isEvent = source.isView ? source.scalars.map(isEqual).join(" AND ") || "true" : `_id = ${literal(id)}`;
-  const scope = scopeSql(source, { q: filter }, time, {}, `${time} = ${literal(exactTime)}`, offset !== undefined && `_offset = ${textOf(offset)}`);
+  const isEvent = source.isView ? source.scalars.map(isEqual).join(" AND ") || "true" : `${source.systemSql("_id")} = ${literal(id)}`;
+  const scope = scopeSql(source, { q: filter }, time, {}, `${time} = ${literal(exactTime)}`, offset !== undefined && `${source.systemSql("_offset")} = ${textOf(offset)}`);
   const places = `row_number() OVER (ORDER BY ${[time, ...source.tieBreakers].join(", ")}) AS place, count(*) OVER () AS ties`;
   return `SELECT place, ties FROM (SELECT ${places}, ${isEvent} AS is_event ${scope}) WHERE is_event ORDER BY place LIMIT 1`;
 }
@@ -84,7 +85,7 @@ export function placeSql(source, time, { id, document, exactTime, offset }, filt
 // The nearest events on one side of an event. The older side begins with the event itself.
 export function neighboursSql(source, time, { exactTime, offset, place, ties }, filter, isNewer, limit) {
   const [moment, sign] = [literal(exactTime), isNewer ? ">" : "<"];
-  const byOffset = offset !== undefined && `(${time} ${sign} ${moment} OR _offset ${sign}= ${textOf(offset)})`;
+  const byOffset = offset !== undefined && `(${time} ${sign} ${moment} OR ${source.systemSql("_offset")} ${sign}= ${textOf(offset)})`;
   const scope = scopeSql(source, { q: filter }, time, {}, `${time} ${sign}= ${moment}`, byOffset);
   return eventsSql(source, scope, time, limit, isNewer, isNewer ? ties - place + 1 : place - 1);
 }
@@ -114,7 +115,7 @@ export function percentilesSql(scope, field, isEstimate) {
 
 // A starting point for an alert. A window on the arrival time includes late events.
 export function alertSql(source, state, time) {
-  const clock = source.isView ? time : "_log_time";
+  const clock = source.isView ? time : source.systemSql("_log_time");
   const scope = scopeSql(source, state, time, {}, clock && `${clock} > now() - INTERVAL 5 MINUTES`);
   return settingsSql(state) + lines("SELECT count(*) AS events", scope, "HAVING count(*) > 0");
 }
