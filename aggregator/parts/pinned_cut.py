@@ -134,7 +134,7 @@ class PinnedCut(Struct, frozen=True, array_like=True):
             key: self.collections[one.name].restore_state(one, at.states[key])
             for key, one in at.by_id().items()
         }
-        return replace(at, positions=positions, states=states, earlier=frozenset(), unindexed=())
+        return replace(at, positions=positions, states=states, unindexed=())
 
 
 def _key(table: str, collection: Collection) -> str:

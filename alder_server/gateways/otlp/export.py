@@ -57,7 +57,8 @@ async def export(
     if not (count := found.rejected + rejections.count):
         return signal.response()
     problem = found.problem or f"records go to quarantine: {rejections.listed[0].reason}"
-    return signal.response(partial_success={signal.rejected: count, "error_message": problem})
+    outcome = {"partial_success": {signal.rejected: count, "error_message": problem}}
+    return signal.response(**outcome)
 
 
 def add_services(server: Server, backend: Backend) -> None:
