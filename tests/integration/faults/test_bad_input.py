@@ -129,7 +129,8 @@ def test_ingest_reports_which_records_of_a_file_the_server_refused(
         summary, *notices, failure = done.stderr.splitlines()
         assert summary.startswith("2 events into refused")
         listed = "alder quarantine refused list"
-        assert notices == [f"1 of 2 records of {part} is in quarantine: {listed}"] * 2
+        why = "record 1: no value at key path 'id'"
+        assert notices == [f"1 of 2 records of {part} is in quarantine: {listed}; {why}"] * 2
         assert failure.startswith(f"alder: nothing from {bad} was ingested, its 3 records are")
     done = deployment.alder("ingest", "refused", str(part), "--wait")
     assert done.returncode == 0
