@@ -15,11 +15,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder.catalog.field_types import column_name
+from alder.catalog.field_types import column_name, split_column_name
 from alder.catalog.kafka_url import KAFKA_SCHEME
 from alder.catalog.model import DEBEZIUM_DELETED
 from alder.catalog.paths import RECORD_FIELDS
 from alder.catalog.source_kinds import kind_of
+from alder.catalog.time_paths import AUTO, is_usual
 from alder_common.records.change_events import precedes_commit
 from leaf.snapshot.selection import SelectedRows, parts_of, stored_column
 from upgrade.stored_replica import StoredReplica
@@ -66,8 +67,8 @@ def _has_snapshots(replica: StoredReplica) -> bool:
     return bool(settings.envelope) and precedes_commit(settings.version_path)
 
 
-def _revised_times(replica: StoredReplica) -> Iterator[pa.ChunkedArray]:
-    """Yields what today's rules give instead for rows that have the time of their arrival."""
+def _revised_times(replica: StoredReplica) -> Iterator[pa.Table]:
+    """Yields rows that have the time of their arrival, decoded again, if that changes it."""
     if not replica.collection.time_path:
         return
     decoder = replica.documents(replica.collection, replica.view.schema.fields)
@@ -81,15 +82,23 @@ def _revised_times(replica: StoredReplica) -> Iterator[pa.ChunkedArray]:
             texts = stored_column(SelectedRows(part, rows), "_doc").cast(pa.string())
             decoded, _ = decoder.columns(texts.combine_chunks(), log_times[rows])
             times = decoded.column("_time").cast(pa.int64())
-            yield times.filter(pc.not_equal(times, log_times[rows]).fill_null(True))
+            yield decoded.filter(pc.not_equal(times, log_times[rows]).fill_null(True))
 
 
 def _has_unread_times(replica: StoredReplica) -> bool:
-    return any(times.null_count < len(times) for times in _revised_times(replica))
+    return any(rows["_time"].null_count < len(rows) for rows in _revised_times(replica))
 
 
 def _has_invented_times(replica: StoredReplica) -> bool:
-    return any(len(times) for times in _revised_times(replica))
+    """A row that lacks the field was not misread, so it keeps the time of its arrival."""
+    time_path = replica.collection.time_path
+    for rows in _revised_times(replica):
+        for name in rows.column_names:
+            _, path = split_column_name(name)
+            is_time_field = is_usual(path) if time_path == AUTO else path == time_path
+            if is_time_field and rows[name].null_count < len(rows):
+                return True
+    return False
 
 
 def _has_wide_decimals(replica: StoredReplica) -> bool:
@@ -125,7 +134,7 @@ UNREAD_TIMES: Final = Fault(
     _has_unread_times,
 )
 INVENTED_TIMES: Final = Fault(
-    "rows whose event time is missing, unreadable or a leap second have the time of their arrival",
+    "rows whose event time is unreadable or a leap second have the time of their arrival",
     _has_invented_times,
 )
 ROUNDED_DECIMALS: Final = Fault(

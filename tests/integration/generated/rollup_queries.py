@@ -57,7 +57,7 @@ def event(chance: random.Random, key: int, minute: int) -> dict:
     time = f"{(BEGIN + timedelta(minutes=minute - minute % 10)).isoformat()}Z"
     return {
         "id": key,
-        "t": "unknown" if key % 53 == 7 else time,
+        "t": None if key % 53 == 7 else time,
         "kind": some(chance.choice(["a", "b", "it's"])),
         "status": some(chance.choice([200, 404, 500])),
         "word": some(f"w{chance.randrange(30)}"),

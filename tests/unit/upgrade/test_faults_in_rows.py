@@ -33,7 +33,7 @@ def affects(fault, path, collection, rows: bytes) -> bool:
     ("time_path", "document", "is_invented"),
     [
         ("ts", {"ts": "05/06/2024"}, True),
-        ("ts", {"n": 1}, True),
+        ("ts", {"n": 1}, False),
         ("auto", {"ts": "2016-12-31T23:59:60Z"}, True),
         ("auto", {"n": 1}, False),
         ("", {"ts": "05/06/2024"}, False),
