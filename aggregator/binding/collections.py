@@ -252,7 +252,10 @@ class CollectionTable(Table):
         result = declared_types.result_of(target)
         own = {tag for tag in tags if single_sql_type(tag) == result and tag != EMPTY_LIST}
         takes_objects = bool(members) and result == sql_types.VARCHAR
-        is_unchanged = flags is not None and flags <= {declared_types.MISFIT}
+        is_unchanged = flags is not None and flags <= {
+            declared_types.MISFIT,
+            declared_types.LOOKALIKE,
+        }
         if own and is_unchanged and not (takes_objects or self._names.overflow):
             column = _narrowed_column(path, result, own, tags)
             value = Value(self._column(column), column_type(collection, column))
@@ -262,7 +265,9 @@ class CollectionTable(Table):
             problem = declared.misfit(
                 value.node, self._stored_value(entry), path, self._names.column_types[path]
             )
-            value = replace(value, node=self._bindings.check(value.node, problem))
+            may_be_equal = self._is_write or flags is None or declared_types.LOOKALIKE in flags
+            checked = self._bindings.check(value.node, problem)
+            value = replace(value, node=checked.replace(equals_nothing=not may_be_equal))
         return time_zones.from_utc(value) if self._zoned else value
 
     def _merged(self, entry: Field, target: SqlType, flags: Spellings | None) -> Value:

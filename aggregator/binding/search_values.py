@@ -333,13 +333,16 @@ def _compare_value(context: Context, value: Value, operator: str, text: str) -> 
         return search_addresses.compare(value.node, operator, address)
     elif kind is Kind.TEXT or (kind is Kind.TIME and text_times.key_of(text)):
         other = Value(tree.string(text), types.TEXT, literal=text)
-        if not search_typos.is_invalid_time(text):  # That has an error of its own.
+        if is_order and not search_typos.is_invalid_time(text):  # That has an error of its own.
             return comparisons.compare_checked(context, operator, value, other)
     elif kind is Kind.BOOLEAN and not is_order and text.lower() in {"true", "false"}:
         other = Value(tree.constant("BOOLEAN", text.lower()), types.BOOLEAN)
     else:
         return FALSE
-    return comparisons.compare_values(context, operator, value, other)
+    with context.unchecked():  # A number also bounds times, and any text may be searched for.
+        found = comparisons.compare_values(context, operator, value, other)
+    is_number = other.kind is Kind.NUMBER
+    return context.check(found, coercions.unreadable_number(context, value) if is_number else None)
 
 
 def _number(text: str) -> Value | None:

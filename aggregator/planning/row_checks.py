@@ -20,6 +20,7 @@ from typing import Final
 from aggregator.binding.binder import Bound
 from aggregator.statement.barriers import Guard
 from aggregator.statement.checked import Checked, fail_on, without_checks
+from aggregator.statement.filters import FalseForSomeNulls, as_filter
 from aggregator.statement.security import is_volatile
 from aggregator.values.coercions import can_repeat
 from alder_common.syntax import tree
@@ -54,17 +55,32 @@ def place_checks(bound: Bound) -> Bound:
         match node:
             case Checked() if node.spellings and node.spellings <= bound.bindings.spellings_named:
                 return tree.named(node.value, node.alias)
+            case Comparison("=") | Operator("IN"):
+                return _spare_unequal(node)
             case Operator("TRY"):
                 return without_checks(node)
             case Call() if node.filter:
                 return _check_only_filtered(node, node.filter)
             case Select() if node.where:
-                return node.replace(where=_place(node.where, _join_conditions(node.source)))
+                return node.replace(
+                    where=_place(as_filter(node.where), _join_conditions(node.source))
+                )
             case Join() if node.condition and node.form == "REGULAR":
-                return node.replace(condition=_place(node.condition, []))
+                return node.replace(condition=_place(as_filter(node.condition), []))
         return node
 
     return replace(bound, node=tree.replace_all(bound.node, Node, rewrite))
+
+
+def _spare_unequal(equality: Expression) -> Expression:
+    """Makes ``id = 5`` false for the word in a declared integer, so that indexes can serve it."""
+    sides = [one for one in tree.children(equality) if tree.column_names(one)]
+    match sides:
+        case [Checked(_, problem, equals_nothing=True)]:
+            if_misfit = tree.when(tree.operation("IS NOT NULL", problem), tree.FALSE)
+            plain = tree.named(without_checks(equality), "")
+            return FalseForSomeNulls("COALESCE", (plain, if_misfit), alias=equality.alias)
+    return equality
 
 
 def _check_only_filtered(call: Call, condition: Expression) -> Call:
@@ -152,7 +168,7 @@ def _problem(node: Node) -> Expression | None:
     """The message of the checks that evaluating an expression would reach."""
     match node:
         case Checked(value, problem):
-            return _first([_problem(value), _problem(problem), without_checks(problem)])
+            return _first([_problem(problem), without_checks(problem), _problem(value)])
         case Case(branches, otherwise):
             found = _problem(otherwise)
             for branch in reversed(branches):

@@ -10,11 +10,13 @@ class Checked(Expression, frozen=True):
 
     In a condition, :mod:`aggregator.planning.row_checks` spares the rows that other conditions
     exclude. ``spellings``: the check is dropped if the statement names all of these fields.
+    ``equals_nothing``: such a row can't equal any constant, so a lookup need not fail on it.
     """
 
     value: Expression
     problem: Expression
     spellings: frozenset[str] = frozenset()
+    equals_nothing: bool = False
 
     def lower(self) -> Node:
         return fail_on(self.problem, self.value)

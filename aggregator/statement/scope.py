@@ -206,7 +206,7 @@ class Bindings:
 
     def check(
         self, value: Expression, problem: Expression, spellings: Iterable[str] = ()
-    ) -> Expression:
+    ) -> Checked:
         """Makes the query fail in the rows where ``problem`` is a message; see :class:`Checked`."""
         self.has_checks = True
         return Checked(value, problem, frozenset(spellings))

@@ -57,12 +57,15 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
     value, bound = (right, left) if is_mirrored else (left, right)
     if value.type.is_stated_text or (value.type.column and value.type.column.labels):
         return comparison
-    comparison = context.check(comparison, find_mismatch(context, value, bound))
+    mismatch = find_mismatch(context, value, bound)
+    comparison = context.check(comparison, mismatch)
     tables = tables_read(value.node)
     if tables_read(bound.node) - tables:  # A guard would slow down a join.
         for pair in ((value, bound), (bound, value)):
             comparison = context.check(comparison, _mismatch_of_fields(context, *pair))
         return comparison
+    if mismatch and not _readable_as(bound):
+        return comparison  # A word is compared with other words as it was meant.
     if not (context.is_write and tables and (tests := _mismatch_tests(context, value, bound))):
         return comparison
     name = context.label(value) or UNNAMED
@@ -87,7 +90,8 @@ def find_mismatch(context: Context, value: Value, bound: Value) -> Expression | 
         return None
     # A write gets NaN more likely from a failed computation in its client than on purpose.
     special = {"infinity", "-infinity", *([] if context.is_write else ["nan"])}
-    if value.type.sql == sql_types.DOUBLE and (_literal_text(bound.node) or "").lower() in special:
+    is_special = (_literal_text(bound.node) or "").lower() in special
+    if is_special and value.kind is Kind.NUMBER and context.sql_type(value).is_float:
         return None
     kinds = _known_kinds(context, value)
     if lookalikes.is_unreadable_date(bound.literal or "") and _may_be_time(context, value):

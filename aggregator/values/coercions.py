@@ -398,7 +398,9 @@ def is_time(context: Context, value: Value) -> Expression:
 
 def check_for_times(context: Context, value: Value, number: Value) -> Value:
     """The coercion of strings to ``number``. It fails on times if the strings have no numbers."""
-    spellings = context.stored_spellings(value) if value.kind is Kind.TEXT else frozenset()
+    if value.kind is not Kind.TEXT or context.guarded_coercions is not None:
+        return number  # A guard has a message with the value.
+    spellings = context.stored_spellings(value)
     if not text_times.has_times(spellings) or text_times.has_numbers(spellings):
         return number
     name = context.label(value) or UNNAMED

@@ -15,12 +15,14 @@ from typing import Final
 from alder.catalog import sql_types
 from alder.catalog.field_types import EMPTY_LIST, declared_tags, single_sql_type
 from alder.catalog.sql_types import SqlType
-from alder_common.sql import text_times
+from alder_common.sql import lookalikes, text_times
 from alder_common.sql.integer_widths import WIDE_MIN
 from alder_common.sql.spellings import ANY, NUMERAL, Spellings, layout_of
 
 MISFIT: Final = "misfit"
 """Some value can't be converted."""
+LOOKALIKE: Final = "lookalike"
+"""Some such value looks like the type, and so may stand for one of its values, as "042" does."""
 LONG_FLOAT: Final = "long float"
 """Some number has more digits in the declared decimal than its stored float can tell."""
 CONVERTED: Final = "converted"
@@ -130,6 +132,10 @@ def flags_sql(source: SqlType, target: SqlType, column: str) -> str:
     """The aggregate that lists the flags of a stored column."""
     converted = conversion(source, target)
     tests = {MISFIT: f"a0 IS NOT NULL AND ({converted}) IS NULL"}
+    is_time = target.is_timestamp or target == sql_types.DATE
+    if is_time or (source == sql_types.VARCHAR and (target.is_exact or target.is_float)):
+        pattern = (lookalikes.TIME_LIKE if is_time else lookalikes.NUMBER_LIKE).replace("'", "''")
+        tests[LOOKALIKE] = f"{tests[MISFIT]} AND regexp_full_match(a0::VARCHAR, '{pattern}')"
     changes = (
         f"({converted}) <> a0" if result_of(target) == source else f"({converted}) IS NOT NULL"
     )

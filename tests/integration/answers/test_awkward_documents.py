@@ -14,7 +14,7 @@ import pytest
 import strict_writes
 import values
 import volume
-from awkward_statements import AwkwardStatements, ExactStatement, compare
+from awkward_statements import AwkwardStatements, ExactStatement
 from every_way import Asked
 from listening_server import listening
 from subscribers import Subscriber
@@ -257,7 +257,7 @@ def test_tenant_views_show_only_the_rows_of_the_tenant(server, admin, rng, own):
                 expected = [
                     (one["id"],)
                     for one in docs.documents
-                    if compare("=", field.of(one), tenant, kinds, known)
+                    if values.compare_values("=", field.of(one), tenant, kinds, known)
                 ]
                 assert sorted(ann.execute(f"FROM {view}")) == expected, (view, field, member)
             if end == 2:

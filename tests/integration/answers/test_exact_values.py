@@ -143,7 +143,8 @@ def test_arithmetic_is_exact_or_refused(admin):
         min_positions=admin.append("factors", rows),
     )
     assert cursor.fetchall() == [(0.25, 1, 7), (3_000_000_001**2, 1, 2**53 + 1)]
-    for sql in ("floor(s)", "sum(DISTINCT s)", "trim(s) % 2"):
+    assert admin.execute("SELECT sum(s) FROM factors").fetchall() == [(2**53 + 8,)]
+    for sql in ("floor(s)", "avg(DISTINCT s)", "trim(s) % 2"):
         with pytest.raises(Error, match="would round its integers"):
             admin.execute(f"SELECT {sql} FROM factors")
     assert admin.execute("SELECT m % 2 FROM t ORDER BY id").fetchall() == [(1,), (0,), (1.5,)]
@@ -218,12 +219,14 @@ def test_a_stored_definition_fails_and_is_reported_until_its_names_are_clear(adm
         admin.execute("CREATE VIEW inner_view AS SELECT id FROM t")
         admin.execute("CREATE VIEW outer_view AS FROM inner_view")
         admin.execute(f"CREATE OR REPLACE VIEW inner_view AS {AMBIGUOUS}")
-    for sql in ("FROM old", "SELECT count(*) FROM outer_view", "EXECUTE saved"):
+    with pytest.raises(Error, match=r"write members\.n or t\.n"):
+        admin.execute("EXECUTE saved")
+    for sql in ("FROM old", "SELECT count(*) FROM outer_view"):
         with pytest.raises(Error, match=r"write members\.n or t\.n.*CREATE OR REPLACE"):
             admin.execute(sql)
     problems = {one.collection: one for one in admin.status().problems}
     assert problems.keys() == {"old", "inner_view", "outer_view", "saved"}
-    assert problems["old"].state == "ambiguous"
+    assert problems["old"].state == "failed"
     assert "write members.n or t.n" in problems["old"].message
     clear = "SELECT id FROM t WHERE EXISTS (FROM members)"
     for definition in ("VIEW old", "VIEW inner_view", "QUERY saved"):

@@ -46,7 +46,7 @@ def rows(db, sql):
         ("bigint", str, 7.0, "x = 7"),
         ("text", int, "7", "x = '7'"),
         ("numeric(9, 2)", lambda n: n / 100, "0.07", "x = 0.07"),
-        ("numeric(9, 2)", lambda n: n / 100, 0.0651, "x = 0.07"),
+        ("bigint", lambda n: 7 if n == 8 else n, "n/a", "x = 7"),
         (
             "date",
             lambda n: str(date(2000, 1, 1) + timedelta(n)),
@@ -109,6 +109,17 @@ def test_only_the_row_of_a_value_that_does_not_fit_fails_a_query(db):
     assert rows(db, f"SELECT sum(try(x)), sum(TRY_CAST(x AS INT)) FROM {name}") == [(1, 1)]
     db.execute(f"UPDATE {name} SET x = 2 WHERE try(x) IS NULL AND _doc.x IS NOT NULL")
     assert rows(db, f"SELECT sum(x) FROM {name} WHERE x > 0") == [(3,)]
+
+
+def test_an_index_finds_the_numbers_that_round_to_a_value(db):
+    name = create(db, [{"x": 0.0651}] * ROWS, "(x numeric(9, 2))")
+
+    def is_sealed():
+        cursor = db.execute(f"SELECT count(*) FROM {name} WHERE x = 0.07 AND x >= 0.07")
+        assert cursor.fetchall() == [(ROWS,)]
+        return cursor.trailer.collections[0].segments_total
+
+    eventually(is_sealed, "the rows are sealed")
 
 
 def test_appends_are_rounded_to_the_declared_scale_like_inserts(db):

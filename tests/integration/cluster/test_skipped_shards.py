@@ -17,7 +17,7 @@ VALUES = {
     "numbers": NUMBERS,
     "words": [*WORDS, "2026-03-01T10:00:00Z", "2026-03-01 10:00"],
     "mixed": [*NUMBERS, *WORDS, 7.0, 7.5, "7", "7.0", " 7", "7.50", "0.7e1", 2**70, None, {"a": 7}],
-    "integers": [*NUMBERS, "7", "7.00", "07", 7.0, "x"],
+    "integers": [*NUMBERS, "7", "7.00", 7.0, 7.5, "x"],
     "uuids": [UUID, UUID.upper(), UUID.replace("-", ""), f"{UUID[:-1]}0", "x"],
 }
 DECLARED = {"integers": "bigint", "uuids": "uuid"}

@@ -230,7 +230,8 @@ def test_a_misread_value_is_not_shown_and_a_hidden_one_fails_nothing(admin, read
     admin.execute("FROM bills", min_positions=admin.append("bills", bills))
     admin.execute("CREATE VIEW v_bills AS SELECT n, cost FROM bills WHERE own")
     assert rows(reader, "SELECT sum(cost) FROM v_bills WHERE n = 1 AND cost > 0") == [(5,)]
-    assert rows(reader, "SELECT n FROM v_bills WHERE n <> 2 ORDER BY cost DESC") == [(3,), (1,)]
+    by_cost = reader.execute("SELECT n FROM v_bills WHERE n <> 2 ORDER BY cost DESC")
+    assert by_cost.fetchall() == [(3,), (1,)]
     with pytest.raises(alder.Error, match="failed on a value") as caught:
         rows(reader, "SELECT sum(cost) FROM v_bills")
     assert ",200" not in caught.value.message
