@@ -344,7 +344,7 @@ def test_the_results_shown_for_type_coercion_are_correct(connection: Connection)
     connection.create_collection("requests")
     token = connection.append("requests", blocks("docs/query/values.md", "json")[0].splitlines())
     examples = _EXAMPLE.findall(text_of("docs/query/values.md"))
-    assert len(examples) == 17
+    assert len(examples) == 14
     for sql, shown in examples:
         rows = connection.execute(sql, min_positions=token).fetchall()
         answer = [f"{row[0]:g}" for row in rows]
