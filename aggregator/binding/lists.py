@@ -56,7 +56,7 @@ class StoredLists:
             _, inner = schema.member(key)
             if inner.tags() is None:
                 return None
-            return self._value(inner, struct, refusal or schema.warning(key))
+            return self._value(inner, struct, refusal or schema.refusal(key))
 
         def elements() -> Elements | None:
             return self._elements(schema, column(members.LIST, _STRUCTS.sql))

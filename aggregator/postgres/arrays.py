@@ -76,15 +76,15 @@ def _element(call: Call, value: Value, index: Value) -> Value:
     if call.type_of(value) == "jsonb" and index.kind is Kind.NUMBER:
         schema = value.type.schema
 
-        def warn_if_unknown(key: str) -> None:
-            if warning := schema and schema.elements().warning(key):
-                call.context.refuse(warning)
+        def refuse_if_unknown(key: str) -> None:
+            if refusal := schema and schema.elements().refusal(key):
+                call.context.refuse(refusal)
 
         template = "json_extract(a0, a1)"
         if any(one.is_list for one in value.type.stored) and not value.type.column:
             # Lists of scalars are arrays, which count from 1, whatever other rows have.
             template = _ARRAY_OR_JSONB
-        return replace(call.sql(template, value, index), member=warn_if_unknown)
+        return replace(call.sql(template, value, index), member=refuse_if_unknown)
     if index.kind is Kind.NUMBER and not (constant_of(index) or "").isdecimal():
         index = call.sql("greatest(a0, 0)", index)  # DuckDB counts negative ones from the end.
     return nested.element(call.context, value, index)

@@ -152,7 +152,7 @@ class MemberSchema:
         is_index = key.isdecimal() and members.LIST in (self.tags() or ())
         return name, found.incomplete() if is_index else found
 
-    def warning(self, key: str) -> str:
+    def refusal(self, key: str) -> str:
         """The error for a key that no object is known to have; "" for any other key."""
         known = self._known_keys()
         if not known or not self._is_closed() or paths.matching(key, known) is not None:

@@ -59,7 +59,9 @@ def by_keys(
 def _as_reals(context: Context, left: Value, right: Value) -> tuple[Value, Value]:
     """A column that is declared as REAL is stored as DOUBLE, so it is narrowed to meet a REAL."""
     both = left, right
-    if not any(one.type.is_real for one in both) or "FLOAT" not in map(context.sql_type, both):
+    if not any(one.type.is_real for one in both) or all(
+        context.sql_type(one) != "FLOAT" for one in both
+    ):
         return both
     real = types.named_type("FLOAT")
     return Value(tree.cast(left.node, "FLOAT", True), real), Value(

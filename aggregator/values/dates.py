@@ -45,13 +45,13 @@ def add_or_subtract(context: Context, call: Call) -> Value:
     count = context.check(coercions.number(other), coercions.unreadable_number(context, other))
     days = Value(fill_template(_DAYS, count), named_type(sql_types.INTEGER))
     if not _has_numbers(context, dated):
-        date = coercions.checked_time(context, dated, _as_date(dated))
+        start = coercions.checked_time(context, dated, _as_date(dated))
         if dated.kind is Kind.TEXT and not _has_only_dates(context, dated):
             failure = coercions.check_for_times(
                 context, dated, Value(coercions.null("DATE"), _DATE)
             )
-            date = Value(tree.first_of([date.node, failure.node]), _DATE)
-        return Value(call.build([date, days]), _DATE)
+            start = Value(tree.first_of([start.node, failure.node]), _DATE)
+        return Value(call.build([start, days]), _DATE)
     with context.guarding(None):
         number = by_signature(context, call)
     date = call.build([_as_date(dated), days])

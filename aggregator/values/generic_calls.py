@@ -212,7 +212,7 @@ def _quantile(context: Context, call: Call) -> Value:
 
 def _has_numbers_and_strings(value: Value) -> bool:
     known = value.type
-    is_stored = value.kind is Kind.MIXED and bool(known.stored)
+    is_stored = value.kind is Kind.MIXED and bool(known.stored or (known.wide and value.subtree))
     return is_stored and known.may_hold(Kind.NUMBER) and known.may_hold(Kind.TEXT)
 
 
@@ -307,7 +307,12 @@ def _without_numbers(context: Context, value: Value) -> Value:
 def _has_no_schema(value: Value) -> bool:
     """True for JSON of which no schema says that it has numbers or strings."""
     known = value.type
-    if known.kind is not Kind.MIXED or value.parts or known.scalar:
+    if (
+        known.kind is not Kind.MIXED
+        or value.parts
+        or known.scalar
+        or _has_numbers_and_strings(value)
+    ):
         return False
     return text_times.ANY in known.origins or known.schema is not None
 

@@ -184,6 +184,8 @@ def _equal(context: Context, left: Value, right: Value) -> Expression:
     if not _is_join(left, right):
         return exact
     target = comparison_type(context, left.type, right.type, True)
+    if target.kind not in _STRINGS:  # One side has only numbers.
+        target = types.TEXT
     keys = (
         fill_template(
             _COARSE_KEY,

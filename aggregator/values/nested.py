@@ -55,7 +55,7 @@ def member(context: Context, value: Value, key: str) -> Value:
     if found is not None:
         return found
     if (schema := value.type.schema) and (schema.is_member or not value.type.fields()):
-        if refusal := schema.warning(key):
+        if refusal := schema.refusal(key):
             context.refuse(refusal, Reason.UNKNOWN_COLUMN)
         key, _ = schema.member(key)
         return replace(_extract_member(value, key, None), type=value.type.member(key))

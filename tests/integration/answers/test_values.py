@@ -5,12 +5,14 @@ sealed, through every access path and engine. ``--seed`` generates other documen
 and ``--statement NUMBER`` runs only that statement of each kind.
 """
 
+import json
 import random
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 import pytest
+import values
 from deployment import standalone
 from every_way import Asked
 from value_documents import Document, fields, generated, indexes, texts
@@ -25,6 +27,8 @@ SEED = 2026
 DOCUMENTS = 48
 PARTITIONS = 4
 STATEMENTS = 4
+ATTEMPTS_MAX = 8
+"""The model has no errors, so a statement that is refused is replaced by another."""
 STATEMENTS_LONG = 400
 """The number of statements of each kind."""
 COLLECTIONS = {"sealed": 1, "live": 2}
@@ -81,18 +85,42 @@ def test_values_are_coerced_to_the_type_that_their_context_needs(
     one = pytestconfig.getoption("--statement")
     count = STATEMENTS_LONG if pytestconfig.getoption("--long") else STATEMENTS
     known = fields(loaded.documents)
-    differing = []
-    for number in range(count) if one is None else [one]:
+    differing, compared = [], 0
+    for number in range(count * ATTEMPTS_MAX) if one is None else [one]:
+        if compared == count:
+            break
         rng = random.Random(f"{loaded.seed} {kind} {number}")
         statement = ValueStatements(rng, loaded.documents, known).of(kind)
         for name in COLLECTIONS:
             asked = Asked(loaded.connection)
             asked.in_every_way(replace(statement, sql=re.sub(r"\bdocs\b", name, statement.sql)))
             if asked.differing:
-                differing.append((number, asked.differing[0]))
                 break
+        if not asked.differing:
+            compared += 1
+        elif not _is_rightly_refused(asked.differing[0], statement.sql, loaded.documents):
+            differing.append((number, asked.differing[0]))
     if differing:
         pytest.fail(_told(loaded, kind, differing), pytrace=False)
+    assert compared == count or one is not None, "too many statements were refused"
+
+
+def _is_rightly_refused(difference: str, sql: str, documents: list[Document]) -> bool:
+    """True if the error is about a value that a field of the statement has, and can't be read."""
+    held = [
+        field.of(document)
+        for field in fields(documents)
+        if re.search(rf"\b{field.mix}\b", sql)
+        for document in documents
+    ]
+    if shown := re.search(r'alder: (".*") in .* looks like a', difference):
+        text = json.loads(shown[1])
+        return text in held and (text in values.LOOKALIKES or text.isdigit())
+    if re.search(r"alder: the times in .* are (ordered|used as numbers|compared)", difference):
+        return any(map(values.as_time, held))
+    if re.search(r"alder: the (numbers|objects) in .* are (ordered|compared)", difference):
+        return not values.kinds(held).isdisjoint({"number", "object"})
+    return False
 
 
 def _told(loaded: Loaded, kind: str, differing: list[tuple[int, str]]) -> str:

@@ -51,7 +51,7 @@ EXCEPTIONS = {
     r".*_longest": r".*(DATE|TIMESTAMP) '.*|\{0\} - \{0\}",
     # Interpolation and these results have the type of the whole column.
     r"(floats|prices)_.*": r"greatest|\(CASE|quantile_cont",
-    r"(wide|huge)_.*": r"mad\(",
+    r"(wide|huge|days|dates)_.*": r"mad\(",
     # These take their argument in several ways, so they are refused for mixed values.
     r".*_.*": r"equi_width_bins",
     r".*_object": r"(list|array)_extract",
