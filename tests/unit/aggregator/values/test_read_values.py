@@ -86,7 +86,7 @@ ANSWERS = {
     "max(ms)::DOUBLE": 250,
     "max(ms) * 2": 500,
     "min(l[1].p) + 0": 7,
-    "max(l[1].s)": '"B"',
+    "max(l[1].s)": "B",
     "max(plain)": "abc",
     "sum(plain)": 2041,
     "CAST(max(n::BIGINT) AS VARCHAR)": "9007199254740993",
