@@ -10,7 +10,7 @@ import asyncio
 import math
 import time
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass, replace
@@ -67,6 +67,7 @@ class FailingViews:
         self._last_runs: dict[str, query_pb2.LastRun] = {}
         self._pass: asyncio.Task[None] | None = None
         self._next_pass_s = -math.inf
+        self._checked_definitions: Mapping[str, Definition] = {}
 
     async def close(self) -> None:
         """Cancels the running pass."""
@@ -136,14 +137,22 @@ class FailingViews:
         return run.time_us if run and run.failed and _is_run_of(run, definition.newest) else 0
 
     def _unchecked(self) -> list[Definition]:
-        """The new versions, and the seemingly healthy views in a query that has failed since."""
-        unchecked = []
-        for definition in self._server.follower.snapshot.definitions.values():
+        """The new versions, and the seemingly healthy views in a query that has failed since.
+
+        Also the failing ones after any change of the definitions, which may have repaired them.
+        """
+        definitions, unchecked = self._server.follower.snapshot.definitions, []
+        has_changed = definitions != self._checked_definitions
+        for definition in definitions.values():
             verdict = self._verdict(definition)
-            if verdict is None or (
-                definition.is_view
-                and not verdict.fails_on_rows
-                and verdict.failure_us < self._failure_us(definition)
+            if (
+                verdict is None
+                or (has_changed and verdict.plan_error)
+                or (
+                    definition.is_view
+                    and not verdict.fails_on_rows
+                    and verdict.failure_us < self._failure_us(definition)
+                )
             ):
                 unchecked.append(definition)
         return unchecked
@@ -183,6 +192,7 @@ class FailingViews:
         try:
             for definition in (waiting | dict(definitions) if is_due else waiting).values():
                 self._verdicts[definition.name] = await self._check(definition)
+            self._checked_definitions = definitions
         finally:
             self._pass = None
         if is_due and (took_s := time.monotonic() - begun_s) > WAIT_S:

@@ -64,7 +64,7 @@ def check_order(context: Context, comparison: Expression, left: Value, right: Va
         for pair in ((value, bound), (bound, value)):
             comparison = context.check(comparison, _mismatch_of_fields(context, *pair))
         return comparison
-    if mismatch and not _readable_as(bound):
+    if mismatch and value.kind is Kind.TEXT and not _readable_as(bound):
         return comparison  # A word is compared with other words as it was meant.
     if not (context.is_write and tables and (tests := _mismatch_tests(context, value, bound))):
         return comparison

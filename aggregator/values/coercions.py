@@ -398,17 +398,14 @@ def is_time(context: Context, value: Value) -> Expression:
 
 def check_for_times(context: Context, value: Value, number: Value) -> Value:
     """The coercion of strings to ``number``. It fails on times if the strings have no numbers."""
-    if value.kind is not Kind.TEXT or context.guarded_coercions is not None:
-        return number  # A guard has a message with the value.
-    spellings = context.stored_spellings(value)
+    spellings = context.stored_spellings(value) if value.kind is Kind.TEXT else frozenset()
     if not text_times.has_times(spellings) or text_times.has_numbers(spellings):
         return number
     name = context.label(value) or UNNAMED
-    message = (
-        f"the times in {name} are used as numbers; write CAST({name} AS DATE) or "
-        f"CAST({name} AS TIMESTAMP)"
-    )
-    problem = tree.when(is_time(context, value), tree.string(message))
+    advice = f"; write CAST({name} AS DATE) or CAST({name} AS TIMESTAMP)"
+    texts = map(tree.string, (f"the times in {name} are used as numbers, such as ", advice))
+    message = fill_template(f"a1 || {SHOWN} || a2", json(value), *texts)
+    problem = tree.when(is_time(context, value), message)
     return replace(number, node=context.check(number.node, problem))
 
 

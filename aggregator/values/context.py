@@ -17,7 +17,7 @@ from alder.catalog.field_types import quote
 from alder.catalog.sql_types import SqlType
 from alder.errors import Reason
 from alder_common.catalog import members
-from alder_common.sql.inner_strings import is_inner
+from alder_common.sql.inner_strings import JSON_SCALARS, is_inner
 from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
@@ -111,8 +111,8 @@ class Context:
         origins = known.origins or known.text_origins or UNKNOWN_ORIGIN
         if known.stored:  # Its other origins are those of stored times and JSON, not of strings.
             origins = frozenset(one for one in origins if isinstance(one, tuple))
-        for origin in origins:
-            if not isinstance(origin, tuple) or is_inner(origin[1]) or members.is_member(origin[1]):
+        for origin in origins - {JSON_SCALARS} if known.tags else origins:
+            if not isinstance(origin, tuple) or is_inner(origin[1]):
                 return True
             flags = self._bindings.spellings(origin[0], key_of(origin[1]))
             if flag in flags or flags >= ANY:

@@ -16,6 +16,7 @@ from alder.arrow_take import take_rows
 from alder_common.arrays.buffers import converted, single_array, taken
 from alder_common.arrays.json_tokens import Numbers, offsets_of, ranges
 from alder_common.catalog.members import LIST, Structure, list_path
+from alder_common.sql import lookalikes
 from alder_common.sql.spellings import NONE, Spellings, merged, spellings_of
 from leaf.format import shredding
 from leaf.format.shredding import Shredded, Sparse, member_type, table_of
@@ -85,6 +86,16 @@ class Members:
             if path not in piece.spellings:
                 piece.spellings[path] = spellings_of(self._parsed(at, name).values)
         return reduce(merged, (piece.spellings[path] for piece in self._pieces), NONE)
+
+    def lookalikes(self, key: str) -> Spellings:
+        """The flags of a member's strings under a key of :mod:`alder_common.sql.lookalikes`."""
+        name = f"string:{lookalikes.split_key(key)[1]}"
+        if not self.may_have(name):
+            return NONE
+        for at, piece in enumerate(self._pieces):
+            if key not in piece.spellings:
+                piece.spellings[key] = lookalikes.find_flags(key, self._parsed(at, name).values)
+        return NONE.union(*(piece.spellings[key] for piece in self._pieces))
 
     def offsets(self, path: str) -> Numbers:
         """The list at ``path`` in row ``i`` has the elements ``offsets[i]:offsets[i + 1]``."""

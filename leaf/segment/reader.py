@@ -156,7 +156,8 @@ class Segment(SegmentSummary):
         """
 
         def read() -> Rows:
-            times = self.column("_time", None)
+            # A column without values is not stored.
+            times = self.column("_time" if self.has("_time") else "_log_time", None)
             if times.null_count:
                 times = times.fill_null(self.column("_log_time", None))
             return np.asarray(times.cast(pa.int64()))

@@ -7,6 +7,7 @@ import pyarrow as pa
 
 from alder_common.arrays.buffers import single_array
 from alder_common.arrays.json_tokens import Numbers
+from alder_common.sql import lookalikes
 from alder_common.sql.spellings import Spellings, spellings_of
 from leaf.format.pages import PAGE_BYTES_TARGET
 from leaf.format.segment_meta import SegmentMeta
@@ -69,6 +70,13 @@ class SegmentMembers(Members):
             strings = self.dictionary(name) or pa.chunked_array(self._pages.uncached(name))
             self._spellings[path] = spellings_of(strings)
         return self._spellings[path]
+
+    def lookalikes(self, key: str) -> Spellings:
+        name = f"string:{lookalikes.split_key(key)[1]}"
+        if name not in self.stored:
+            return super().lookalikes(key)
+        strings = self.dictionary(name) or pa.chunked_array(self._pages.uncached(name))
+        return lookalikes.find_flags(key, strings)
 
     def compact(self, name: str, rows: Numbers | range) -> pa.Array:
         """Reads ascending rows: codes if there is a :meth:`dictionary`. Integers may be narrow."""

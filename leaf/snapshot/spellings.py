@@ -105,8 +105,7 @@ class StoredSpellings:
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
             if lookalikes.is_key(key):
-                kind, path = lookalikes.split_key(key)
-                found.update(self._of_column(view, column_name("string", path), _WIDTH + kind))
+                found.update(self._lookalikes(view, key))
                 continue
             if structure_path(key) or members.is_member(key):
                 found.update(_of_members(view, key))
@@ -151,6 +150,8 @@ class StoredSpellings:
                     if name.startswith("string:"):
                         key = name.removeprefix("string:")
                         notes[key] = own.spellings(key)
+                        for other in (lookalikes.numbers_key(key), lookalikes.times_key(key)):
+                            notes[other] = own.lookalikes(other)
         return notes
 
     def _widths(self, view: ShardView, key: str) -> Iterator[Spellings]:
@@ -163,6 +164,14 @@ class StoredSpellings:
             structures = _of_parts(view, structure_key(path), columns, _structure(path))
             if any(column_name(members.OTHER, path) in one for one in structures):
                 yield integer_widths.LONG
+
+    def _lookalikes(self, view: ShardView, key: str) -> Iterator[Spellings]:
+        kind, path = lookalikes.split_key(key)
+        if not members.is_member(path):
+            return self._of_column(view, column_name("string", path), _WIDTH + kind)
+        field = members.field_path(path)
+        columns = [column_name(tag, field) for tag in _PARSED]
+        return _of_parts(view, key, columns, lambda part: part.members(field).lookalikes(key))
 
     def _has_path(self, view: ShardView, path: str) -> bool:
         """Reads documents until one has the path, the newest first."""

@@ -34,7 +34,7 @@ _TIME: Final = re.compile(
     r"(?:[T ](\d\d)(?::(\d\d)(?::(\d\d)(?:[.,](\d+))?)?)?(?:(Z)|([+-])(\d\d)(?::?(\d\d))?)?)?\Z",
     re.ASCII,
 )
-LOOKALIKES: Final = frozenset({"12 ms", "1_000", "0x1F", "1e999"})
+LOOKALIKES: Final = frozenset({"12 ms"})
 """The strings of the generators that look like a number or a time, but can't be read as one."""
 
 

@@ -63,7 +63,8 @@ class Files:
 
     def view(self) -> ShardView:
         ids = [one.partition << PLACE_BITS | one.offset for one in self.rows]
-        table = pa.table({"_birth": ids, "_time": [one.time_us for one in self.rows]})
+        times = [one.time_us for one in self.rows]
+        table = pa.table({"_birth": ids, "_time": times, "_log_time": times})
         tail = (MemtableChunk(0, table),) if ids else ()
         view = ShardView(
             STREAMS, self.positions, Segments(), tail, Tombstones(), Schema(), Counters()

@@ -34,7 +34,7 @@ MIXES: Final[dict[str, list[Value]]] = {
     "names": ["ann", "bob", "Ann", {"name": "eve"}, {"name": "ann"}],
     "anything": [12, 250.0, "12", "ann", True, False, [1, 2], {"a": 1}, "2026-03-01"],
     "large": [2**53, 2**53 + 1, "9007199254740993", "ann", 12, ID, str(ID + 1)],
-    "odd": ["1_000", "0x1F", " 7 ", "1e999", "2026-03-01T10", "epoch", "2026-3-1", "20260301", 12],
+    "odd": ["1_0", "0b11", " 7 ", "infinity", "2026-03-01T10", "epoch", "2026-3-1", "2026", 12],
 }
 """The values of each mix. In a document the field can also be null or missing."""
 APART: Final = {"exact", "large", "odd"}

@@ -229,7 +229,13 @@ class LeafModel(Streaming):
         if self.overflow:
             return ANY
         if lookalikes.is_key(key):
-            strings = [row.get(("string", lookalikes.split_key(key)[1])) for row in rows]
+            path = lookalikes.split_key(key)[1]
+            strings = [row.get(("string", path)) for row in rows]
+            if members.is_member(path):
+                field = members.field_path(path)
+                lists = (member_model.parsed(row, field) for row in rows)
+                tagged = [one for value in lists for one in member_model.tagged(value, field)]
+                strings = [value for *column, value in tagged if column == ["string", path]]
             return lookalikes.find_flags(key, pa.array(strings, pa.string()))
         if structure_path(key) or members.is_member(key):
             path = members.field_path(structure_path(key) or key)

@@ -99,14 +99,15 @@ RESULTS = {
     ],
     "SELECT max(x) FROM (SELECT back AS x FROM {} t WHERE id = 2 "
     "UNION SELECT TIMESTAMP '2026-05-04 10:00:00')": [("2026-05-04 10:00:00",)],
+    "SELECT (stops[1].at - stops[1].at)::VARCHAR FROM {} t WHERE id = 2": [("00:00:00",)],
     "SELECT count(DISTINCT line COLLATE NOCASE) FROM {} t": [(1,)],
     "SELECT (driver->'name')::VARCHAR, driver->>'name' FROM {} t WHERE id = 1": [('"ida"', "ida")],
     "WITH RECURSIVE r(n) AS (SELECT seats FROM {} t WHERE id = 1 UNION ALL SELECT n + 0.5 FROM r "
     "WHERE n < 8) SELECT sum(n) FROM r": [(22.5,)],
 }  # fmt: skip
 REFUSED = {
-    "SELECT stops[1].at - stops[1].at FROM trips": "takes numbers or times",
-    "SELECT avg(coalesce(stops[1].at, 'x')) FROM trips": "TRY_CAST(value AS TIMESTAMP)",
+    "SELECT (stops -> '$[0].at') - (stops -> '$[0].at') FROM trips": "takes numbers or times",
+    "SELECT avg(stops -> '$[0].at') FROM trips": "TRY_CAST(value AS TIMESTAMP)",
     "SELECT median(stops -> '$[0].at') FROM trips": "CAST(value AS VARCHAR)",
     "SELECT quantile_disc(coalesce(stops[1].at, 'x'), 0.5) FROM trips": "CAST(value AS VARCHAR)",
     "SELECT greatest(stops[1], stops[2]) FROM trips": "found none",
