@@ -33,6 +33,7 @@ from alder.catalog.table_copy import LOCAL_TIME
 from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
+from alder_common.sql.engine_errors import OMITS_FIELD
 from alder_common.sql.inner_strings import JSON_SCALARS, maps_key, presence_key
 from alder_common.sql.integer_widths import bits_key, bits_max, numbers_key
 from alder_common.sql.spellings import (
@@ -112,7 +113,7 @@ class CollectionTable(Table):
             f", which has no column because {self._reference.name.name} has too many fields; "
             "select _doc, or name the fields as in _doc.name"
         )
-        template = "'* would leave out the field ' || to_json(a0[1])::VARCHAR || a1"
+        template = f"'{OMITS_FIELD}' || to_json(a0[1])::VARCHAR || a1"
         return fill_template(template, omitted, tree.string(advice))
 
     def searched(self) -> Sequence[Column]:

@@ -33,7 +33,7 @@ _NEED_ALL_DIGITS: Final = frozenset(
     {"+", "-", "%", "//", "@", "abs", "round", "floor", "ceil", "trunc"}
 )
 _NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
-_ONE_IF_TIME: Final = "CASE WHEN a0 LIKE '____-__-__%' THEN 1 END"
+_ONE_IF_TIME: Final = """CASE WHEN ltrim(a0, '"') LIKE '____-__-__%' THEN 1 END"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,8 @@ from alder.common_errors import over_limit, over_memory
 from alder.errors import AlderError, Reason
 from alder_common.sql.size_bounds import TOO_LARGE, TOO_MANY_BUCKETS
 
+OMITS_FIELD: Final = "* would leave out the field "
+"""Begins the error for a row that has more fields than a result has columns."""
 _REASONS: Final[Sequence[tuple[type[duckdb.Error], Reason]]] = (
     (duckdb.InterruptException, Reason.DEADLINE),
     (duckdb.ConversionException, Reason.WRONG_TYPE),
@@ -58,7 +60,8 @@ def query_error(error: duckdb.Error, memory_bytes: int, limited_by: str) -> Alde
         sentence += "; to return a UHUGEINT this large, cast it to VARCHAR"
     if reason is Reason.WRONG_TYPE and _NO_COLUMN.search(sentence):
         reason = Reason.UNKNOWN_COLUMN
-    return AlderError(reason, plain_sentence(sentence))
+    message = plain_sentence(sentence)
+    return AlderError(Reason.UNKNOWN_COLUMN if message.startswith(OMITS_FIELD) else reason, message)
 
 
 def plain_sentence(sentence: str) -> str:

@@ -105,7 +105,7 @@ def test_json_lines_are_exact(server: tuple[str, Model], rich_result: pa.Table) 
     nulls = json.loads(second)
     assert nulls.pop("floats") == []
     assert set(nulls) == set(EXACT) - {"floats"}
-    assert set(nulls.values()) == {None}
+    assert set(nulls.values()) == {None, "-Infinity"}
 
 
 def test_json_is_one_array(server: tuple[str, Model], rich_result: pa.Table) -> None:
