@@ -13,16 +13,20 @@ from aggregator.binding.scope import BoundColumn, Column, Scope, Table, bound_no
 from aggregator.binding.select_list import Item, default_name, expand, find_omitted, unnest_item
 from aggregator.functions.allowed import AGGREGATE_MACROS, CHANGING_ROWS
 from aggregator.statement import instants
+from aggregator.statement.checked import without_checks
 from aggregator.statement.filters import as_filter
 from aggregator.statement.guards import guard_matches
 from aggregator.statement.security import Catalog, is_scan, is_volatile
 from aggregator.values import coercions, nested, ordering, time_zones
+from aggregator.values.comparison_keys import is_equality
 from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder.errors import AlderError, Reason
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
+    Between,
     ColumnRef,
+    Comparison,
     Expression,
     Function,
     Join,
@@ -73,7 +77,7 @@ class SelectBinder:
         groups = self._group()
         for position in range(len(self._items)):
             self._item(position)
-        bind = partial(self._condition, scope=replace(scope, keys=self._outer))
+        bind = partial(self._where, scope=replace(scope, keys=self._outer))
         where, having = bound_where(node.where, bind, self._context.evaluator), None
         groups = self._with_implicit_keys(groups)
         if node.having:
@@ -289,6 +293,21 @@ class SelectBinder:
             for each in self._repeat([node] if node else [])
         ]
         return tree.conjunction([*map(as_filter, bound)])
+
+    def _where(self, node: Expression | None, scope: Scope) -> Expression | None:
+        """In a view that hides rows, an unreadable value equals nothing, and so hides its row.
+
+        Otherwise one row with an odd tenant id would fail the queries of all tenants.
+        """
+        if not self._expressions.outputs.bindings.hides_fields:
+            return self._condition(node, scope)
+        conditions = []
+        for written in tree.conjuncts(node):
+            operators = (one.operator for one in tree.find_all(Comparison, written))
+            is_range = tree.contains(written, Between) or not all(map(is_equality, operators))
+            if bound := self._condition(written, scope):
+                conditions.append(bound if is_range else without_checks(bound))
+        return tree.conjunction(conditions)
 
     def _row_count(self, node: Expression) -> Expression:
         outside = Scope(self._scope.parent, self._scope.ctes)

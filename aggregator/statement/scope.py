@@ -87,7 +87,7 @@ class Bindings:
         self._labels: dict[str, str] = {}
         self._refusals: list[tuple[AlderError, str]] = []
         self._warnings: dict[str, str] = {}
-        self._hides_fields = False
+        self.hides_fields = False
         # DESCRIBE removes its references, but their names stay in the tree.
         self._numbers = itertools.count()
 
@@ -159,17 +159,17 @@ class Bindings:
 
     def refuse(self, message: str, column: str = "", reason: Reason = Reason.WRONG_TYPE) -> None:
         """Fails the statement once it is bound; with a ``column``, only if that is read."""
-        error = AlderError(reason, UNFIT_VIEW if self._hides_fields else message)
+        error = AlderError(reason, UNFIT_VIEW if self.hides_fields else message)
         self._refusals.append((error, column))
 
     @contextmanager
     def hiding_fields(self) -> Iterator[None]:
         """While a view is bound whose readers must not learn what it reads."""
-        before, self._hides_fields = self._hides_fields, True
+        before, self.hides_fields = self.hides_fields, True
         try:
             yield
         finally:
-            self._hides_fields = before
+            self.hides_fields = before
 
     def save_refusals(self) -> Callable[[], None]:
         """Returns a function that discards the refusals which are added from now on."""

@@ -235,6 +235,8 @@ def test_a_misread_value_is_not_shown_and_a_hidden_one_fails_nothing(admin, read
     with pytest.raises(alder.Error, match="failed on a value") as caught:
         rows(reader, "SELECT sum(cost) FROM v_bills")
     assert ",200" not in caught.value.message
+    admin.execute("CREATE VIEW v_chosen AS SELECT n FROM bills WHERE cost = 5")
+    assert rows(reader, "FROM v_chosen") == [(1,)]
 
 
 def test_a_join_column_that_is_excluded_for_its_first_table_is_hidden(admin, reader) -> None:
