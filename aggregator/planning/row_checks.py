@@ -28,6 +28,7 @@ from alder_common.syntax.nodes import (
     And,
     Call,
     Case,
+    Cast,
     Comparison,
     Conjunction,
     Expression,
@@ -57,7 +58,7 @@ def place_checks(bound: Bound) -> Bound:
                 return tree.named(node.value, node.alias)
             case Comparison("=") | Operator("IN"):
                 return _spare_unequal(node)
-            case Operator("TRY"):
+            case Operator("TRY") | Cast(is_try=True, child=Checked()):
                 return without_checks(node)
             case Call() if node.filter:
                 return _check_only_filtered(node, node.filter)

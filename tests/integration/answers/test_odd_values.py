@@ -107,8 +107,51 @@ def test_only_the_row_of_a_value_that_does_not_fit_fails_a_query(db):
             db.execute(f"SELECT {items} FROM {name}", min_positions=token)
     assert rows(db, f"SELECT sum(x) FROM {name} WHERE id = 1 AND x > 0") == [(1,)]
     assert rows(db, f"SELECT sum(try(x)), sum(TRY_CAST(x AS INT)) FROM {name}") == [(1, 1)]
+    assert rows(db, f"SELECT sum(TRY_CAST(x AS INT)) FROM (FROM {name})") == [(1,)]
     db.execute(f"UPDATE {name} SET x = 2 WHERE try(x) IS NULL AND _doc.x IS NOT NULL")
     assert rows(db, f"SELECT sum(x) FROM {name} WHERE x > 0") == [(3,)]
+
+
+@pytest.mark.parametrize("way", ["excluded", "deleted"])
+def test_an_unreadable_value_in_a_segment_fails_only_the_queries_that_use_it(db, way):
+    usual = [
+        {"id": n, "shop": n % 2, "p": str(n % 7), "m": n % 7, "day": "2026-03-01", "x": n % 7}
+        for n in range(ROWS - 1)
+    ]
+    odd = {"id": -1, "shop": 2, "p": "1,200", "m": "1,200", "day": "3/1/2026", "x": "n/a"}
+    name, clean = (create(db, documents, "(x int)") for documents in ([odd, *usual], usual))
+
+    def is_sealed():
+        cursor = db.execute(f"SELECT count(*) FROM {name} WHERE id > 0")
+        cursor.fetchall()
+        return cursor.trailer.collections[0].segments_total
+
+    eventually(is_sealed, "the rows are sealed")
+    queries = [
+        template.replace("@", field)
+        for field in "pmx"
+        for template in (
+            "SELECT sum(@) FROM {}",
+            "SELECT shop, avg(@), max(@ * 2) FROM {} GROUP BY 1 ORDER BY 1",
+            "SELECT @ * 2, count(*) FROM {} GROUP BY 1 ORDER BY 1",
+            "SELECT count(*) FROM {} AND @ > 3",
+            "SELECT id FROM {} ORDER BY @ * 1 DESC, id LIMIT 3",
+        )
+    ]
+    queries += [
+        "SELECT year(day), count(*) FROM {} GROUP BY 1",
+        "SELECT id FROM {} AND day < now() ORDER BY 1 LIMIT 2",
+    ]
+    for sql in queries:
+        with pytest.raises(Error, match=r"looks like|does not fit"):
+            db.execute(sql.format(f"{name} WHERE true"))
+    if way == "deleted":
+        db.execute(f"DELETE FROM {name} WHERE id = -1")
+    where = "true" if way == "deleted" else "shop < 2"
+    for sql in queries * 3:  # Later runs use memoised partials.
+        assert rows(db, sql.format(f"{name} WHERE {where}")) == rows(
+            db, sql.format(f"{clean} WHERE true")
+        ), sql
 
 
 def test_an_index_finds_the_numbers_that_round_to_a_value(db):
