@@ -2,7 +2,8 @@
 
 DuckDB's catalog does not say what such a function does with a value. Each rule here does: the
 function passes the value on, prints it, tests it for equality, or depends on its order. The rules
-for lists and structs are in :mod:`aggregator.values.nested_calls`.
+for lists and structs are in :mod:`aggregator.values.nested_calls`, and those for quantiles in
+:mod:`aggregator.values.order_calls`.
 """
 
 import re
@@ -20,20 +21,19 @@ from aggregator.values import (
     extremes,
     nested,
     nested_calls,
+    order_calls,
     ordering,
     time_calls,
     time_zones,
     types,
     wide_numbers,
 )
-from aggregator.values.bounds import find_mismatch
-from aggregator.values.calls import Call, Rules, by_signature, finish_call, unless_null
+from aggregator.values.calls import Call, Rules, by_signature, finish_call
 from aggregator.values.context import Context, element_example, transformed
 from aggregator.values.signatures import overloads
-from aggregator.values.types import Kind, Type
+from aggregator.values.types import Kind
 from aggregator.values.value import Elements, Value
 from alder.catalog import sql_types
-from alder_common.sql import text_times
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Case, Expression, When
 
@@ -44,11 +44,8 @@ _INTERVAL_PARTS: Final = (
 )
 """DuckDB can't add up intervals, so their three parts are summed."""
 _INTERVAL: Final = "to_months(a0::INTEGER) + to_days(a1::INTEGER) + to_microseconds(a2::BIGINT)"
-_RULES: Final = Rules(nested_calls.RULES)
+_RULES: Final = Rules(nested_calls.RULES | order_calls.RULES)
 _PLACEHOLDER: Final = re.compile(r"%%|\{\{|%[-+ #0-9.]*l*(\w)|\{[^{}]*?(\w?)\}")
-_BETWEEN: Final = (
-    "CASE WHEN a3 IS NULL AND a1 <> a2 THEN strftime(a2, '%Y-%m-%dT%H:%M:%S.%fZ') ELSE a0 END"
-)
 _PICKS: Final = frozenset(
     {"any_value", "first", "last", "first_value", "last_value", "nth_value", "lag", "lead", "mode"}
     | {"min", "max", "arg_min", "arg_max", "quantile_disc", "greatest", "least"}
@@ -134,7 +131,7 @@ def _groups(context: Context, call: Call) -> Value:
         present = Value(coercions.presence(value), types.OTHER)
         return Value(call.build(call.having(present).arguments), types.BIGINT)
     if call.name == "histogram" and len(call.arguments) > 1:
-        return by_signature(context, call.having(_number_if_mixed(context, value)))
+        return by_signature(context, call.having(order_calls.number_if_mixed(context, value)))
     if call.name == "count" and (parts := ordering.disjoint_parts(value)):
         counts = [call.build([Value(one, types.OTHER)]) for one in parts]
         return Value(reduce(partial(tree.operator, "+"), counts), types.BIGINT)
@@ -159,10 +156,6 @@ def _groups(context: Context, call: Call) -> Value:
     key = ordering.group_key(context, value, True)
     results = {"mode": key.type, "approx_top_k": types.list_of(key.type)}
     return finish_call(context, call.having(key), results.get(call.name))
-
-
-def _number_if_mixed(context: Context, value: Value) -> Value:
-    return coercions.to(context, value, types.NUMBER) if value.kind is Kind.MIXED else value
 
 
 @_RULES.register("min max")
@@ -190,142 +183,6 @@ def _by_extreme(context: Context, call: Call) -> Value:
     count = [coercions.to(context, one, types.BIGINT) for one in count]
     return Value(
         call.build([value, key, *count]), types.list_of(value.type) if count else value.type
-    )
-
-
-@_RULES.register("median quantile_disc")
-def _quantile(context: Context, call: Call) -> Value:
-    call = call.having(*_unless_numbers(context, call.arguments[:1]))
-    value, *fractions = call.arguments
-    found = _quantile_of_one_kind(context, call)
-    if not (_has_numbers_and_strings(value) and (string := coercions.sent_string(value))):
-        return found
-    marks = found.node
-    if text_times.has_numbers(context.spellings(value.type.origins)):
-        # Strings count as numbers only beside numbers, as in `max`.
-        mark = tree.when(tree.disjunction(coercions.number_tests(value)), tree.integer(1))
-        marks = call.build([Value(mark, types.BIGINT), *fractions])
-    has_number = tree.operation("IS NOT NULL", marks)
-    of_strings = _quantile_of_one_kind(context, call.having(string))
-    return _number_or_string(context, call, has_number, found, of_strings)
-
-
-def _has_numbers_and_strings(value: Value) -> bool:
-    known = value.type
-    is_stored = value.kind is Kind.MIXED and bool(known.stored or (known.wide and value.subtree))
-    return is_stored and known.may_hold(Kind.NUMBER) and known.may_hold(Kind.TEXT)
-
-
-def _number_or_string(
-    context: Context, call: Call, has_number: Expression, number: Value, string: Value
-) -> Value:
-    """The result of a call that orders numbers if it gets any, and else strings."""
-    number = replace(number, node=tree.when(has_number, number.node))
-    string = Value(tree.when(tree.operation("NOT", has_number), string.node), string.type)
-    message = _only_strings_message(call)
-    if number.kind is not Kind.LIST:
-        message = context.refusal_of_mixed(call.name, call.arguments, message)
-    if message:
-        return Value(unless_null(number.node, string.node, message), number.type)
-    return coercions.either(context, Value(number.node, number.type), string)
-
-
-def _quantile_of_one_kind(context: Context, call: Call) -> Value:
-    value = call.arguments[0]
-    is_exact = call.name != "median" and value.kind is Kind.MIXED
-    if is_exact and wide_numbers.is_wide(context, value.type):
-        value = wide_numbers.as_numbers(context, value)
-    else:
-        value = _number_if_mixed(context, value)
-    if call.name == "median" and value.kind is Kind.NUMBER:
-        value = _interpolable(value)
-    key, unpack = ordering.pack_sort_key(context, value)
-    node = call.build([key, *call.arguments[1:]])
-    if _has_no_schema(call.arguments[0]):
-        lengths = Value(tree.function("strlen", coercions.text(call.arguments[0])), types.BIGINT)
-        node = _unless_only_strings(call, node, call.build([lengths, *call.arguments[1:]]))
-    if any(one.kind is Kind.LIST for one in call.arguments[1:]):
-        return context.mapped(Value(node, types.list_of(key.type)), unpack)
-    found = unpack(
-        Value(node, key.type if key.kind is Kind.TEXT else replace(key.type, sql=sql_types.UNKNOWN))
-    )
-    if call.name == "median" and value.kind is Kind.TEXT:
-        return _median_time(context, call, found)
-    return found
-
-
-def _interpolable(value: Value) -> Value:
-    """A number in a type whose median may have a fraction. That of a decimal is rounded."""
-    if sql_types.BIGINT in value.parts and value.type.sql.is_decimal:
-        return Value(tree.cast(value.node, sql_types.HUGEINT), types.HUGEINT)
-    return Value(value.node, replace(value.type, has_integers=False))
-
-
-@_RULES.register("quantile_cont")
-def _interpolates_quantile(context: Context, call: Call) -> Value:
-    value = call.arguments[0]
-    return by_signature(
-        context, call.having(_interpolable(value)) if value.kind is Kind.NUMBER else call
-    )
-
-
-def _median_time(context: Context, call: Call, lower: Value) -> Value:
-    """If all strings are times, their median lies between the middle two. It is still a string."""
-    value = call.arguments[0]
-    if not text_times.has_times(context.spellings(value.type.origins)):
-        return lower
-    with context.unchecked():
-        time, least = (
-            time_zones.strip_conversion(coercions.time(context, one)) for one in (value, lower)
-        )
-    no_time = Value(
-        fill_template("CASE WHEN a0 IS NULL THEN strlen(a1) END", time.node, value.node),
-        types.BIGINT,
-    )
-    middle, others = (call.build([one]) for one in (time, no_time))
-    node = fill_template(_BETWEEN, lower.node, least.node, middle, others)
-    return Value(node, lower.type.with_origins(types.UNKNOWN_ORIGIN))
-
-
-def _unless_numbers(context: Context, values: Sequence[Value]) -> Sequence[Value]:
-    """Mixed values in their own type, if they are times, strings, booleans or integer members."""
-    values = [_without_numbers(context, one) for one in values]
-    kinds = {one.type.ordered.kind for one in values} - {Kind.NULL}
-    are_integers = all(one.type.scalar in {sql_types.UNKNOWN, sql_types.BIGINT} for one in values)
-    is_typed = kinds in ({Kind.TEXT}, {Kind.BOOLEAN}) or (kinds == {Kind.NUMBER} and are_integers)
-    return [coercions.narrow_type(one) for one in values] if is_typed else values
-
-
-def _without_numbers(context: Context, value: Value) -> Value:
-    if not value.type.stored or value.type.may_hold(Kind.NUMBER):
-        return value
-    if value.type.may_hold(Kind.TIME):
-        return coercions.time(context, value)
-    return (value.type.may_hold(Kind.TEXT) and coercions.sent_string(value)) or value
-
-
-def _has_no_schema(value: Value) -> bool:
-    """True for JSON of which no schema says that it has numbers or strings."""
-    known = value.type
-    if (
-        known.kind is not Kind.MIXED
-        or value.parts
-        or known.scalar
-        or _has_numbers_and_strings(value)
-    ):
-        return False
-    return text_times.ANY in known.origins or known.schema is not None
-
-
-def _unless_only_strings(call: Call, result: Expression, any_value: Expression) -> Expression:
-    """Fails if there were values but no number, since the user then meant to order strings."""
-    return unless_null(result, any_value, _only_strings_message(call))
-
-
-def _only_strings_message(call: Call) -> str:
-    return (
-        f"{call.describe()} orders mixed values as numbers, and found none; to order strings or "
-        "times, cast them, as in CAST(value AS VARCHAR) or CAST(value AS TIMESTAMP)"
     )
 
 
@@ -363,71 +220,8 @@ def _makes_json(context: Context, call: Call) -> Value:
 
 @_RULES.register("fill")
 def _interpolates(context: Context, call: Call) -> Value:
-    value = _number_if_mixed(context, call.arguments[0])
+    value = order_calls.number_if_mixed(context, call.arguments[0])
     return by_signature(context, call.having(value), value.type)
-
-
-@_RULES.register("greatest least")
-def _one_of(context: Context, call: Call) -> Value:
-    first, *others = call.arguments
-    are_flexible = all(map(coercions.is_flexible, call.arguments))
-    is_mixed = are_flexible and any(map(_has_numbers_and_strings, call.arguments))
-    found = (_pick_number_or_string if is_mixed else _pick_one)(context, call)
-    for other in others:
-        for pair in ((first, other), (other, first)):
-            if problem := find_mismatch(context, *pair):
-                found = Value(context.check(found.node, problem), found.type)
-    return found
-
-
-def _pick_number_or_string(context: Context, call: Call) -> Value:
-    """Compares as numbers in the rows where an argument is one, and else as strings."""
-    values = call.arguments
-    is_wide = any(wide_numbers.is_wide(context, one.type) for one in values)
-    numbers = [
-        wide_numbers.as_numbers(context, one)
-        if is_wide
-        else coercions.to(context, one, types.NUMBER)
-        for one in values
-    ]
-    strings = [_keeping_origins(context, one, types.TEXT) for one in values]
-    tests = [test for one in values for test in coercions.number_tests(one)]
-    each = (_pick_one(context, call.having(*own)) for own in (numbers, strings))
-    return _number_or_string(context, call, tree.disjunction(tests), *each)
-
-
-def _pick_one(context: Context, call: Call) -> Value:
-    values = _unless_numbers(context, call.arguments)
-    kinds = {one.kind for one in values} - {Kind.NULL, Kind.MIXED}
-    if kinds & {Kind.NUMBER, Kind.TIME} or any(one.kind is Kind.MIXED for one in values):
-        kinds = kinds - {Kind.TEXT} or kinds
-        target = next(one.type for one in values if one.kind in kinds) if len(kinds) == 1 else None
-        if target is None or target.kind is Kind.NUMBER:
-            target = types.NUMBER
-        is_wide = target.kind is Kind.NUMBER and any(
-            coercions.is_flexible(one) and wide_numbers.is_wide(context, one.type) for one in values
-        )
-        values = [
-            wide_numbers.as_numbers(context, one)
-            if is_wide and coercions.is_flexible(one)
-            else _keeping_origins(context, one, target)
-            for one in values
-        ]
-    nodes, common = nested.unify_values(context, values)
-    pairs = [ordering.pack_sort_key(context, Value(one, common)) for one in nodes]
-    keys = [key for key, _ in pairs]
-    found = pairs[0][1](Value(call.build(keys), keys[0].type))
-    if all(map(_has_no_schema, call.arguments)):
-        present = tree.first_of([one.node for one in call.arguments])
-        return Value(_unless_only_strings(call, found.node, present), found.type)
-    return found
-
-
-def _keeping_origins(context: Context, value: Value, target: Type) -> Value:
-    found = coercions.to(context, value, target)
-    if found.kind is Kind.TEXT and value.kind is Kind.MIXED:
-        return Value(found.node, found.type.with_origins(value.type.origins))
-    return found
 
 
 def _print_value(context: Context, value: Value) -> Value:
