@@ -138,11 +138,12 @@ class StatementCache:
         own = tuple([(use, reader_values.value_of(use, reader)) for use in parsed.reader_uses])
         strings = [reader_values.strings_of(value) for _, value in own]
         sizes = tuple([None if one is None else len(one) for one in strings])
-        ambiguous = frozenset(
-            Argument(number)
+        texts = {
+            Argument(number): tree.string_value(string) or ""
             for number, string in enumerate(chain(*filter(None, strings)), len(parsed.values))
-            if exact_claims.is_ambiguous(tree.string_value(string) or "")
-        )
+        }
+        ambiguous = frozenset(one for one, text in texts.items() if exact_claims.is_ambiguous(text))
+        times = frozenset(one for one in ambiguous if exact_claims.looks_like_time(texts[one]))
 
         def fill(statement: Statement) -> Statement:
             arguments = map(Argument, count(len(parsed.values)))
@@ -152,10 +153,10 @@ class StatementCache:
             }
             node = reader_values.fill_reader_values(statement.node, values)
             if ambiguous:
-                node = exact_claims.compare_exactly(node, ambiguous)
+                node = exact_claims.compare_exactly(node, ambiguous, times)
             return replace(statement, node=node)
 
-        key = parsed.shape.key, sizes, ambiguous
+        key = parsed.shape.key, sizes, ambiguous, times
         filled = self._rewritten.get(key) or await self._build(
             key, partial(_rewrite_shape, parsed, fill)
         )

@@ -15,6 +15,8 @@ from functools import partial
 from typing import Final
 
 from alder.common_errors import forbidden
+from alder_common.sql.lookalikes import is_unreadable_date
+from alder_common.sql.text_times import key_of
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     And,
@@ -51,12 +53,17 @@ def is_ambiguous(text: str) -> bool:
     return not _USUAL.fullmatch(text) and _COERCED.fullmatch(text.strip()) is not None
 
 
-def compare_exactly(query: Query, ambiguous: Set[Expression]) -> Query:
-    """Rewrites the tests for equality with these nodes.
+def looks_like_time(text: str) -> bool:
+    """True for a string whose plain comparison with a number or a time may be refused."""
+    return key_of(text) is not None or is_unreadable_date(text)
+
+
+def compare_exactly(query: Query, ambiguous: Set[Expression], times: Set[Expression]) -> Query:
+    """Rewrites the tests for equality with these nodes. ``times`` are some of them.
 
     Raises AlderError(FORBIDDEN) if a subquery returns one as a column, whose uses are not followed.
     """
-    query = tree.replace_all(query, Expression, partial(_rewrite, ambiguous))
+    query = tree.replace_all(query, Expression, partial(_rewrite, ambiguous, times))
     for select in tree.find_all(Select, query):
         if select is not query and any(_passes_on(item, ambiguous) for item in select.items):
             raise forbidden(
@@ -67,15 +74,17 @@ def compare_exactly(query: Query, ambiguous: Set[Expression]) -> Query:
     return query
 
 
-def _rewrite(ambiguous: Set[Expression], node: Expression) -> Expression:
+def _rewrite(ambiguous: Set[Expression], times: Set[Expression], node: Expression) -> Expression:
     match node:
         case Subquery("SCALAR", Select([item], NoTable(), None)) if _passes_on(item, ambiguous):
             return tree.named(item, node.alias) if tree.function_name(item) != "unnest" else node
         case Comparison(sign, left, right) if sign in (*_EQUAL, *_UNEQUAL):
             if _has_any(node, ambiguous):
-                return tree.named(_compare(sign, left, right, ambiguous), node.alias)
+                return tree.named(_compare(sign, left, right, ambiguous, times), node.alias)
         case Operator("IN" | "NOT IN" as kind, [value, *options]) if _has_any(node, ambiguous):
-            found = tree.disjunction([_compare("=", value, one, ambiguous) for one in options])
+            found = tree.disjunction(
+                [_compare("=", value, one, ambiguous, times) for one in options]
+            )
             return tree.named(found if kind == "IN" else tree.operation("NOT", found), node.alias)
         case Subquery("ANY", Select([item]) as select, operand, "=") if operand:
             if _has_any(operand, ambiguous):
@@ -87,13 +96,19 @@ def _rewrite(ambiguous: Set[Expression], node: Expression) -> Expression:
 
 
 def _compare(
-    sign: str, left: Expression, right: Expression, ambiguous: Set[Expression]
+    sign: str,
+    left: Expression,
+    right: Expression,
+    ambiguous: Set[Expression],
+    times: Set[Expression],
 ) -> Expression:
     left, right = _without_cast(left, ambiguous), _without_cast(right, ambiguous)
     plain = tree.comparison(sign, left, right)
     if not _has_any(plain, ambiguous):
         return plain
     exact = tree.comparison(sign, _spelling(left), _spelling(right))
+    if _has_any(plain, times):
+        return exact  # The plain comparison only serves indexes.
     return And((plain, exact)) if sign in _EQUAL else Or((plain, exact))
 
 

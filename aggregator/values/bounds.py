@@ -99,7 +99,7 @@ def find_mismatch(context: Context, value: Value, bound: Value) -> Expression | 
     if (
         bound.kind is Kind.NUMBER
         and readable
-        and (kinds & readable or _has_numerals(context, value))
+        and (kinds & readable or kinds == {Kind.OBJECT} or _has_numerals(context, value))
     ):
         return None  # The values that are no numbers are NULL, and so don't match.
     name, problems = context.label(value) or UNNAMED, []

@@ -27,6 +27,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import sql_types
+from alder_common.catalog import members
 from alder_common.sql import lookalikes
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import And, Call, Case, ColumnRef, Expression, Subquery, When
@@ -74,7 +75,9 @@ def has_exact_keys(left: Value, right: Value) -> bool:
 def truth_as_number(value: Value) -> Expression | None:
     """1 or 0 where a mixed value is a boolean; None if it never is."""
     known = value.type
-    is_unknown = not (known.stored or known.tags or value.parts or known.numeric or known.made)
+    has_json = not value.parts or sql_types.JSON in value.parts
+    is_open = not known.tags or members.OTHER in known.tags
+    is_unknown = has_json and is_open and not (known.stored or known.numeric or known.made)
     has_booleans = is_unknown or sql_types.BOOLEAN in known.stored or "bool" in known.tags
     if value.kind is not Kind.MIXED or not has_booleans:
         return None

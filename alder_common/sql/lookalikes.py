@@ -30,8 +30,8 @@ _DIGITS: Final = (
 )
 _SIGN: Final = "[-+\u2212]?"
 NUMBER_LIKE: Final = (
-    f" *(?:[(]?{_SIGN}(?:{_CURRENCY}[ \u00a0]?|[A-Z]{{3}} )?{_SIGN}(?:{_DIGITS}|[.,][0-9]+)"
-    f"(?:[ \u00a0]?{_UNIT})?[-)]?|0[xX][0-9a-fA-F]{{1,16}}) *"
+    f" *[(]?{_SIGN}(?:{_CURRENCY}[ \u00a0]?|[A-Z]{{3}} )?{_SIGN}(?:{_DIGITS}|[.,][0-9]+)"
+    f"(?:[ \u00a0]?{_UNIT})?[-)]? *"
 )
 """Numbers with separators, a currency or a common unit. Plain numbers match too."""
 _MONTH: Final = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-zA-Z]*[.]?"

@@ -84,7 +84,7 @@ def test_rows_keep_their_ids_when_the_schema_changes_and_copies_fire_again(db, h
 
 def test_values_of_any_type_are_sent_as_json(db, hooks):
     values = {
-        "1.50": 1.5, "'nan'::DOUBLE": None, "(10 ** 20)::HUGEINT": 10**20, "NULL": None,
+        "1.50": 1.5, "'nan'::DOUBLE": "NaN", "(10 ** 20)::HUGEINT": 10**20, "NULL": None,
         "DATE '2026-01-02'": "2026-01-02", "'a'::BLOB": "YQ==", "{'a b': [1]}": {"a b": [1]},
         "MAP {'k': 1}": {"k": 1}, "INTERVAL 1 DAY": "1 day", "'{\"a\":1}'::JSON": {"a": 1},
         "TIMESTAMPTZ '2026-01-02 03:00+01'": "2026-01-02T02:00:00Z",

@@ -10,6 +10,8 @@ import pytest
 from deployment import standalone
 from waiting import eventually
 
+from alder import Error
+
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
@@ -88,7 +90,7 @@ def test_history_neither_overrides_nor_revives_what_the_stream_wrote(server, tmp
         await_rows(server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
 
 
-def test_columns_in_lower_case_are_warned_of_or_get_their_spelling(server, tmp_path):
+def test_columns_in_lower_case_are_refused_or_get_their_spelling(server, tmp_path):
     write(tmp_path / "a", userid=[1, 2])
     with server.connect() as connection:
         for name, options in (("halves", ""), ("spelled", "?spelling=userId")):
@@ -97,12 +99,12 @@ def test_columns_in_lower_case_are_warned_of_or_get_their_spelling(server, tmp_p
             await_rows(server, f"SELECT count(*) FROM {name}", [(3,)])
 
         def counted(value, name):
-            cursor = connection.execute(f"SELECT count({value}) FROM {name}")
-            return cursor.fetchall(), "letter case" in "".join(cursor.trailer.warnings)
+            return connection.execute(f"SELECT count({value}) FROM {name}").fetchall()
 
-        assert counted("userId", "halves") == ([(1,)], True)
-        assert counted("coalesce(userId, userid)", "halves") == ([(3,)], False)
-        assert counted("userId", "spelled") == ([(3,)], False)
+        with pytest.raises(Error, match="differ only in letter case"):
+            counted("userId", "halves")
+        assert counted("coalesce(userId, userid)", "halves") == [(3,)]
+        assert counted("userId", "spelled") == [(3,)]
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "jsonl"])

@@ -252,7 +252,8 @@ class Clauses(Shapes):
             f" GROUP BY 1",
             f"SELECT max({{'b': {two}, 'a': {docs.column('id')}}}).a FROM docs {docs.alias}"
             f"{self._where(docs)}",
-            f"SELECT ({one}, {two}) = ({docs.any('VARCHAR')}, {two}) AS e, count(*) FROM docs"
+            f"SELECT ({one}, {two}) IS NOT DISTINCT FROM ({docs.any('VARCHAR')}, {two}) AS e, "
+            "count(*) FROM docs"
             f" {docs.alias} GROUP BY e",
         )
         return Statement(query, False)

@@ -10,7 +10,7 @@ from functools import cache
 from text_model import places, words_of
 
 from aggregator.functions.text_query import Words
-from alder_common.sql.text_search import BREAKS, SEPARATORS, query_words
+from alder_common.sql.text_search import BREAKS, COLOUR_CODE, SEPARATORS, query_words
 
 _SIGNS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?")
@@ -116,7 +116,9 @@ def _pattern(rng, token):
         return all(not re.match(f"[{SEPARATORS}]", one) for one in text)
 
     def stands_alone(text, begin, end, filler):
-        left, right = text[:begin][-1:], text[end:]
+        # A colour code before or after a token ends it like a space.
+        left = re.sub(f"{COLOUR_CODE}$", " ", text[:begin])[-1:]
+        right = text[end:].replace("\x1b", " ")
         if not (left or right):
             return True
         if left in _DELIMITERS and right.lstrip(".")[:1] in _DELIMITERS:

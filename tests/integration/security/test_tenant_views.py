@@ -99,7 +99,7 @@ def test_a_tenant_reads_new_fields_after_another_has_used_up_the_columns(site):
         admin.execute("FROM crowded", min_positions=admin.append("crowded", many)).fetchall()
         admin.execute(f"CREATE VIEW v_star AS SELECT * {own}")
         admin.execute(f"CREATE VIEW v_listed AS SELECT tenant, p {own}")
-        admin.execute("FROM crowded", min_positions=admin.append("crowded", late)).fetchall()
+        admin.execute("SELECT 1 FROM crowded", min_positions=admin.append("crowded", late))
     assert rows(site, TOKENS[0], "SELECT coupon::TEXT, p.late + 1 FROM v_star") == [("a", 8)]
     assert rows(site, TOKENS[0], "SELECT count(*) FROM v_star WHERE coupon = 'b'") == [(0,)]
     assert rows(site, TOKENS[0], "SELECT p.late + 1 FROM v_listed") == [(8,)]

@@ -17,7 +17,7 @@ VALUES = {
     pa.bool_(): st.booleans(),
     pa.int8(): st.integers(-128, 127),
     pa.uint64(): st.integers(0, 2**64 - 1),
-    pa.float64(): st.floats(),
+    pa.float64(): st.floats(allow_nan=False, allow_infinity=False),
     pa.string(): st.text(),
     pa.date32(): st.dates(),
     pa.timestamp("us"): st.datetimes(),
@@ -42,6 +42,8 @@ def test_values_equal_those_from_duckdb(rows):
 @pytest.mark.parametrize(
     "column",
     [
+        pa.array([float("nan")]),
+        pa.array([float("-inf")]),
         pa.array([2**63 - 1], pa.timestamp("us")),
         pa.array([2**31 - 1], pa.date32()),
         pa.array([-800_000], pa.date32()),
