@@ -20,7 +20,7 @@ from alder.catalog.table_copy import UUID, TableColumn
 from alder_common.sql import declared_types
 from alder_common.sql.spellings import Spellings
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression
+from alder_common.syntax.nodes import And, Expression
 
 _NUMBER: Final = r"\s*:\s*(-?[0-9][-+.0-9eE]*)"
 _SENT_DIGITS: Final = (
@@ -82,8 +82,8 @@ def misfit(converted: Expression, sent: Value, name: str, declared: str) -> Expr
     shown = fill_template(
         f"nullif({coercions.SHOWN}, 'null') || a1", coercions.json(sent), tree.string(advice)
     )
-    is_lost = fill_template("a0 IS NULL AND a1 IS NOT NULL", converted, coercions.presence(sent))
-    return tree.when(is_lost, shown)
+    is_sent = tree.operation("IS NOT NULL", coercions.presence(sent))
+    return tree.when(And((tree.operation("IS NULL", converted), is_sent)), shown)
 
 
 def with_rules(value: Value, declared: SqlType, name: str) -> Value:

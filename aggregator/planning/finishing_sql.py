@@ -179,6 +179,8 @@ def build_partials_read(
         fragment.aggregation.CopyFrom(split.aggregation)
     else:
         fragments.describe_conditions(fragment, split.where)
+    if not split.marker:
+        fragments.add_usual_aggregate(fragment, split.leaf, bindings, reference)
     return Read(
         reference.collection,
         split.table,

@@ -22,6 +22,7 @@ from aggregator.planning.planning_threads import PlanningThreads
 from aggregator.planning.row_checks import place_checks
 from aggregator.planning.shapes import Role
 from aggregator.planning.statement_cache import ParsedStatement
+from aggregator.reads import usual_rows
 from aggregator.reads.distribution import Distribution, slots_of
 from aggregator.reads.plan import Plan, State
 from aggregator.statement import parameters, placeholders, reader_values, search_marks, security
@@ -99,14 +100,17 @@ class _PlanRequest:
     sorted_numbers: frozenset[str] | None
     always_preaggregates: bool
 
-    def find_large_tables(self) -> preaggregation.Candidates | None:
-        """The tables that may be aggregated before a join or a quantile."""
-        rows = {
+    def rows_stored(self) -> dict[str, int]:
+        """The size of each collection, by table name."""
+        return {
             name: self.states[one.collection_id].rows_stored
             for name, one in self.collections.items()
         }
+
+    def find_large_tables(self) -> preaggregation.Candidates | None:
+        """The tables that may be aggregated before a join or a quantile."""
         is_forced = self.always_preaggregates
-        large = preaggregation.choose_large(rows, is_forced)
+        large = preaggregation.choose_large(self.rows_stored(), is_forced)
         if self.incremental or not large or any(map(_reads_changes, large)):
             return None
         return preaggregation.Candidates(large, is_forced, bool(self.parsed.barriers))
@@ -327,6 +331,12 @@ class PlanCache:
         )
         if not as_written:
             bound = inline_subqueries(bound, below_groups=not parsed.accelerated)
+            large = {
+                name for name, rows in spec.rows_stored().items() if rows >= usual_rows.ROWS_MIN
+            }
+            bound.bindings.rare_types = usual_rows.find_rare_types(
+                bound.bindings, large, self._threads.evaluator
+            )
         return place_checks(bound)
 
     def _build_plan(

@@ -7,11 +7,12 @@ run without DuckDB.
 
 from collections.abc import Container
 
-from aggregator.predicates.where import Where
+from aggregator.predicates.where import Where, analyze_where
 from aggregator.reads import pushdown
 from aggregator.reads.direct_finish import describe_select
 from aggregator.reads.leaf_aggregation import build_aggregation, described_conditions
 from aggregator.reads.plan import COUNT_COLUMN, Read
+from aggregator.reads.usual_rows import UsualQuery, rewrite_for_usual_rows
 from aggregator.statement.names import Field
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.words import WordTest
@@ -53,9 +54,63 @@ def build_row_read(
     describe_conditions(made, where)
     if (selection := describe_select(query)) is not None:
         made.selection.CopyFrom(selection)
+        _add_usual_selection(made, query, bindings, reference)
     sent = tuple(columns) or ((ROW_COLUMN, "BOOLEAN"),)
     shown = print_for_people(query, bindings)
     return Read(reference.collection, reference.table, read_class, made, sent, shown_sql=shown)
+
+
+def _add_usual_selection(
+    made: leaf_pb2.Fragment, query: Select, bindings: Bindings, reference: Reference
+) -> None:
+    """Describes the conditions and the order of a selection for the usual rows."""
+    if (found := rewrite_for_usual_rows(query.replace(items=[]), bindings, reference)) is None:
+        return
+    if (selection := describe_select(found.query.replace(items=query.items))) is not None:
+        describe_conditions(made.usual, _add_usual_form(made, "", found, bindings))
+        made.usual.selection.CopyFrom(selection)
+
+
+def add_usual_aggregate(
+    made: leaf_pb2.Fragment, query: Select, bindings: Bindings, reference: Reference
+) -> None:
+    """Adds the form for the usual rows to the fragment of an aggregate without grouping sets."""
+    if (found := rewrite_for_usual_rows(query, bindings, reference)) is None:
+        return
+    where = _add_usual_form(made, to_sql(found.query), found, bindings)
+    made.usual.partial_aggregate = made.partial_aggregate
+    items, count = (
+        [(one.alias, tree.named(one, "")) for one in found.query.items],
+        len(found.query.groups),
+    )
+    calls = [(name, one) for name, one in items[count:] if isinstance(one, Function)]
+    if (aggregation := build_aggregation(items[:count], calls, where)) is not None:
+        top = made.aggregation.top
+        if top.columns and {*top.columns} <= dict(calls).keys():
+            aggregation.top.CopyFrom(top)
+        made.usual.aggregation.CopyFrom(aggregation)
+    elif made.partial_aggregate:
+        describe_conditions(made.usual, where)
+    else:
+        made.ClearField("usual")  # Leaves could not tell which counts are of distinct values.
+
+
+def _add_usual_form(
+    made: leaf_pb2.Fragment, sql: str, usual: UsualQuery, bindings: Bindings
+) -> Where:
+    where = analyze_where(tree.conjuncts(usual.query.where), bindings, usual.reference)
+    columns = [_binding(name, entry) for entry, name in usual.reference.columns.items()]
+    made.usual.CopyFrom(
+        leaf_pb2.Fragment(
+            sql=sql,
+            columns=columns,
+            terms=where.terms,
+            terms_exact=where.is_exact,
+            rare_columns=usual.rare_columns,
+            layouts=usual.layouts,
+        )
+    )
+    return where
 
 
 def build_count(bindings: Bindings, reference: Reference, where: Where) -> leaf_pb2.Fragment:

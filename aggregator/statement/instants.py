@@ -14,7 +14,7 @@ from typing import Final
 from aggregator.statement import templates
 from aggregator.statement.templates import Template
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression
+from alder_common.syntax.nodes import Expression, Operator
 
 TYPES: Final[Mapping[str, str]] = {
     "TIMESTAMP": "TIMESTAMP WITH TIME ZONE",
@@ -54,6 +54,14 @@ def converted_like(example: Expression, node: Expression) -> Expression:
 
 class TextTime(Template, frozen=True):
     """Its only argument, a string, read as a time in UTC."""
+
+
+class TextKey(Template, frozen=True):
+    """The sort key of its only argument, a string. Times in one layout sort as their bytes do."""
+
+
+class AsTimeOrText(Operator, frozen=True):
+    """A COALESCE that ends with a string's comparison with a literal as times, and then as text."""
 
 
 def time_literal(text: str, moment: str) -> Expression:

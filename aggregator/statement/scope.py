@@ -16,6 +16,7 @@ from aggregator.statement.ambiguities import Ambiguities, Ambiguity
 from aggregator.statement.assumptions import Assumptions
 from aggregator.statement.checked import Checked
 from aggregator.statement.names import Field, Names
+from aggregator.statement.rare_types import RareTypes
 from aggregator.statement.table_name import TableName
 from alder.catalog import paths
 from alder.catalog.field_types import ROW_COLUMN
@@ -77,6 +78,7 @@ class Bindings:
         """The names in the statement for which a field in another letter case exists too."""
         self.omits_fields = False
         """A `*` has left out the fields that are beyond the column limit of their collection."""
+        self.rare_types: RareTypes | None = None
         self.references: list[Reference] = []
         self.collections = collections
         self.prefix = "__c"

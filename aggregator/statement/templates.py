@@ -74,6 +74,17 @@ def cast(node: Expression, sql_type: str, attempt: bool = False) -> Expression:
     return _Cast(f"{'try_' * attempt}cast(a0 AS {sql_type})", (node,))
 
 
+def expand(node: Template) -> Expression:
+    """The same expression in plain nodes."""
+
+    def argument(column: ColumnRef) -> Expression:
+        is_argument = _ARGUMENT.fullmatch(column.names[0])
+        found = node.arguments[int(column.names[0][1:])] if is_argument else column
+        return tree.named(found, column.alias)
+
+    return tree.replace_outermost(parse(node.sql), ColumnRef, argument)
+
+
 def substitute(sql: str, column: Callable[[str], Expression]) -> Expression:
     """Parses an expression into plain nodes, with ``column(name)`` in place of each name."""
     parsed = parse_expression(sql)

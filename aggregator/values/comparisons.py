@@ -373,7 +373,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
         )
     as_time = fill_template(template, string)
     found.append(tree.comparison(operator, as_time, tree.string(moment)))
-    exact = tree.first_of([*found, as_text])
+    exact = instants.AsTimeOrText("COALESCE", (*found, as_text))
     origins = value.type.string_origins | {text_times.spellings_of_text(text)}
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
         return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact

@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.statement import sorted_numbers
+from aggregator.statement.instants import TextKey
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, time_zones, types, wide_numbers
 from aggregator.values.context import Context
@@ -73,7 +74,9 @@ _BESIDE_TIMES: Final = (
     "coalesce(a0, CASE WHEN a1 < '0' THEN '-infinity' "
     "WHEN a1 >= '0' THEN 'infinity' END::TIMESTAMP)"
 )
-_PLAIN_PARTS: Final = frozenset({sql_types.BIGINT, sql_types.DOUBLE, sql_types.VARCHAR})
+_PLAIN_PARTS: Final = frozenset(
+    {sql_types.BIGINT, sql_types.DOUBLE, sql_types.VARCHAR, sql_types.JSON}
+)
 _TIME_KEY_LENGTH: Final = len("2026-03-01T08:00:00.000000000Z")
 _UNPACKED_TEXT: Final = (
     f"CASE WHEN ends_with(a0, chr(0)) THEN a0[:-2] ELSE a0[{_TIME_KEY_LENGTH + 1}:] END"
@@ -92,7 +95,7 @@ def time_key(context: Context, origins: frozenset[Origin]) -> str:
 def text_key(context: Context, string: Expression, origins: frozenset[Origin]) -> Expression:
     """The sort key of a string, among strings with these origins."""
     key = time_key(context, origins)
-    return fill_template(f"coalesce({key}, a0)", string) if key else string
+    return TextKey.fill(f"coalesce({key}, a0)", string) if key else string
 
 
 def number_text(sql_type: SqlType, node: Expression) -> Expression | None:
@@ -126,18 +129,29 @@ def _ranks(context: Context, value: Value) -> list[Expression | None]:
     string, rest = coercions.sent_string(value), coercions.sent_rest(value)
     number = _unless_numbers(context, value) if string else None
     if number is None:
+        parsed = _without_words(context, value)
         target = wide_numbers.own_type(context, value.type)
         number = (
-            wide_numbers.key(context, value, target).node if target else coercions.number(value)
+            wide_numbers.key(context, parsed, target).node if target else coercions.number(parsed)
         )
         if string and value.type.stored and value.type.may_hold(Kind.NUMBER):
             number = context.check(number, coercions.unreadable_number(context, value))
-        string = string and Value(fill_template(_NO_NUMBER, string.node), string.type)
+        if string and parsed is value:
+            string = Value(fill_template(_NO_NUMBER, string.node), string.type)
     return [
         number,
         text_key(context, string.node, string.type.origins) if string else None,
         rest and rest_key(value, rest),
     ]
+
+
+def _without_words(context: Context, value: Value) -> Value:
+    """A stored field without its strings if none of them is a number; else the value itself."""
+    others = {sql: one for sql, one in value.parts.items() if sql != sql_types.VARCHAR}
+    if not (value.type.stored and others) or len(others) == len(value.parts):
+        return value
+    has_numerals = text_times.has_numbers(context.spellings(value.type.origins))
+    return value if has_numerals else replace(value, parts=others)
 
 
 def _unless_numbers(context: Context, value: Value) -> Expression | None:
@@ -213,7 +227,8 @@ def orders(context: Context, order: Order, value: Value) -> list[Order]:
     is_suspect = bool(numbers) and coercions.unreadable_number(context, value) is not None
     if len(numbers) == 1 and value.narrowed and value.narrowed(Kind.NUMBER) and not is_suspect:
         [number] = numbers.values()  # An index can give the order of a stored column.
-    ranks = [number if numbers or not times else None, *(times or [text]), rest]
+    has_numbers = numbers or not (times or number == coercions.null("DOUBLE"))
+    ranks = [number if has_numbers else None, *(times or [text]), rest]
     terms = [Order(rank, order.direction, "LAST") for rank in ranks if rank]
     if order.nulls == "FIRST":
         terms.insert(0, Order(_is_present(value), "ASC", "FIRST"))
@@ -294,7 +309,11 @@ def disjoint_parts(value: Value) -> list[Expression]:
     )
     if value.kind is not Kind.MIXED or value.typed or not value.type.stored or not is_disjoint:
         return []
-    return [*value.parts.values()]
+    return [_compact(one) if sql == sql_types.JSON else one for sql, one in value.parts.items()]
+
+
+def _compact(json: Expression) -> Expression:
+    return tree.function("json_extract", json, tree.string("$"))
 
 
 def _canonical(value: Value) -> Expression:
@@ -312,7 +331,7 @@ def _canonical(value: Value) -> Expression:
     found = [
         tree.cast(text, "JSON")
         if (text := number_text(sql, one))
-        else tree.function("json_extract", one, tree.string("$"))
+        else _compact(one)
         if sql == sql_types.JSON
         else tree.function("to_json", interval_text(one) if sql == sql_types.INTERVAL else one)
         for sql, one in parts.items()

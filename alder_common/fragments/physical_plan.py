@@ -39,6 +39,7 @@ class Operator(StrEnum):
 
     ESTIMATE = "estimate"
     SEARCH = "index search"
+    USUAL_ROWS = "usual rows"
     TOP_N = "top-N"
     LOOKUP = "direct lookup"
     STORED_PARTIALS = "stored partials"
@@ -144,6 +145,12 @@ def _search(fragment: leaf_pb2.Fragment, rows_max: int, mode: FragmentMode) -> l
     return [_step(Operator.SEARCH, f"an equality may leave at most {rows_max} rows", rows_max)]
 
 
+def _usual_rows(fragment: leaf_pb2.Fragment) -> list[Step]:
+    if not fragment.HasField("usual") or fragment.key_filters:
+        return []
+    return [_step(Operator.USUAL_ROWS, "the few rows with values of rare types are read apart")]
+
+
 def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -> list[Step]:
     selection, rows_max, reason = fragment.selection, 0, "few rows may be left"
     is_top_n = selection.orders and selection.limit > 0 and rows >= TOP_N_ROWS_MIN
@@ -156,6 +163,8 @@ def _for_selection(fragment: leaf_pb2.Fragment, rows: int, mode: FragmentMode) -
         is_table = rows <= TABLE_ROWS_MAX and not (is_top_n or fragment.key_filters)
         rows_max = max(rows // PICKED_SHARE, 1) if is_table else LOOKUP_ROWS_MAX
     steps = _search(fragment, rows_max, mode)
+    if (is_top_n or fragment.usual.terms) and not accepts_any_rows(fragment):
+        steps += _usual_rows(fragment)
     if is_top_n:
         steps.append(_step(Operator.TOP_N, "ORDER BY with LIMIT needs only the first rows"))
     if rows_max and mode.point_lookup:
@@ -175,5 +184,6 @@ def _for_aggregation(
         yield Step(Operator.STORED_PARTIALS, "the groups may follow from an accelerated view")
     if mode.defers_builds and statistics.rows > SEARCHED_ROWS_MIN and not fragment.key_filters:
         yield from _search(fragment, min(LOOKUP_ROWS_MAX, statistics.rows // SELECTIVE_SHARE), mode)
+    yield from _usual_rows(fragment)
     if mode.kernels and fragment.HasField("aggregation") and not fragment.key_filters:
         yield Step(Operator.KERNELS, "the aggregates are counts, sums, averages or extremes")

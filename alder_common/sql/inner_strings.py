@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import column_name, split_column_name
-from alder_common.sql import declared_types, integer_widths, lookalikes
+from alder_common.sql import common_types, declared_types, integer_widths, lookalikes
 from alder_common.sql.spellings import DIGIT, NUMBER, Spellings, merged, spellings_of
 from alder_common.sql.time_formats import BYTES_MAX
 
@@ -61,8 +61,8 @@ def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
 
 
 def is_about_values(key: str) -> bool:
-    """True for a key whose flags are about integers' sizes, declared types, lookalikes or maps."""
-    modules = integer_widths, declared_types, lookalikes
+    """True for a key whose flags are about types, integers' sizes, lookalikes or maps."""
+    modules = common_types, declared_types, integer_widths, lookalikes
     return any(module.is_key(key) for module in modules) or bool(maps_path(key))
 
 

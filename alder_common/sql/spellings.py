@@ -203,7 +203,7 @@ def _of_times(strings: pa.Array) -> Spellings:
     found = spellings_of_text(strings[0].as_py())
     if layout := layout_of(found):
         # Usually all strings have the layout of the first, and this is the only pass.
-        strings = _kept(strings, ~_has_layout(strings, layout))
+        strings = _kept(strings, ~has_layout(strings, layout))
         if not len(strings):
             return found
     if ANY_TIME in found:
@@ -239,10 +239,12 @@ def _with_zoned(found: Spellings, strings: pa.Array) -> Spellings:
     return found
 
 
-def _has_layout(strings: pa.Array, layout: str) -> _Mask:
+def has_layout(strings: pa.Array, layout: str) -> _Mask:
     """Which strings are times in this layout."""
     data, starts, lengths = _buffers(strings)
     found: _Mask = lengths == len(layout)
+    if not found.any():
+        return found
     # One row for each position, so that numpy works on long contiguous arrays.
     table = np.ascontiguousarray(_windows(data, starts[found], len(layout)).T)
     table -= np.frombuffer(layout.encode(), np.uint8)[:, None]

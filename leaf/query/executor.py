@@ -1,72 +1,39 @@
 """Runs a fragment over the views of some shards at one cut.
 
 The fragment is prepared (:mod:`leaf.query.prepared`) and planned
-(:mod:`alder_common.fragments.physical_plan`). Then the operators run in order, until one has the
-result.
+(:mod:`alder_common.fragments.physical_plan`). Then :mod:`leaf.query.operators` runs it.
 """
 
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from types import MappingProxyType
 from typing import Final
-
-import pyarrow as pa
 
 from alder.catalog.positions import PositionVector
 from alder.common_errors import invalid
 from alder.v1 import leaf_pb2
 from alder_common.fragments.physical_plan import (
     FragmentMode,
-    Operator,
-    Statistics,
-    Step,
-    physical_plan,
 )
-from leaf.engine.duckdb_pool import Cancellation, EngineInput
-from leaf.kernels.aggregation import Aggregated
-from leaf.kernels.runner import KernelJob
-from leaf.kernels.tail_partials import later_rows
+from leaf.engine.duckdb_pool import Cancellation
 from leaf.kernels.top_groups import NONE_REQUESTED, RequestedGroups
 from leaf.query.engine_scan import (
-    EngineScan,
     check_overflow,
-    engine_result,
     joined_rows,
 )
-from leaf.query.estimate import estimated
-from leaf.query.few_rows import (
-    engine_over_few_rows,
-    kernels_over_cached_rows,
-    kernels_over_few_rows,
-)
-from leaf.query.kernel_choice import Choice, choose
 from leaf.query.local_step import run_local_step
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
-from leaf.query.point_lookup import PointLookup
-from leaf.query.prepared import PreparedFragment
-from leaf.query.rollup_choice import GROUPS_FEW, rollup_choices
-from leaf.query.rollup_read import RollupRead
-from leaf.query.rollup_window import from_rollup
-from leaf.query.shard_filter import Filtering
-from leaf.query.shard_read import ShardAtCut, reading_whole
-from leaf.query.top_n import keep_first_rows
+from leaf.query.operators import Run, filtering_of
+from leaf.query.shard_read import ShardAtCut
 from leaf.remote.reading import Context, Reading
-from leaf.rollups.matching import noting_refusal
 from leaf.scan.row_values import ValueReader
-from leaf.scan.tasks import ScanTask
-from leaf.scan.unsupported import Unsupported
 from leaf.scan.word_conditions import INDEX_KINDS
 from leaf.segment.read_counts import ReadCounts
-from leaf.segment.reader import Segment
 from leaf.snapshot.partial_store import PartialStore
 from leaf.snapshot.view import ShardView
-from leaf.windows.values import RangeValues
-from leaf.windows.window import Window
 
-_ACCESS_PATHS: Final = attrgetter("access_paths")
 _REMOTE_BYTES: Final = attrgetter("segments.remote_bytes")
 
 
@@ -134,7 +101,7 @@ def run_fragment(
         threads=tools.threads,
         finds_words=INDEX_KINDS.isdisjoint(mode.excluded_indexes),
     )
-    filtering = Filtering(prepared.terms, reader, mode.excluded_indexes, prepared.terms_decide)
+    filtering = filtering_of(prepared, reader, mode)
     others: list[ShardAtCut] = []
     every = [*views.values(), *(joined.views.values() if joined else ())]
     reading = Context(Reading(cancellation)) if any(map(_REMOTE_BYTES, every)) else None
@@ -143,7 +110,7 @@ def run_fragment(
             ShardAtCut(number, view, cut, except_at, filtering, stored.get(number), record_range)
             for number, view in ordered
         ]
-        run = _Run(shards, prepared, reader, tools, mode, requested)
+        run = Run(shards, prepared, reader, tools, mode, requested)
         if joined is not None:
             run.joined, others = joined_rows(joined, tools, cancellation, mode.excluded_indexes)
         result = run.result()
@@ -160,286 +127,3 @@ def _scans(
     shards: Sequence[ShardAtCut], notes: Sequence[str] = ()
 ) -> tuple[leaf_pb2.ShardScan, ...]:
     return tuple([shard.scan(notes) for shard in shards])
-
-
-@dataclass(slots=True)
-class _Run:
-    """One run of a fragment. ``notes`` has a line for each operator that has run."""
-
-    shards: Sequence[ShardAtCut]
-    prepared: PreparedFragment
-    reader: ValueReader
-    tools: FragmentTools
-    mode: FragmentMode
-    requested: RequestedGroups
-    joined: EngineInput | None = None
-    lookup: PointLookup | None = None
-    """Set once the index search has found few rows."""
-    divided: Window | None = None
-    choice: Choice = Choice.KERNELS
-    notes: list[str] = field(default_factory=list)
-
-    def result(self) -> FragmentResult:
-        prepared, shards = self.prepared, self.shards
-        statistics = Statistics(
-            sum(map(attrgetter("rows_total"), shards)),
-            bool([one for one in shards if one.stored and one.stored.kept]),
-            has_new_types=bool(prepared.columns.watched),
-            is_joined=self.joined is not None,
-        )
-        steps = physical_plan(prepared.fragment, statistics, self.mode)
-        if self.mode.explains:
-            if any(step.operator is Operator.STORED_PARTIALS for step in steps):
-                _name_rollup(self)
-            return FragmentResult(pa.table({}))
-        for step in steps:
-            self.notes.append(f"{step.operator}: {step.reason}")
-            if step.operator in _LONG:
-                self.reader.cancellation.may_take_long()
-            if step.operator in _SCANS and (result := _by_periods(self)):
-                return result
-            paths = [*map(dict, map(_ACCESS_PATHS, shards))]
-            try:
-                if (result := _OPERATORS[step.operator](self, step)) is not None:
-                    return result
-            except Unsupported as refusal:
-                self.notes[-1] = f"{step.operator} skipped: {refusal}"
-                for shard, own in zip(shards, paths, strict=True):
-                    shard.forget_scanned()
-                    shard.access_paths = own
-        raise AssertionError("the last operator of a plan must have a result")
-
-    def kernel_job(self) -> KernelJob:
-        prepared = self.prepared
-        return KernelJob(
-            self.tools.kernels,
-            prepared.fragment,
-            prepared.name,
-            prepared.columns.projection,
-            [task for shard in self.shards for task in shard.tasks],
-            self.reader,
-            self.window() if self.mode.memoise else None,
-        )
-
-    def window(self) -> Window:
-        """Divides the shards' rows for cached partials. Raises AlderError."""
-        if self.divided is None:
-            prepared, kernels = self.prepared, self.tools.kernels
-            self.divided = Window(
-                prepared.name,
-                prepared.ranges(self.reader),
-                [task for shard in self.shards for task in shard.tasks],
-                prepared.columns.projection.needs,
-                RangeValues(self.reader, kernels.inputs.of, kernels.partials),
-                kernels.motions,
-            )
-        return self.divided
-
-
-def _estimate(run: _Run, _: Step) -> FragmentResult:
-    return estimated(run.shards, run.prepared.fragment)
-
-
-def _search(run: _Run, step: Step) -> FragmentResult | None:
-    lookup = PointLookup(run.prepared, run.reader, step.rows_max)
-    if run.prepared.fragment.HasField("aggregation") and (
-        job := kernels_over_cached_rows(run.shards, lookup, run.prepared, run.tools, run.mode)
-    ):
-        run.notes[-1] = f"{Operator.KERNELS}: the rows of an earlier index search are cached"
-        return _kernel_result(run, job.run(run.requested))
-    if lookup.search(run.shards):
-        run.lookup = lookup
-        run.notes[-1] = f"{step.operator}: the most selective index has {lookup.estimate} rows"
-    else:
-        run.notes.pop()  # There is nothing for it to search, as in most small collections.
-    return None
-
-
-def _top_n(run: _Run, _: Step) -> None:
-    prepared = run.prepared
-    if run.lookup:
-        run.notes.pop()  # The rows are few, or the search has found the first ones.
-    else:
-        keep_first_rows(run.shards, prepared.fragment, prepared.row_filter(run.reader), run.tools)
-
-
-def _lookup(run: _Run, step: Step) -> FragmentResult:
-    lookup = run.lookup or PointLookup(run.prepared, run.reader, step.rows_max)
-    return FragmentResult(lookup.result(run.shards, run.mode))
-
-
-def _stored_partials(run: _Run, _: Step) -> FragmentResult:
-    """Reads a rollup for the segments that it serves, and runs the fragment over the other rows."""
-    kernels = run.kernel_job()
-    if run.mode.kernels and kernels.has_all_partials():
-        raise Unsupported("all partials are in memory")
-    table, was_cached = from_rollup(run.shards, run.prepared, run.reader, run.tools, run.window())
-    # With many groups, a repeated query is faster on the kernels, which keep their groups merged.
-    builds = was_cached and len(table) > GROUPS_FEW and run.prepared.fragment.aggregation.keys
-    if any(task.selected.rows_count for shard in run.shards for task in shard.tasks):
-        rest = _other_fragment(run, run.prepared.fragment).table
-        # A group may be in both tables.
-        table = pa.concat_tables([rest, table.cast(rest.schema)])
-    if builds and run.mode.kernels:
-        with suppress(Unsupported):
-            if kernels.fits(missing := kernels.missing()) and kernels.is_worth_building(missing):
-                return FragmentResult(table, build=partial(_build_inputs, kernels))
-    return FragmentResult(table)
-
-
-def _other_fragment(run: _Run, fragment: leaf_pb2.Fragment) -> FragmentResult:
-    """Runs a fragment that gives a part of the partials, over the shards' tasks."""
-    fragment = _without_top_groups(fragment)
-    prepared = PreparedFragment(fragment, run.prepared.columns, run.tools.input_bytes_max)
-    mode = replace(run.mode, point_lookup=False, hands_over=False, hands_over_few=False)
-    scanned = [shard.rows_scanned for shard in run.shards]
-    for shard in run.shards:
-        shard.stored, shard.rows_scanned = None, 0
-        for task in shard.tasks:
-            task.rows_matched = 0
-    other = replace(run, prepared=prepared, mode=mode, requested=NONE_REQUESTED, divided=None)
-    result = other.result()
-    for shard, rows in zip(run.shards, scanned, strict=True):
-        shard.rows_scanned += rows
-    return result
-
-
-def _by_periods(run: _Run) -> FragmentResult | None:
-    """Runs a fragment that compares periods for each of them, if their bounds keep changing."""
-    if run.lookup or run.joined or not run.mode.memoise or not (periods := run.prepared.periods):
-        return None
-    if not run.tools.kernels.motions.have_changed(hash(periods.shape), (*periods.spans,)):
-        return None
-    run.notes[-1] = f"periods: each of {len(periods.periods)} is a moving window"
-    results = [_other_fragment(run, one) for one in periods.fragments()]
-    schema = results[0].table.schema
-    _report_engine(run, is_final=False)  # A group may be in several periods.
-    return FragmentResult(
-        pa.concat_tables([one.table.cast(schema) for one in results]),
-        build=next((one.build for one in results if one.build), None),
-    )
-
-
-def _name_rollup(run: _Run) -> None:
-    """Notes in the shards which view :func:`from_rollup` would read."""
-    context = run.shards, run.prepared, run.reader, run.tools
-    for choice in rollup_choices(*context, []):
-        with noting_refusal([]):
-            RollupRead(choice, *context).check()
-            for one in choice.segments:
-                one.shard.rollup = choice.view
-                one.shard.kept.append(one.task)
-            return
-
-
-def _kernels(run: _Run, _: Step) -> FragmentResult:
-    if run.lookup:
-        job = kernels_over_few_rows(run.shards, run.lookup, run.prepared, run.tools, run.mode)
-        return _kernel_result(run, job.run(run.requested))
-    with reading_whole(run.shards, run.prepared.columns.projection.needs.stored):
-        return _kernel_result(run, _over_whole_columns(run))
-
-
-def _kernel_result(run: _Run, found: Aggregated) -> FragmentResult:
-    _report_engine(run, found.is_final)
-    return FragmentResult(
-        found.table,
-        omitted=found.omitted,
-        sealed_groups=found.sealed_groups,
-        owner=run.divided and run.divided.motion,
-    )
-
-
-def _report_engine(run: _Run, is_final: bool) -> None:
-    """Aggregators take the groups of the kernels for final results, so others count as DuckDB's."""
-    engine = leaf_pb2.FRAGMENT_ENGINE_KERNELS if is_final else leaf_pb2.FRAGMENT_ENGINE_DUCKDB
-    for shard in run.shards:
-        shard.engine = engine
-
-
-def _over_whole_columns(run: _Run) -> Aggregated:
-    job = run.kernel_job()
-    if any(shard.subset for shard in run.shards):
-        job = replace(job, tasks=_changed_tails(run))
-    if run.mode.defers_builds:
-        run.choice = choose(run.shards, job, run.reader.finds_words and run.prepared.has_words)
-    if run.choice is not Choice.KERNELS:
-        raise Unsupported(run.choice.value)
-    found = job.run(run.requested)
-    for shard in run.shards:
-        shard.rows_scanned = shard.rows_candidate = sum(one.rows_matched for one in shard.tasks)
-    return found
-
-
-def _changed_tails(run: _Run) -> list[ScanTask]:
-    """Copies the rows that changed between two cuts, because the kernels read whole columns."""
-    if any(isinstance(task.selected.part, Segment) for one in run.shards for task in one.tasks):
-        raise Unsupported("rows of segments have changed")
-    columns = run.prepared.columns.projection.needs.stored
-    return [task for shard in run.shards for task in later_rows(shard.tasks, 0, columns)]
-
-
-def _engine(run: _Run, step: Step) -> FragmentResult:
-    prepared, fragment, columns = run.prepared, run.prepared.fragment, run.prepared.columns
-    if run.lookup:
-        for shard in run.shards:
-            shard.engine = leaf_pb2.FRAGMENT_ENGINE_DUCKDB
-        with suppress(Unsupported):
-            hands_over = run.mode.hands_over_few
-            result = engine_over_few_rows(run.shards, run.lookup, prepared, run.tools, hands_over)
-            operator = Operator.HANDOVER if hands_over else Operator.ENGINE
-            run.notes[-1] = f"{operator}: the fragment runs over a copy of the candidates"
-            return result
-        for shard in run.shards:
-            shard.forget_scanned()
-    run.reader.cancellation.may_take_long()
-    is_cached = run.mode.memoise and fragment.partial_aggregate
-    scan = EngineScan(
-        fragment,
-        (*prepared.inputs, run.joined) if run.joined else prepared.inputs,
-        columns.projection,
-        prepared.row_filter(run.reader),
-        run.tools,
-        run.reader.cancellation,
-        run.window() if is_cached and not (run.joined or columns.watched) else None,
-        hands_over=step.operator is Operator.HANDOVER,
-        repeats=run.choice is Choice.KERNELS,
-    )
-    result = engine_result(run.shards, scan)
-    if scan.hands_over and not result.projection:
-        run.notes[-1] = f"{Operator.ENGINE}: the partials of segments are cached here"
-    if run.choice is Choice.BUILD_INPUTS:
-        return replace(result, build=partial(_build_inputs, run.kernel_job()))
-    return result
-
-
-_OPERATORS: Final[Mapping[Operator, Callable[[_Run, Step], FragmentResult | None]]] = {
-    Operator.ESTIMATE: _estimate,
-    Operator.SEARCH: _search,
-    Operator.TOP_N: _top_n,
-    Operator.LOOKUP: _lookup,
-    Operator.STORED_PARTIALS: _stored_partials,
-    Operator.KERNELS: _kernels,
-    Operator.HANDOVER: _engine,
-    Operator.ENGINE: _engine,
-}
-"""An operator returns the result, or None after it has narrowed the rows for the next one."""
-_SCANS: Final = Operator.KERNELS, Operator.HANDOVER, Operator.ENGINE
-_LONG: Final = Operator.ESTIMATE, Operator.STORED_PARTIALS
-"""The other operators know themselves whether they may take long."""
-
-
-def _build_inputs(kernels: KernelJob, cancellation: Cancellation) -> None:
-    reader = replace(kernels.reader, cancellation=cancellation, builds=True)
-    tasks = [replace(task) for task in kernels.tasks]
-    window = kernels.window and kernels.window.for_reader(reader, tasks)
-    replace(kernels, reader=reader, tasks=tasks, window=window).build()
-
-
-def _without_top_groups(fragment: leaf_pb2.Fragment) -> leaf_pb2.Fragment:
-    """The fragment with all groups: the first ones aren't known before parts are put together."""
-    whole = leaf_pb2.Fragment()
-    whole.CopyFrom(fragment)
-    if whole.HasField("aggregation"):
-        whole.aggregation.ClearField("top")
-    return whole

@@ -34,6 +34,7 @@ from leaf.segment.read_counts import ReadCounts
 from leaf.segment.reader import Segment
 from leaf.segment.segment_rows import SegmentRows
 from leaf.snapshot.partial_store import PartialStore
+from leaf.snapshot.rare_values import RareValues
 from leaf.snapshot.selection import SelectedRows
 from leaf.snapshot.view import ShardView
 from leaf.snapshot.visibility import Visibility
@@ -71,7 +72,9 @@ class ShardAtCut:
         filtering: Filtering,
         stored: PartialStore | None = None,
         record_range: leaf_pb2.RecordRange | None = None,
+        hidden: RareValues | None = None,
     ) -> None:
+        self._cut, self._hidden = cut, hidden
         self.reader: Final = filtering.reader
         self.cancellation: Final = filtering.reader.cancellation
         self.reading: Final = CONTEXT.get().reading
@@ -166,9 +169,15 @@ class ShardAtCut:
     @property
     def partly_visible(self) -> frozenset[int]:
         """The places of the segments of which the cut may have only some rows."""
-        return self._visible.partly_visible
+        partly = self._visible.partly_visible
+        return partly | self._hidden.places if self._hidden else partly
+
+    def for_filtering(self, filtering: Filtering, hidden: RareValues | None = None) -> ShardAtCut:
+        """The same cut under other conditions, and without the rows that have ``hidden`` values."""
+        return ShardAtCut(self.number, self.view, self._cut, None, filtering, hidden=hidden)
 
     def _task(self, selected: SelectedRows) -> ScanTask:
+        selected = self._hidden.without(selected) if self._hidden else selected
         return ScanTask(ShardPart(selected.part, self.view.streams, self.view.replica), selected)
 
     def candidates(self, selected: SelectedRows) -> tuple[SelectedRows, bool]:

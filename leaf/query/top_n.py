@@ -373,9 +373,9 @@ def _sort_key(fragment: leaf_pb2.Fragment) -> RowValue:
     if not key.sql and not (key.stored and _TAGS.issuperset(bindings[0].types)):
         raise Unsupported("the sort key is not a column of numbers, times or strings")
     is_costly = key.sql or bindings[0].sql_type == "VARCHAR"
-    if is_costly and (
-        len(bindings) == len(fragment.columns) or fragment.selection.limit > _TIES_MAX
-    ):
+    # A form without SQL is that for the usual rows, which spares DuckDB a costlier key.
+    reads_only_key = len(bindings) == len(fragment.columns) and fragment.sql
+    if is_costly and (reads_only_key or fragment.selection.limit > _TIES_MAX):
         raise Unsupported("the search would cost as much as the sort")
     return key
 

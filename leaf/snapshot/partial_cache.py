@@ -11,7 +11,6 @@ import hashlib
 from collections.abc import Hashable
 from typing import Final
 
-import numpy as np
 from pyroaring import FrozenBitMap
 
 from alder.v1 import leaf_pb2
@@ -74,8 +73,13 @@ def fingerprint(fragment: leaf_pb2.Fragment, keyed: bool) -> bytes:
     """
     hints = [at for at, term in enumerate(fragment.terms) if term.is_hint]
     described = hints or fragment.conditions or fragment.conditions_complete or _with_new(fragment)
-    if described or any(binding.HasField("spellings") for binding in fragment.columns):
+    if (
+        described
+        or fragment.HasField("usual")
+        or any(binding.HasField("spellings") for binding in fragment.columns)
+    ):
         fragment = copy.deepcopy(fragment)
+        fragment.ClearField("usual")
         fragment.ClearField("conditions")
         fragment.ClearField("conditions_complete")
         for at in reversed(hints):
@@ -103,9 +107,7 @@ def hidden_rows(selected: SelectedRows) -> FrozenBitMap:
         return selected.dead.bitmap
     if selected.rows is None:
         return NO_ROWS
-    is_hidden = np.ones(selected.part.rows, np.bool_)
-    is_hidden[selected.rows] = False
-    return united([bitmap_of(np.flatnonzero(is_hidden))])
+    return united([bitmap_of(selected.rows).flip(0, selected.part.rows)])
 
 
 def rows_key(segment: Segment, selected: SelectedRows) -> tuple[int, bytes]:

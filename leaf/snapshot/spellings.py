@@ -21,7 +21,7 @@ from alder.v1 import leaf_pb2
 from alder_common.catalog import members
 from alder_common.catalog.schema import Schema
 from alder_common.lru import LruCache
-from alder_common.sql import declared_types, integer_widths, lookalikes
+from alder_common.sql import common_types, declared_types, integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
     MAPS,
     PRESENT,
@@ -44,6 +44,7 @@ from leaf.segment.documents import DOCUMENTS
 from leaf.segment.read_ahead import Step, reading_ahead
 from leaf.segment.reader import Segment
 from leaf.snapshot.memtable import MemtableChunk
+from leaf.snapshot.rare_values import find_common_forms
 from leaf.snapshot.view import ShardView
 
 _PARSED: Final = frozenset({"json", EMPTY_LIST})
@@ -55,6 +56,7 @@ Before an SQL type, it stands for the flags of a conversion to that type. Before
 """
 _MAPS: Final = "]{"
 _BITS: Final = "]^"
+_LONG: Final = "]9"
 _PRESENCE: Final = "]@"
 """Before a path, it stands for whether documents have that path."""
 _TAILS_MAX: Final = 16_384
@@ -94,6 +96,9 @@ class StoredSpellings:
                 continue
             if declared_types.is_key(key):
                 found.update(self._conversions(view, key))
+                continue
+            if common_types.is_key(key):
+                found.add(find_common_forms(view, key))
                 continue
             if path := maps_path(key):
                 found.update(self._of_column(view, column_name("json", path), _MAPS))
@@ -163,7 +168,7 @@ class StoredSpellings:
             columns = [column_name("json", path)]
             structures = _of_parts(view, structure_key(path), columns, _structure(path))
             if any(column_name(members.OTHER, path) in one for one in structures):
-                yield integer_widths.LONG
+                yield from self._of_column(view, columns[0], _LONG)
 
     def _lookalikes(self, view: ShardView, key: str) -> Iterator[Spellings]:
         kind, path = lookalikes.split_key(key)
@@ -258,6 +263,9 @@ def _examined(column: str, values: pa.Array | pa.ChunkedArray, aspect: str) -> S
         return PRESENT if has_path[0].as_py() else NONE
     if aspect == _BITS:
         return integer_widths.bit_flags(*pc.min_max(values).as_py().values())
+    if aspect == _LONG:
+        has_number = pc.any(pc.match_substring_regex(values, r"^-?\d")).as_py()
+        return integer_widths.LONG if has_number else NONE
     if aspect == _MAPS:
         return MAPS if pc.any(pc.match_substring_regex(values, r'^\{\s*"')).as_py() else NONE
     if lookalikes.is_key(key := aspect.removeprefix(_WIDTH)):

@@ -15,7 +15,7 @@ from aggregator.planning import preaggregation
 from alder.catalog.model import CollectionSettings
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.kernels import aggregation
-from leaf.query import executor
+from leaf.query import operators
 from leaf.query.shard_read import ShardAtCut
 from leaf.settings import LeafSettings
 from leaf.windows import cutting
@@ -232,7 +232,7 @@ def test_deleted_rows_are_subtracted_in_a_collection_without_a_key(admin):
 
 
 def test_a_rollup_serves_a_moving_window_from_memory(admin, monkeypatch):
-    monkeypatch.setattr(executor, "GROUPS_FEW", 1 << 30)
+    monkeypatch.setattr(operators, "GROUPS_FEW", 1 << 30)
     events = Events(admin, 0)
     events.accelerate()
     runs = []

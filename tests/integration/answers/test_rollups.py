@@ -17,7 +17,7 @@ from alder.common_errors import over_limit
 from alder_server.serve.standalone import StandaloneSettings
 from leaf.calls import result_cache
 from leaf.node import view_partials
-from leaf.query import executor, rollup_choice
+from leaf.query import operators, rollup_choice
 from leaf.query.rollup_read import RollupRead
 from leaf.settings import LeafSettings
 
@@ -284,7 +284,7 @@ def test_a_rollup_with_few_rows_per_group_is_not_used(unchanged, monkeypatch):
 
 
 def test_a_repeated_query_with_many_groups_moves_to_the_kernels(unchanged, monkeypatch):
-    monkeypatch.setattr(executor, "GROUPS_FEW", 2)
+    monkeypatch.setattr(operators, "GROUPS_FEW", 2)
     monkeypatch.setattr(result_cache, "SMALL_BYTES", 0)
     sql = "SELECT status + 2, sum(n) FROM {} GROUP BY 1"
     assert unchanged.is_served(sql)

@@ -17,7 +17,7 @@ from leaf.compiled import page_loops
 from leaf.compiled.library import Library
 from leaf.engine import duckdb_pool
 from leaf.format.hashing import hash_value, hash_values
-from leaf.query import executor, selective
+from leaf.query import operators, selective
 from leaf.query.scan import Scan
 from leaf.scan import row_fetch, row_values
 from leaf.scan.threads import ScanThreads
@@ -166,7 +166,7 @@ def test_many_rows_are_read_on_all_cores_from_stored_and_decoded_pages(asked, mo
 
 
 def test_groups_of_few_rows_equal_those_of_a_scan(asked, monkeypatch):
-    rng, copies = random.Random(3), calls_of(monkeypatch, executor, "kernels_over_few_rows")
+    rng, copies = random.Random(3), calls_of(monkeypatch, operators, "kernels_over_few_rows")
     for _ in range(volume.cases(40)):
         where, key = statement(rng, asked.rows)[1], rng.choice(["kind", "few", "flag"])
         sql = f"select {key}, count(*), sum(n), count(word) from c where {where} group by 1"
