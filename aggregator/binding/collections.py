@@ -6,6 +6,7 @@ from functools import cache, partial
 from typing import Final
 
 from aggregator.binding import declared
+from aggregator.binding.case_twins import check_case
 from aggregator.binding.column_types import column_type, list_types
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
@@ -148,7 +149,8 @@ class CollectionTable(Table):
                     self._refuse_member_of_list(outer, parts[end:], entry)
         found = self._found(parts, entry)
         if found and parts[0] in (twins := self._names.case_twins(parts[0])):
-            return self._checked_for_case(found[0], parts[0], twins), found[1]
+            values = {one: self._value(self._names.at([one])) for one in twins}
+            return check_case(self._bindings, found[0], parts[0], values), found[1]
         return found
 
     def _find_id(self, keys: Sequence[str]) -> Found:
@@ -161,22 +163,6 @@ class CollectionTable(Table):
             return Column("_id", Value(tree.first_of([own.node, system]), types.TEXT)), ()
         node = tree.first_of([coercions.json(own), tree.function("to_json", system)])
         return Column("_id", Value(node, types.JSON, member=own.member)), ()
-
-    def _checked_for_case(self, column: Column, name: str, twins: Sequence[str]) -> Column:
-        """Fails on the rows that have a field only in another letter case than ``name``."""
-        self._bindings.spellings_named.add(name)
-        present = {one: coercions.presence(self._value(self._names.at([one]))) for one in twins}
-        tests = [tree.operation("IS NOT NULL", present[one]) for one in twins if one != name]
-        message = (
-            f"{' and '.join(twins)} differ only in letter case, and some rows lack {name}; to read "
-            f"them as one, write coalesce({', '.join(twins)}), or for only one, _doc.{name}"
-        )
-        template = "CASE WHEN a0 IS NULL AND a1 THEN a2 END"
-        problem = fill_template(
-            template, present[name], tree.disjunction(tests), tree.string(message)
-        )
-        value = column.value.moved(lambda node: self._bindings.check(node, problem, twins))
-        return replace(column, value=value)
 
     def _refuse_member_of_list(self, outer: Field, keys: Sequence[str], member: Field) -> None:
         """Refuses a name such as ``items.sku``, which would be NULL because ``items`` is a list."""

@@ -5,6 +5,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.binding import ambiguous_names, dotted_keys, functions, postgres, subqueries
+from aggregator.binding.case_twins import check_case_in_subquery
 from aggregator.binding.collections import CollectionTable
 from aggregator.binding.query import Outputs
 from aggregator.binding.scope import BoundColumn, Column, Found, Scope, unknown_column
@@ -350,7 +351,8 @@ class Expressions:
                 found = found if tree.identity(value.node) in level.groups else None
             if found is not None:
                 self._note(ambiguous_names.of_column(scope, level, parts))
-                return found
+                bindings = self.outputs.bindings
+                return check_case_in_subquery(bindings, found[0], level.tables), found[1]
             if position is not None:
                 self._note(ambiguous_names.of_alias(scope, level, parts))
                 return Column(parts[0], self._alias(level, position)), parts[1:]

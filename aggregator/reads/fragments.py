@@ -20,6 +20,7 @@ from alder.catalog.field_types import ROW_COLUMN
 from alder.rpc.plan_classes import PlanClass
 from alder.v1 import leaf_pb2
 from alder_common.fragments.flat_rows import UNNEST
+from alder_common.fragments.merged_paths import merged_path
 from alder_common.sql.inner_strings import key_for
 from alder_common.sql.spellings import ANY
 from alder_common.sql.zone_names import MAKES_ZONED_VALUES
@@ -100,11 +101,13 @@ def _add_usual_form(
 ) -> Where:
     where = analyze_where(tree.conjuncts(usual.query.where), bindings, usual.reference)
     columns = [_binding(name, entry) for entry, name in usual.reference.columns.items()]
+    # The conversions of a field's columns may have been folded to ones that no rule knows.
+    hints = [] if where.is_exact else [one for one in made.terms if merged_path(one.path)]
     made.usual.CopyFrom(
         leaf_pb2.Fragment(
             sql=sql,
             columns=columns,
-            terms=where.terms,
+            terms=[*where.terms, *hints],
             terms_exact=where.is_exact,
             rare_columns=usual.rare_columns,
             layouts=usual.layouts,

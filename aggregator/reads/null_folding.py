@@ -11,6 +11,7 @@ from aggregator.statement import templates
 from aggregator.statement.checked import Checked
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.guards import GuardedComparison
+from aggregator.statement.merged_columns import TestsByType, merge_tests
 from aggregator.statement.security import is_volatile
 from aggregator.statement.templates import Template
 from alder.errors import AlderError
@@ -85,15 +86,14 @@ class NullFolding:
     def _apply_rules(self, node: Expression) -> Expression:
         match node:
             case Conjunction(operands):
-                return _fold_conjunction(node, operands)
+                simpler = _fold_conjunction(node, operands)
+                return node if simpler == node else self._in_type_of(node, simpler)
             case Comparison(operator, left, right) if not operator.startswith("IS"):
                 return _UNKNOWN if Null in {type(left), type(right)} else node
             case Between(Null()) | Operator("IN" | "NOT IN", [Null(), *_]):
                 return _UNKNOWN
             case Operator("COALESCE", operands) if Null in map(type, operands):
-                if rest := tuple(one for one in operands if not isinstance(one, Null)):
-                    simpler = node.replace(operands=rest) if rest[1:] else rest[0]
-                    return self._in_type_of(node, simpler)
+                return self._in_type_of(node, _without_nulls(node))
             case Case(branches) if any(_is_known(one.condition) for one in branches):
                 return self._in_type_of(node, _fold_case(node))
             case Cast(ColumnRef(names), name) if to_sql(name) == self._column_type(names[-1]):
@@ -146,6 +146,17 @@ def _fold_conjunction(node: Conjunction, operands: Sequence[Expression]) -> Expr
     if decisive in left or not tested[0].isdisjoint(tested[1]):
         return decisive
     return node.replace(operands=left) if left[1:] else left[0] if left else neutral
+
+
+def _without_nulls(node: Operator) -> Expression:
+    """A COALESCE with only its other operands."""
+    left = tuple(one for one in node.operands if not isinstance(one, Null))
+    if len(left) < 2:
+        return left[0] if left else tree.NULL
+    if not isinstance(node, TestsByType):
+        return node.replace(operands=left)
+    widest = node.operands[node.widest]
+    return merge_tests(left, left.index(widest)) if widest in left else tree.first_of(left)
 
 
 def _fold_case(node: Case) -> Expression:

@@ -14,7 +14,7 @@ from typing import Final, cast
 from aggregator.reads.null_folding import Null, NullFolding
 from aggregator.statement.evaluator import Evaluator
 from aggregator.statement.instants import AsTimeOrText, TextKey
-from aggregator.statement.merged_columns import MergedColumns
+from aggregator.statement.merged_columns import MergedColumns, TestsByType
 from aggregator.statement.names import Field, stored_column
 from aggregator.statement.placeholders import Placeholder
 from aggregator.statement.rare_types import FieldTypes, RareTypes
@@ -22,7 +22,9 @@ from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.words import WordTest
 from alder.catalog import sql_types
 from alder.catalog.field_types import column_name
+from alder_common.catalog.members import LIST
 from alder_common.fragments.derived_columns import Derivation, DerivedColumn, derived_column
+from alder_common.fragments.flat_rows import UNNEST
 from alder_common.sql import common_types
 from alder_common.sql.integer_widths import WIDE_MIN, numbers_key
 from alder_common.sql.spellings import NONE, layout_of, sorts_as_bytes, spellings_of_text
@@ -46,6 +48,7 @@ ROWS_MIN: Final = 1 << 18
 """In a smaller collection, running two forms costs more than it saves."""
 NODES_MAX: Final = 4096
 _NUMBERS: Final = frozenset({"int", "float"})
+_LISTS: Final = frozenset({LIST, UNNEST})
 _NULL_WITHOUT_VALUES: Final = frozenset({"avg", "max", "min", "sum"})
 
 
@@ -69,7 +72,8 @@ def find_rare_types(bindings: Bindings, large: Container[str], evaluator: Evalua
     found = {}
     for reference in bindings.references:
         name = reference.collection
-        if name not in large or reference.members or bindings.collections[name].overflow:
+        reads_lists = any(_LISTS.intersection(one.types) for one in reference.columns)
+        if name not in large or reads_lists or bindings.collections[name].overflow:
             continue
         for path in dict.fromkeys(map(_path_of, reference.columns)):
             if path and (types := _find_types(bindings, name, path, evaluator.zone)):
@@ -79,7 +83,10 @@ def find_rare_types(bindings: Bindings, large: Container[str], evaluator: Evalua
 
 def _find_types(bindings: Bindings, collection: str, path: str, zone: str) -> FieldTypes | None:
     flags, layout = partial(bindings.assumptions.widths, collection), ""
-    members, tags = bindings.collections[collection].members(Field(path, ""))
+    names, entry = bindings.collections[collection], Field(path, "")
+    if names.possible_maps(entry):
+        return None  # Some values may be in no column of their own.
+    members, tags = names.members(entry)
     common = tags = tags | {common_types.OBJECT} if members else tags
     if len(tags) > 1:
         common = tags & (flags(common_types.types_key(path)) or NONE)
@@ -219,7 +226,7 @@ class _Rewrite:
             return column
         derived = derived_column(entry.path)
         is_object = derived and derived.kind is Derivation.OBJECTS
-        if is_object or (entry.types and types.common.isdisjoint(entry.types)):
+        if is_object or (entry.types and types.rare >= {*entry.types}):
             self._is_faster = True
             return Null(entry.sql_type)
         tags = types.common & {*entry.types}
@@ -229,12 +236,13 @@ class _Rewrite:
 
     def _replace_tested(self, column: ColumnRef) -> Expression:
         """The operand of IS NULL. A whole field is NULL where its only common type is."""
-        entry = self._bindings.field_of(column.names[-1])
-        types = entry and self._fields.get(path := _path_of(entry))
-        replaced = self._replace_column(column)
-        if not (entry and types) or isinstance(replaced, Null) or len(types.common) > 1:
+        entry, replaced = self._bindings.field_of(column.names[-1]), self._replace_column(column)
+        if entry is None or (types := self._fields.get(_path_of(entry))) is None:
             return replaced
-        stored = self._column_of(path, *types.common)
+        is_whole = not entry.types or types.common <= {*entry.types}
+        if isinstance(replaced, Null) or len(types.common) > 1 or not is_whole:
+            return replaced
+        stored = self._column_of(_path_of(entry), *types.common)
         self._is_faster |= entry.sql != sql_types.DOUBLE and stored != column
         return stored
 
@@ -246,17 +254,26 @@ class _Rewrite:
                 others = [one for one in tree.children(node) if not _is_short_integer(one)]
                 if len(others) == 1 and (column := self._integers(others[0])):
                     return tree.map_operands(node, lambda one: column if one is others[0] else one)
-            return self._as_doubles(node) or self._as_bytes(node) or tree.map_operands(node, visit)
+            return (
+                self._as_doubles(node)
+                or self._one_comparison(node)
+                or tree.map_operands(node, visit)
+            )
 
         return visit(root)
 
-    def _as_bytes(self, node: Expression) -> Expression | None:
-        """The comparison as text, if a column and a literal have their times in one layout."""
+    def _one_comparison(self, node: Expression) -> Expression | None:
+        """Of several ways to compare a column with a literal, the one that decides for all rows."""
         match node:
             case AsTimeOrText(_, [_, Comparison(_, column, Constant("STRING", text)) as as_text]):
                 if spellings_of_text(text) == {self._layout_of(column)}:
                     self._is_faster = True
                     return tree.named(as_text, node.alias)
+            case TestsByType(
+                _, [Comparison(_, ColumnRef()) | Operator("IN", [ColumnRef(), *_]) as first, *_]
+            ):
+                # It is NULL only where the column is, and then so are the others.
+                return tree.named(first, node.alias) if len(tree.last_names(node)) == 1 else None
         return None
 
     def _layout_of(self, node: Expression) -> str:

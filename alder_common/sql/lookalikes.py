@@ -29,11 +29,15 @@ _DIGITS: Final = (
     f"(?:[0-9]{{1,3}}(?:{_SEPARATOR}[0-9]{{2,3}})+|[0-9]+)(?:[.,][0-9]*)?(?:[eE][-+]?[0-9]+)?"
 )
 _SIGN: Final = "[-+\u2212]?"
-NUMBER_LIKE: Final = (
+_FINITE: Final = (
     f" *[(]?{_SIGN}(?:{_CURRENCY}[ \u00a0]?|[A-Z]{{3}} )?{_SIGN}(?:{_DIGITS}|[.,][0-9]+)"
     f"(?:[ \u00a0]?{_UNIT})?[-)]? *"
 )
-"""Numbers with separators, a currency or a common unit. Plain numbers match too."""
+NUMBER_LIKE: Final = f"{_FINITE}|-?Infinity"
+"""Numbers with separators, a currency or a common unit. Plain numbers match too.
+
+JSON has no infinity, so one that no column holds, as inside a list of objects, is this string.
+"""
 _MONTH: Final = "(?i:jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)[a-zA-Z]*[.]?"
 _DAY: Final = "[0-9]{1,2}(?:st|nd|rd|th|[.])?"
 DATE_LIKE: Final = (
@@ -52,7 +56,7 @@ _TIMES: Final = "\\?t"
 _PLAIN_NUMBER: Final = r"0|-?(?:[1-9][0-9]*|(?:0|[1-9][0-9]{0,6})[.][0-9]{0,3}[1-9])"
 """The text that DuckDB prints for the number. A few more do so, but this must never be too wide."""
 _CERTAIN_TIME: Final = f"{time_formats.EXISTING_DATE}(?:[T ](?:[01][0-9]|2[0-3]).*)?"
-_is_number_like: Final = re.compile(NUMBER_LIKE).fullmatch
+_is_number_like: Final = re.compile(_FINITE).fullmatch
 _is_date_like: Final = re.compile(DATE_LIKE).fullmatch
 
 

@@ -12,6 +12,7 @@ from pyarrow import parquet
 from waiting import eventually
 
 from alder.catalog.model import CollectionSettings
+from alder.client import Error
 from alder_server.gateways.row_text import json_objects
 
 INF = math.inf
@@ -93,6 +94,14 @@ def test_only_bare_infinities_are_floats(admin):
     admin.execute(f"UPDATE {name} SET e = -b")
     found = admin.execute(f"SELECT a, b, c, d, e FROM {name}").fetchall()
     assert found == [("Infinity", INF, None, ["1", "Infinity"], -INF)]
+
+
+def test_an_infinity_inside_a_list_of_objects_is_not_skipped(admin):
+    name = loaded(admin, ['{"items": [{"p": Infinity}, {"p": 2.5}]}'])
+    with pytest.raises(Error, match=r'"Infinity" in .* looks like a number'):
+        admin.execute(f"SELECT sum(i.p) FROM {name}, unnest(items) t(i)")
+    found = admin.execute(f"SELECT sum(i.p::DOUBLE) FROM {name}, unnest(items) t(i)")
+    assert found.fetchall() == [(INF,)]
 
 
 @pytest.mark.parametrize("size", [1, 2000])

@@ -101,9 +101,10 @@ def test_columns_in_lower_case_are_refused_or_get_their_spelling(server, tmp_pat
         def counted(value, name):
             return connection.execute(f"SELECT count({value}) FROM {name}").fetchall()
 
-        with pytest.raises(Error, match="differ only in letter case"):
-            counted("userId", "halves")
-        assert counted("coalesce(userId, userid)", "halves") == [(3,)]
+        for table in ("halves", "(SELECT * FROM halves)"):
+            with pytest.raises(Error, match="differ only in letter case"):
+                counted("userId", table)
+            assert counted("coalesce(userId, userid)", table) == [(3,)]
         assert counted("userId", "spelled") == [(3,)]
 
 

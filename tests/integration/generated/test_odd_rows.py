@@ -41,11 +41,13 @@ ODD = {
     "list": [[1], [], ["u7"]],
     "date": ["2026-03-04", "2026-03-04T10:30:00+02:00"],
     "commas": ["1,200"],
+    "several": ["timeout", "7", 7.0, 8, True],
 }
 FIELDS = [f"{usual}_{odd}" for usual in USUAL for odd in ODD]
 CONDITIONS = [
     "true", "part < 3", "{x} > 850", "{x} = 7", "{x} <> 7", "{x} < 7.5", "{x} BETWEEN 1 AND 40",
-    "{x} IN (1, 7, 8)", "{x} = '7'", "{x} = 'u7'", "{x} = 'timeout'", "{x} LIKE 'u7%'",
+    "{x} IN ('7', '8', 'u7')", "{x} > '7'", "{x} IN (1, 7, 8)",
+    "{x} = '7'", "{x} = 'u7'", "{x} = 'timeout'", "{x} LIKE 'u7%'",
     "{x} IS NULL", "{x} IS NOT NULL", "NOT {x} > 20", "{x} >= '2026-03-04 08:30:00'", "{x} = {y}",
     "{x} > 800 OR {y} < 100", "{x} > 500 AND {y} IS NOT NULL", "coalesce({x}, 0) < 10",
     "{x} IS DISTINCT FROM 7", "try({x}) IS NULL", "{x} * 2 > 1700", "match({x}, 'u7')",
@@ -73,12 +75,14 @@ STATEMENTS = [
     "SELECT id FROM t WHERE {where} ORDER BY {x}, id LIMIT 5 OFFSET 2",
     "SELECT id FROM t WHERE {where} ORDER BY {x} NULLS FIRST, id LIMIT 200",
     "SELECT id, {y} FROM t WHERE {where}",
+    "SELECT count(*), sum({x}), sum(length(items)) FROM t, unnest(items) WHERE {where}",
     "SELECT count(*) FROM t WHERE {x} IN (SELECT n * 7 FROM range(50) r(n)) AND ({where})",
 ]
 
 
 def document(rng, number):
     made = {"id": number, "part": number % 4, "user": rng.randrange(700)}
+    made["items"] = [{"n": 1}] * (number % 3) if number % 97 else "none"
     made["is_odd"] = is_odd = rng.random() < 0.06
     for name in FIELDS:
         usual, odd = name.split("_")
@@ -148,6 +152,7 @@ def test_a_statement_gives_what_it_gives_as_written(admin, template):
         ("SELECT ints_float, count(*) FROM t GROUP BY 1", "operator kernels:"),
         ("SELECT sum(declared_word) FROM t WHERE NOT is_odd", "operator kernels:"),
         ("SELECT count(*) FROM t WHERE words_object LIKE 'u7%'", "operator direct lookup:"),
+        ("SELECT count(*) FROM t WHERE ints_several = '7'", "operator direct lookup:"),
         ("SELECT id FROM t ORDER BY words_integer LIMIT 3", "order(words_integer)"),
         ("SELECT id FROM t ORDER BY ints_numeral LIMIT 3", "order(ints_numeral)"),
         ("SELECT times_date FROM t ORDER BY 1 LIMIT 3", "order(times_date)"),
