@@ -9,7 +9,7 @@ from aggregator.binding import funnel, gap_filling, geo_functions, recursion, se
 from aggregator.binding.query import Outputs
 from aggregator.binding.scope import BoundColumn, Column, Scope
 from aggregator.functions.allowed import FUNNEL, GAP_FILL, GEO, MATCH, SCORE, SEARCH
-from aggregator.statement import templates
+from aggregator.statement import sorted_numbers, templates
 from aggregator.statement.security import Catalog
 from aggregator.values import coercions, generic_calls, ordering, types, wide_numbers
 from aggregator.values.calls import Call
@@ -134,6 +134,9 @@ class _Builder:
                 for term in ordering.orders(self._context, order, self._bind_order(value, values))
             ]
         arguments, labels = tuple([value.node for value in values]), tree.labels_of(self._labels)
+        if only := self._node.filter:
+            arguments = tuple([sorted_numbers.only_among(one, only) for one in arguments])
+            orders = [sorted_numbers.only_among(one, only) for one in orders]
         return self._node.replace(arguments=arguments, labels=labels, orders=tuple(orders))
 
     def _bind_order(self, value: Value, coerced: Sequence[Value]) -> Value:

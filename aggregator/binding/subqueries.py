@@ -5,7 +5,7 @@ from typing import Final, Protocol
 
 from aggregator.binding.query import BoundQuery, Outputs
 from aggregator.binding.scope import Column, Scope, ScopedCte, bound_node
-from aggregator.statement import instants, templates
+from aggregator.statement import instants, memberships, templates
 from aggregator.statement.filters import FalseForSomeNulls, NullForSomeFalse
 from aggregator.statement.security import Catalog, is_scan
 from aggregator.values import (
@@ -24,6 +24,7 @@ from aggregator.values.value import Value
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     And,
+    Cast,
     DerivedTable,
     Expression,
     NoTable,
@@ -31,6 +32,7 @@ from alder_common.syntax.nodes import (
     Select,
     Star,
     Subquery,
+    TypeName,
     Window,
 )
 
@@ -41,6 +43,7 @@ _CLASSES: Final = (
     "json_type(to_json(a0))",
 )
 """Whether a comparison is NULL depends on nothing else about a value."""
+_TEXT_TYPES: Final = frozenset({"text", "varchar"})
 
 
 class BindQuery(Protocol):
@@ -64,6 +67,8 @@ class Operands(Protocol):
 def bind_subquery(expressions: Operands, node: Subquery, scope: Scope) -> Value:
     """Binds a subquery. Raises AlderError."""
     context = expressions.context
+    if (spelled := _with_each_string(node)) is not None:
+        return expressions.value(spelled, scope)
     query = expressions.query(node.query, scope, scope.ctes, closed=node.kind != "EXISTS")
     example = query.columns[0].value if node.kind == "SCALAR" else Value(tree.TRUE, types.BOOLEAN)
     typed_as = expressions.outputs.add("", time_zones.strip_conversion(example))
@@ -96,6 +101,22 @@ def bind_subquery(expressions: Operands, node: Subquery, scope: Scope) -> Value:
         NullForSomeFalse((FalseForSomeNulls("COALESCE", (found, tree.FALSE)), is_unknown)),
         types.BOOLEAN,
     )
+
+
+def _with_each_string(node: Subquery) -> Expression | None:
+    """Spells out ANY over a list of string literals, each of which takes the operand's type."""
+    match listed := memberships.find_unnested_list(node):
+        case Cast(child, TypeName("list", [TypeName(name, ())])) if name.lower() in _TEXT_TYPES:
+            listed = child
+    strings = tree.operands(listed, "ARRAY") or (
+        tree.arguments(listed) if listed and memberships.is_list(listed) else ()
+    )
+    if not (node.operand and strings) or any(tree.string_value(one) is None for one in strings):
+        return None
+    if node.operator == "=":
+        return tree.one_of(node.operand, strings)
+    tests = [tree.comparison(node.operator, node.operand, one) for one in strings]
+    return tree.disjunction(tests) if coercions.can_repeat(node.operand) else None
 
 
 def _can_correlate(operand: Expression) -> bool:

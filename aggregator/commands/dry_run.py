@@ -24,7 +24,7 @@ from aggregator.commands.writes.insert import Insert
 from aggregator.commands.writes.update import Update
 from aggregator.execution.model import Run
 from aggregator.execution.queries import Queries
-from aggregator.statement import parameters
+from aggregator.statement import memberships, parameters
 from aggregator.values.parameter_places import POLYGON, Place, places
 from alder.catalog.field_types import NULL_TYPE
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY, to_bytes
@@ -142,7 +142,9 @@ class _Select:
             return found
         element = found.removesuffix("[]")
         wider = _WIDER.get(element.partition("(")[0], element)
-        return wider if element == found else f"{wider or 'VARCHAR'}[]"
+        # A list of mixed values is returned as JSON.
+        is_list = element != found or memberships.is_list(place.hint.items[0])
+        return f"{wider or 'VARCHAR'}[]" if is_list else wider
 
     async def _probe(self, query: Select) -> str:
         """The type of a query's only column; "" if the query can't be planned on its own."""

@@ -1,8 +1,9 @@
 """Builds the predicate of a WHERE, from which all descriptions for leaves are derived."""
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from types import MappingProxyType
 from typing import Final
 
 from aggregator.predicates import (
@@ -62,11 +63,19 @@ class Where:
 
 
 def analyze_where(
-    conditions: Sequence[Expression], bindings: Bindings, reference: Reference
+    conditions: Sequence[Expression],
+    bindings: Bindings,
+    reference: Reference,
+    layouts: Mapping[str, str] = MappingProxyType({}),
 ) -> Where:
-    """Analyzes conditions on the columns of one table, which are combined by AND."""
+    """Analyzes conditions on the columns of one table, which are combined by AND.
+
+    ``layouts``: by path, the layout that the times have in all rows that are read.
+    """
 
     def spellings_of(field: Field) -> Spellings:
+        if layout := layouts.get(field.path):
+            return frozenset({layout})
         return bindings.assumptions.used.get((reference.collection, field.path), ANY)
 
     def analyze_outermost(node: Expression) -> Predicate:

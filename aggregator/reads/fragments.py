@@ -99,7 +99,9 @@ def add_usual_aggregate(
 def _add_usual_form(
     made: leaf_pb2.Fragment, sql: str, usual: UsualQuery, bindings: Bindings
 ) -> Where:
-    where = analyze_where(tree.conjuncts(usual.query.where), bindings, usual.reference)
+    where = analyze_where(
+        tree.conjuncts(usual.query.where), bindings, usual.reference, usual.layouts
+    )
     columns = [_binding(name, entry) for entry, name in usual.reference.columns.items()]
     # The conversions of a field's columns may have been folded to ones that no rule knows.
     hints = [] if where.is_exact else [one for one in made.terms if merged_path(one.path)]

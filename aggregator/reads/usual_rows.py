@@ -6,14 +6,20 @@ NULL, so these expressions fold to what they would be without the word. Leaves r
 usual rows, and the original on the few others (:mod:`leaf.query.odd_rows`).
 """
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, cast
 
 from aggregator.reads.null_folding import Null, NullFolding
 from aggregator.statement.evaluator import Evaluator
-from aggregator.statement.instants import AsTimeOrText, TextKey
+from aggregator.statement.instants import (
+    AsTimeOrText,
+    TextKey,
+    TextTime,
+    UnreadableTime,
+    days_around,
+)
 from aggregator.statement.merged_columns import MergedColumns, TestsByType
 from aggregator.statement.names import Field, stored_column
 from aggregator.statement.placeholders import Placeholder
@@ -27,7 +33,13 @@ from alder_common.fragments.derived_columns import Derivation, DerivedColumn, de
 from alder_common.fragments.flat_rows import UNNEST
 from alder_common.sql import common_types
 from alder_common.sql.integer_widths import WIDE_MIN, numbers_key
-from alder_common.sql.spellings import NONE, layout_of, sorts_as_bytes, spellings_of_text
+from alder_common.sql.spellings import (
+    NONE,
+    begins_with_date,
+    layout_of,
+    sorts_as_bytes,
+    spellings_of_text,
+)
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import (
     Between,
@@ -155,6 +167,7 @@ class _Rewrite:
     def rewrite_query(self, query: Select) -> Select | None:
         where = query.where and self._folding.fold_filter(self._replace_columns(query.where))
         conditions = [self._finish(one) for one in tree.conjuncts(where) if one != tree.TRUE]
+        conditions += [bound for one in conditions for bound in self._bounds(one, conditions)]
         count = len(query.groups)
         keys = [
             tree.named(key, one.alias) for one in query.items[:count] if (key := self._key(one))
@@ -214,6 +227,9 @@ class _Rewrite:
                     return node
                 case Operator("IS NULL" | "IS NOT NULL", [ColumnRef() as column]):
                     return node.replace(operands=(self._replace_tested(column),))
+                case UnreadableTime(_, [string, *_]) if self._layout_of(string):
+                    self._is_faster = True
+                    return Null("VARCHAR", alias=node.alias)
                 case ColumnRef():
                     return tree.named(self._replace_column(node), node.alias)
             return tree.map_children(node, visit)
@@ -275,6 +291,24 @@ class _Rewrite:
                 # It is NULL only where the column is, and then so are the others.
                 return tree.named(first, node.alias) if len(tree.last_names(node)) == 1 else None
         return None
+
+    def _bounds(self, condition: Expression, known: Sequence[Expression]) -> list[Expression]:
+        """The range of strings for a comparison with a time in another layout, if it is new."""
+        match condition:
+            case AsTimeOrText(
+                _,
+                [
+                    Comparison(_, _, Constant(_, moment)),
+                    Comparison(sign, column, Constant(_, text)),
+                ],
+            ) if self._layout_of(column) and begins_with_date(spellings_of_text(text)):
+                bounds = [one for one in days_around(sign, column, moment) if one not in known]
+                self._is_faster |= bool(bounds)
+                return bounds
+        self._is_faster |= any(
+            self._layout_of(one.arguments[0]) for one in tree.find_all(TextTime, condition)
+        )
+        return []
 
     def _layout_of(self, node: Expression) -> str:
         entry = self._plain_field(node)

@@ -9,6 +9,7 @@ optimization: any code that does not know about the conversion gets a true TIMES
 """
 
 from collections.abc import Mapping
+from datetime import date, timedelta
 from typing import Final
 
 from aggregator.statement import templates
@@ -60,8 +61,27 @@ class TextKey(Template, frozen=True):
     """The sort key of its only argument, a string. Times in one layout sort as their bytes do."""
 
 
+class UnreadableTime(Template, frozen=True):
+    """A message if its first argument, a string, only looks like a time; else NULL."""
+
+
 class AsTimeOrText(Operator, frozen=True):
     """A COALESCE that ends with a string's comparison with a literal as times, and then as text."""
+
+
+def days_around(operator: str, string: Expression, moment: str) -> list[Expression]:
+    """Conditions that indexes can serve, and that hold for matching times with any offset."""
+    if not "0002" < moment < "9999":
+        return []
+    day = date.fromisoformat(moment[:10])
+    found = []
+    if operator in {"=", ">", ">="}:
+        first = tree.string(str(day - timedelta(days=1)))
+        found.append(tree.comparison(">=", string, first))
+    if operator in {"=", "<", "<="}:
+        after = tree.string(str(day + timedelta(days=2)))
+        found.append(tree.comparison("<", string, after))
+    return found
 
 
 def time_literal(text: str, moment: str) -> Expression:

@@ -13,15 +13,19 @@ from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Final
 
-from aggregator.statement.templates import fill_template
+from aggregator.statement.templates import Template
 from alder.errors import AlderError
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Expression
+from alder_common.syntax.nodes import And, Expression, Node
 
 _MESSAGE: Final = "the plan does not fit the values of field "
 _FAILURE: Final = re.compile(_MESSAGE + r"([0-9a-f]{16})")
 # A cast fails instead of error(), which is volatile and so would not run on the leaves.
 _FAILS: Final = "CAST(CASE WHEN a0 THEN a1 END AS BOOLEAN)::DOUBLE"
+
+
+class _NoNumber(Template, frozen=True):
+    """A result of :func:`no_number`."""
 
 
 def key_of(fields: Iterable[object]) -> str:
@@ -31,7 +35,17 @@ def key_of(fields: Iterable[object]) -> str:
 
 def no_number(is_number: Expression, key: str) -> Expression:
     """A DOUBLE that is NULL. The query fails where ``is_number`` is true."""
-    return fill_template(_FAILS, is_number, tree.string(f"Alder: {failure_message(key)}"))
+    return _NoNumber.fill(_FAILS, is_number, tree.string(f"Alder: {failure_message(key)}"))
+
+
+def only_among[N: Node](root: N, condition: Expression) -> N:
+    """Ignores the numbers in rows that an aggregate's FILTER drops."""
+
+    def restrict(node: _NoNumber) -> _NoNumber:
+        is_number, message = node.arguments
+        return node.replace(arguments=(And((condition, is_number)), message))
+
+    return tree.replace_outermost(root, _NoNumber, restrict)
 
 
 def failure_message(key: str) -> str:

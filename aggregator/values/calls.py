@@ -32,6 +32,7 @@ _CARRIERS: Final = re.compile(
 _NEED_ALL_DIGITS: Final = frozenset(
     {"+", "-", "%", "//", "@", "abs", "round", "floor", "ceil", "trunc"}
 )
+_ROUNDING: Final = frozenset({"%", "ceil", "ceiling", "floor", "round", "sign", "trunc"})
 _NANOSECONDS: Final = frozenset({"epoch_ns", "nanosecond"})
 _ONE_IF_TIME: Final = """CASE WHEN ltrim(a0, '"') LIKE '____-__-__%' THEN 1 END"""
 
@@ -142,7 +143,9 @@ def _chosen(
         is_meant = parameter is not None and not is_generic(parameter) and parameter.has_dynamic
         if passed.type.has_dynamic and not (checked or is_meant or _CARRIERS.fullmatch(call.name)):
             raise refusal(call)
-        made.append(passed)
+        made.append(
+            exact_numbers.without_noise(context, passed) if call.name in _ROUNDING else passed
+        )
     node = call.build(made)
     result = result or (choice.result if choice else None)
     if result is None:
@@ -171,7 +174,10 @@ def _keep_exact(context: Context, call: Call, made: Sequence[Value], result: Val
     may_grow = (
         exact and is_float and call.name == "*" and bits and bits() > wide_numbers.DOUBLE_BITS
     )
-    if exact and (may_grow or any(wide_numbers.has_wide_values(context, one) for one in numbers)):
+    is_long = any(one.type.decimals for one in numbers)
+    if exact and (
+        may_grow or is_long or any(wide_numbers.has_wide_values(context, one) for one in numbers)
+    ):
         exact = replace(exact, is_wide=True)
     if not (exact and exact.is_wide):
         if call.distinct and call.name in {"sum", "avg"}:

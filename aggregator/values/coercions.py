@@ -14,7 +14,7 @@ from typing import Final
 from aggregator.functions.allowed import VOLATILE
 from aggregator.statement import instants
 from aggregator.statement.guards import fail_if
-from aggregator.statement.instants import TextTime
+from aggregator.statement.instants import TextTime, UnreadableTime
 from aggregator.statement.merged_columns import MergedColumns
 from aggregator.statement.templates import Template, fill_template
 from aggregator.values import exact_numbers, time_zones, types
@@ -50,6 +50,8 @@ IS_JSON_NUMBER: Final = "json_type(a0) IN ('BIGINT', 'UBIGINT', 'DOUBLE')"
 _JSON_STRING: Final = "CASE WHEN json_type(a0) = 'VARCHAR' THEN a0 ->> '$' END"
 _JSON_REST: Final = "CASE WHEN json_type(a0) IN ('BOOLEAN', 'ARRAY', 'OBJECT') THEN a0 END"
 TRUTH_AS_NUMBER: Final = "CASE a0::VARCHAR WHEN 'true' THEN 1 WHEN 'false' THEN 0 END"
+_EPOCH_MIN: Final = 10_000_000
+"""As in a string, a time has at least 8 digits. Smaller numbers, such as 0, stand for none."""
 SHOWN: Final = "left(json(a0)::VARCHAR, 80)"
 """The template that shows JSON in a message."""
 _UNREADABLE: Final = (
@@ -305,6 +307,7 @@ def time(context: Context, value: Value, exact: bool = False) -> Value:
 def checked_time(context: Context, value: Value, coerced: Value) -> Value:
     """A value's coercion to a time, which fails where a string only looks like one."""
     node = context.check(coerced.node, unreadable_time(context, value))
+    node = context.check(node, _epoch_among_times(context, value))
     return guard(context, value, replace(coerced, node=node))
 
 
@@ -320,9 +323,41 @@ def unreadable_time(context: Context, value: Value) -> Expression | None:
     )
     spellings = context.spellings(value.type.origins or types.UNKNOWN_ORIGIN)
     parsed = fill_template(text_times.timestamp_sql("a0", spellings), string)
-    return fill_template(
+    return UnreadableTime.fill(
         _UNREADABLE, string, parsed, *map(tree.string, (lookalikes.TIME_LIKE, advice))
     )
+
+
+def check_for_order(context: Context, string: Value, key: Expression) -> Expression:
+    """The sort key of a string, which fails where that is a date that would be sorted as text."""
+    if not (context.checks_values and context.has_unreadable_dates(string.type.origins)):
+        return key
+    name = context.label(string) or UNNAMED
+    advice = (
+        f" in {name} looks like a date, but is in no format that Alder can sort; parse it, as in "
+        f"try_strptime({name}, '%m/%d/%Y'), or sort it as text with CAST({name} AS VARCHAR)"
+    )
+    parsed = text_times.timestamp_sql("a0", context.spellings(string.type.origins))
+    is_read = fill_template(
+        f"CASE WHEN a0 >= ':' OR ({parsed}) IS NOT NULL THEN 1 END", string.node
+    )
+    texts = map(tree.string, (lookalikes.DATE_LIKE, advice))
+    return context.check(key, UnreadableTime.fill(_UNREADABLE, string.node, is_read, *texts))
+
+
+def _epoch_among_times(context: Context, value: Value) -> Expression | None:
+    """The message for the numbers that may count from 1970, and would be skipped as times."""
+    numbers = parts_of(value, Kind.NUMBER) if context.checks_values and value.type.stored else {}
+    if not numbers:
+        return None
+    name = context.label(value) or UNNAMED
+    advice = (
+        f" in {name} is a number, but may be meant as a time; convert it with epoch_ms or "
+        f"to_timestamp, or skip such values with TRY_CAST({name} AS TIMESTAMP)"
+    )
+    number = tree.first_of([tree.cast(one, "DOUBLE") for one in numbers.values()])
+    template = f"CASE WHEN a0 >= {_EPOCH_MIN} THEN a1::VARCHAR || a2 END"
+    return fill_template(template, number, json(value), tree.string(advice))
 
 
 def unreadable_number(context: Context, value: Value) -> Expression | None:

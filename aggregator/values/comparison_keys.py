@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.statement import templates
+from aggregator.statement.checked import without_checks
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
 from aggregator.values.coercions import spelled_number
@@ -124,7 +125,9 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         listed = coercions.as_list(context, value)
         if listed.kind is not Kind.LIST:
             return value
-        return context.mapped(listed, lambda one: key(context, one, inner, equality))
+        keys = context.mapped(listed, lambda one: key(context, one, inner, equality))
+        is_coerced = not equality and inner.kind in {Kind.NUMBER, Kind.TIME} and keys is not listed
+        return _check_elements(context, listed, keys) if is_coerced else keys
     if target.kind is Kind.STRUCT and value.kind is not Kind.TEXT:
         if value.type.is_plain and target.is_plain and not wide_numbers.has_keys(target):
             return value
@@ -142,6 +145,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         is_text = target.kind is Kind.TEXT and not has_numbers
         string = coercions.text(value) if is_text else _equal_text(value)
         node = ordering.text_key(context, string, target.origins)
+        if not equality:
+            node = coercions.check_for_order(context, Value(string, value.type), node)
         return value if node is value.node else Value(node, types.TEXT)
     if target.kind is Kind.NUMBER and target.wide:
         found = wide_numbers.key(context, value, target)
@@ -156,6 +161,17 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         sql = target.sql or _USUAL_TYPES.get(target.kind, "VARCHAR")
         return Value(templates.cast(string, sql, attempt=True), target)
     return found
+
+
+def _check_elements(context: Context, listed: Value, keys: Value) -> Value:
+    """A word that became NULL would make a list greater than any other."""
+    message = (
+        "a list is ordered against numbers or times, but has an element of another type; "
+        "compare its elements one by one, or as a row such as (a, b)"
+    )
+    template = "CASE WHEN list_count(a0) < list_count(a1) THEN a2 END"
+    problem = fill_template(template, without_checks(keys.node), listed.node, tree.string(message))
+    return replace(keys, node=context.check(keys.node, problem))
 
 
 def _equal_text(value: Value) -> Expression:

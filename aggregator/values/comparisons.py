@@ -6,7 +6,6 @@ with numbers, as a time with times, and as a string with everything else.
 
 import json
 from collections.abc import Callable, Sequence
-from datetime import date, timedelta
 from functools import partial
 from typing import Final
 
@@ -28,6 +27,7 @@ from aggregator.values.bounds import SPECIAL_FLOATS, check_literals, check_order
 from aggregator.values.coercions import spelled_number
 from aggregator.values.comparison_keys import EQUAL, NULL_SAFE, by_keys, is_equality, number_value
 from aggregator.values.context import Context
+from aggregator.values.exact_numbers import without_noise
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
 from alder.catalog import sql_types
@@ -70,7 +70,7 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     if pairs := _row_pairs(context, operator, left, right):
         return _compare_rows(context, operator, pairs, compare_values)
     if Kind.NUMBER in (left.kind, right.kind):
-        left, right = map(coercions.days_of, (left, right))
+        left, right = (without_noise(context, coercions.days_of(one)) for one in (left, right))
     if left.is_string_literal:
         return compare_values(context, _MIRRORED.get(operator, operator), right, left)
     if operator not in NULL_SAFE and (others := _without_objects(left, [right], operator)):
@@ -246,7 +246,7 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     """``value IN (others)``."""
     if stored := _without_objects(value, others, EQUAL):
         return _for_objects(among(context, stored, others), value, others[0], EQUAL)
-    value, *others = _narrow_types([value, *others], True)
+    value, *others = _narrow_types([without_noise(context, value), *others], True)
     if column := value.type.column:
         others = [followed.literal(context, one, column, True) for one in others]
     others = _read_integer_strings(value, [_special_float(value, one) for one in others])
@@ -376,7 +376,7 @@ def _with_literal(context: Context, operator: str, value: Value, text: str) -> E
     exact = instants.AsTimeOrText("COALESCE", (*found, as_text))
     origins = value.type.string_origins | {text_times.spellings_of_text(text)}
     if value.kind is Kind.TEXT and text_times.begins_with_date(context.spellings(origins)):
-        return tree.conjunction([*_days_around(operator, string, moment), exact]) or exact
+        return tree.conjunction([*instants.days_around(operator, string, moment), exact]) or exact
     return exact
 
 
@@ -402,21 +402,6 @@ def _is_json(text: str) -> bool:
     except ValueError, RecursionError:
         return False
     return True
-
-
-def _days_around(operator: str, string: Expression, moment: str) -> list[Expression]:
-    """Conditions that indexes can serve, and that hold for matching times with any offset."""
-    if not "0002" < moment < "9999":
-        return []
-    day = date.fromisoformat(moment[:10])
-    found = []
-    if operator in {EQUAL, _GREATER, AT_LEAST}:
-        first = tree.string(str(day - timedelta(days=1)))
-        found.append(tree.comparison(AT_LEAST, string, first))
-    if operator in {EQUAL, _LESS, _AT_MOST}:
-        after = tree.string(str(day + timedelta(days=2)))
-        found.append(tree.comparison(_LESS, string, after))
-    return found
 
 
 def _sent_numbers(value: Value, literals: Sequence[Value]) -> list[Value]:

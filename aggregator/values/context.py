@@ -17,7 +17,9 @@ from alder.catalog.field_types import quote
 from alder.catalog.sql_types import SqlType
 from alder.errors import Reason
 from alder_common.catalog import members
+from alder_common.sql import lookalikes
 from alder_common.sql.inner_strings import JSON_SCALARS, is_inner
+from alder_common.sql.spellings import may_begin_with_digit
 from alder_common.sql.text_times import ANY, Spellings, merged
 from alder_common.syntax import budget, tree
 from alder_common.syntax.nodes import ColumnRef, Expression, Lambda, Subquery
@@ -117,6 +119,18 @@ class Context:
             flags = self._bindings.spellings(origin[0], key_of(origin[1]))
             if flag in flags or flags >= ANY:
                 return True
+        return False
+
+    def has_unreadable_dates(self, origins: frozenset[Origin]) -> bool:
+        """True if a stored field among these has dates, some in a format that does not sort."""
+        for origin in origins:
+            if not isinstance(origin, tuple) or is_inner(origin[1]) or members.is_member(origin[1]):
+                continue
+            if may_begin_with_digit(self._bindings.spellings(*origin)):
+                key = lookalikes.order_key(origin[1])
+                flags = self._bindings.assumptions.widths(origin[0], key)
+                if flags == frozenset({lookalikes.UNREADABLE}):
+                    return True
         return False
 
     def stored_spellings(self, value: Value) -> Spellings:

@@ -174,7 +174,18 @@ def of_arithmetic(
 
     is_complete = all(one.is_complete for one in each if one)
     has_decimals = any(one.has_decimals for one in each if one)
-    return Exact(read, is_complete, has_decimals, any(one.is_wide for one in each if one))
+    is_inexact = any(one.is_inexact for one in each if one) or any(
+        context.sql_type(one).scale for one in others
+    )
+    is_wide = any(one.is_wide for one in each if one)
+    return Exact(read, is_complete, has_decimals, is_wide, is_inexact)
+
+
+def without_noise(context: Context, value: Value) -> Value:
+    """The nearest DOUBLE, for a comparison or a rounding: 3 * 0.1 is not above 0.3."""
+    if not (value.exact and value.exact.is_inexact and context.sql_type(value).is_float):
+        return value
+    return settled(context, value, replace(value.exact, is_inexact=False), must_differ=True)
 
 
 def of_unrepeatable(

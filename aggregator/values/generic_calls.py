@@ -201,7 +201,7 @@ def _sums(context: Context, call: Call) -> Value:
     json = value.parts.get(sql_types.JSON) or coercions.json(value)
     truth = fill_template(coercions.TRUTH_AS_NUMBER, json)
     counted = Value(tree.first_of([number.node, truth]), number.type, exact=number.exact)
-    if counted.exact and wide_numbers.has_wide_forms(context, value):
+    if counted.exact and (value.type.decimals or wide_numbers.has_wide_forms(context, value)):
         counted = replace(counted, exact=replace(counted.exact, is_wide=True))
     return by_signature(context, call.having(counted))
 

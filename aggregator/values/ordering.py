@@ -98,6 +98,12 @@ def text_key(context: Context, string: Expression, origins: frozenset[Origin]) -
     return TextKey.fill(f"coalesce({key}, a0)", string) if key else string
 
 
+def checked_text_key(context: Context, string: Value) -> Expression:
+    """The :func:`text_key` of a string that is ordered, and not only tested for equality."""
+    key = text_key(context, string.node, string.type.origins)
+    return coercions.check_for_order(context, string, key)
+
+
 def number_text(sql_type: SqlType, node: Expression) -> Expression | None:
     """The text of a float or decimal, which is the same for equal numbers; None for other types."""
     if sql_type == sql_types.DOUBLE:
@@ -140,7 +146,7 @@ def _ranks(context: Context, value: Value) -> list[Expression | None]:
             string = Value(fill_template(_NO_NUMBER, string.node), string.type)
     return [
         number,
-        text_key(context, string.node, string.type.origins) if string else None,
+        checked_text_key(context, string) if string else None,
         rest and rest_key(value, rest),
     ]
 
@@ -182,7 +188,7 @@ def sort_key(context: Context, value: Value, descending: bool = False) -> Value:
     if value.type.column and (rank := followed.rank(context, value, value.type.column)):
         return rank
     if value.kind is Kind.TEXT:
-        node = text_key(context, value.node, value.type.origins)
+        node = checked_text_key(context, value)
         return value if node is value.node else Value(node, types.TEXT)
     if value.kind is Kind.LIST:
         return context.mapped(value, lambda one: sort_key(context, one))
@@ -245,6 +251,7 @@ def pack_sort_key(
     if value.kind is Kind.TEXT and (key := time_key(context, value.type.origins)):
         # One string, because leaves have fast kernels for the extremes of strings.
         node = fill_template(f"coalesce({key} || a0, a0 || chr(0))", value.node)
+        node = coercions.check_for_order(context, value, node)
         return Value(node, types.TEXT), lambda one: Value(
             fill_template(_UNPACKED_TEXT, one.node), value.type
         )

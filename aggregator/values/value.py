@@ -112,12 +112,14 @@ class Exact:
     ``read`` returns the value where it is an integer, then where it is an integer or a decimal;
     either may be missing. ``is_complete``: no floats or strings are among the stored values.
     ``has_decimals``: stored decimals are. ``is_wide``: so are integers that a DOUBLE would round.
+    ``is_inexact``: an integer has met a decimal such as 0.1, so the DOUBLE may be a little off.
     """
 
     read: Callable[[], Sequence[Value]]
     is_complete: bool = False
     has_decimals: bool = False
     is_wide: bool = False
+    is_inexact: bool = False
 
     def moved(self, move: Callable[[Expression], Expression]) -> Exact:
         """The same forms in another scope."""

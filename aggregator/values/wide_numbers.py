@@ -46,7 +46,7 @@ _OF_JSON: Final = (
 )
 """A JSON number with a point is a float, whose digits are not those of its exact value."""
 _FRACTION: Final = (
-    f"CASE WHEN {_IS_NARROW} THEN try_cast(a0::VARCHAR AS DECIMAL(38,22)) "
+    f"CASE WHEN abs(a0::DOUBLE) < {WIDE_MIN} THEN try_cast(a0::VARCHAR AS DECIMAL(38,22)) "
     "WHEN a0 IS NOT NULL THEN coalesce(try_cast((a0 % 1)::VARCHAR AS DECIMAL(38,22)), 0) END"
 )
 _JSON_FRACTION: Final = f"CASE WHEN {_IS_NARROW} THEN try_cast(a1::VARCHAR AS DECIMAL(38,22)) END"

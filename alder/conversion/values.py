@@ -12,6 +12,7 @@ result as Arrow.
 import json
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
+from decimal import Decimal
 from typing import Any, Final, cast
 
 import numpy as np
@@ -99,8 +100,15 @@ def _converter(data_type: pa.DataType) -> Callable[[Any], Any] | None:
 
 
 def _of_json(text: str) -> Any:
-    """Parses JSON text that holds a scalar. The text of a list or object is returned unparsed."""
-    return text if text[:1] in {"{", "["} else json.loads(text)
+    """Parses JSON text that holds a scalar. The text of a list or object is returned unparsed.
+
+    A fraction that a float would round becomes a Decimal.
+    """
+    if text[:1] in {"{", "["}:
+        return text
+    value = json.loads(text)
+    is_rounded = type(value) is float and len(text) > 16 and Decimal(repr(value)) != Decimal(text)
+    return Decimal(text) if is_rounded else value
 
 
 def _apply(convert: Callable[[Any], Any] | None, value: Any) -> Any:

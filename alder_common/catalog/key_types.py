@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 _INTEGER: Final = r"0|-?[1-9][0-9]*"
 _DAY: Final = r"\d{4}-\d\d-\d\d"
+_DAY_US: Final = 86_400_000_000
 _CLOCK: Final = r"([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d{0,5}[1-9])?"
 _CANONICAL: Final = {
     sql_types.BIGINT: _INTEGER,
@@ -121,6 +122,10 @@ def _text_sql(value: str, target: SqlType) -> str:
         return f"replace({value}::VARCHAR, ' ', 'T') || 'Z'"
     if target == sql_types.BLOB:
         return rf"'\x' || lower(hex({value}))"
+    if target == sql_types.INTERVAL:
+        # SQL compares intervals by their length, in which a month has 30 days.
+        days, rest = (f"epoch_us({value}) {sign} {_DAY_US}" for sign in ("//", "%"))
+        return f"TRY(to_days(({days})::INTEGER) + to_microseconds({rest}))::VARCHAR"
     if target.is_float:
         # Adding zero turns -0.0 into 0.0.
         return rf"regexp_replace(({value} + 0)::VARCHAR, '\.0$', '')"

@@ -19,6 +19,9 @@ UNREADABLE: Final = "unreadable"
 """Some string may look like a value of the type, but not parse as one."""
 OTHER_FORM: Final = "other form"
 """Some string parses as a number, but the number is written differently, as for ``"042"``."""
+FREE_TEXT: Final = "text"
+"""Many different strings are no dates, so one that looks like a date is just another text."""
+SAMPLE_ROWS: Final = 256
 BYTES_MAX: Final = 64
 """No longer string looks like a number or a date."""
 
@@ -53,6 +56,8 @@ TIME_LIKE: Final = f"{DATE_LIKE}|[0-9]{{8,19}}(?:[.][0-9]+)?"
 
 _NUMBERS: Final = "\\?n"
 _TIMES: Final = "\\?t"
+_ORDER: Final = "\\?o"
+_WORDS_MAX: Final = 16
 _PLAIN_NUMBER: Final = r"0|-?(?:[1-9][0-9]*|(?:0|[1-9][0-9]{0,6})[.][0-9]{0,3}[1-9])"
 """The text that DuckDB prints for the number. A few more do so, but this must never be too wide."""
 _CERTAIN_TIME: Final = f"{time_formats.EXISTING_DATE}(?:[T ](?:[01][0-9]|2[0-3]).*)?"
@@ -70,9 +75,14 @@ def times_key(path: str) -> str:
     return _TIMES + path
 
 
+def order_key(path: str) -> str:
+    """The key for the strings of a field that is sorted, about those that begin with a digit."""
+    return _ORDER + path
+
+
 def is_key(key: str) -> bool:
-    """True for a result of :func:`numbers_key` or :func:`times_key`."""
-    return key.startswith((_NUMBERS, _TIMES))
+    """True for the keys of this module."""
+    return key.startswith((_NUMBERS, _TIMES, _ORDER))
 
 
 def split_key(key: str) -> tuple[str, str]:
@@ -98,6 +108,8 @@ def find_flags(key: str, strings: pa.Array | pa.ChunkedArray) -> Spellings:
     if pa.types.is_dictionary(strings.type):
         strings = pc.unique(strings)
     strings = strings.cast(pa.string())
+    if key.startswith(_ORDER):
+        return _of_order(strings)
     strings = strings.filter(pc.less_equal(pc.binary_length(strings), BYTES_MAX))
     return _of_numbers(strings) if key.startswith(_NUMBERS) else _of_times(strings)
 
@@ -122,6 +134,15 @@ def _of_times(strings: pa.Array | pa.ChunkedArray) -> Spellings:
     is_certain = _matches(pc.replace_substring(suspects, "/", "-"), _CERTAIN_TIME)
     is_readable = pc.and_(is_certain, _matches(suspects, time_formats.ANY_FORMAT))
     return NONE if pc.all(is_readable, min_count=0).as_py() else frozenset({UNREADABLE})
+
+
+def _of_order(strings: pa.Array | pa.ChunkedArray) -> Spellings:
+    sample = pc.unique(strings.slice(0, SAMPLE_ROWS))
+    if _matches(sample, f"{DATE_LIKE}|{time_formats.ANY_FORMAT}").false_count > _WORDS_MAX:
+        return frozenset({FREE_TEXT})
+    others = strings.filter(pc.invert(_matches(strings, time_formats.ANY_FORMAT)))
+    others = others.filter(pc.and_(pc.greater_equal(others, "0"), pc.less(others, ":")))
+    return frozenset({UNREADABLE}) if pc.any(_matches(others, DATE_LIKE)).as_py() else NONE
 
 
 def _matches(strings: pa.Array | pa.ChunkedArray, pattern: str) -> pa.Array | pa.ChunkedArray:

@@ -111,10 +111,16 @@ class RareValues:
 
 
 def _in_other_layouts(part: Segment | MemtableChunk, column: str, layout: str) -> Iterator[Rows]:
-    """The rows with other strings. Words may be missing, as they sort alike by bytes and keys."""
-    if not part.has(column) or (isinstance(part, Segment) and part.spellings(column) <= {layout}):
+    if not part.has(column) or (isinstance(part, Segment) and _has_only(part, column, layout)):
         return
     for begin in range(0, part.rows, SPAN_ROWS_MAX):
         rows = np.arange(begin, min(begin + SPAN_ROWS_MAX, part.rows))
         strings = single_array(part.column(column, rows))
         yield rows[validity(strings) & ~has_layout(strings, layout)]
+
+
+def _has_only(segment: Segment, column: str, layout: str) -> bool:
+    """Spellings cover the strings that begin with a digit, and bounds show if there are others."""
+    low, high = (bounds := segment.bounds(column)).low, bounds.high
+    are_digits = isinstance(low, str) and isinstance(high, str) and low >= "0" and high < ":"
+    return are_digits and segment.spellings(column) <= {layout}

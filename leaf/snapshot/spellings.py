@@ -59,6 +59,7 @@ _BITS: Final = "]^"
 _LONG: Final = "]9"
 _PRESENCE: Final = "]@"
 """Before a path, it stands for whether documents have that path."""
+_LOOKALIKES: Final = lookalikes.numbers_key(""), lookalikes.times_key(""), lookalikes.order_key("")
 _TAILS_MAX: Final = 16_384
 """For how many pairs of a replica and a column the spellings of the live tail are cached."""
 _ASPECTS_MAX: Final = 65_536
@@ -143,7 +144,7 @@ class StoredSpellings:
             if tag in ("string", "list<string>") or (tag == "json" and is_small):
                 notes[_note_of(column, "")] = segment.spellings(column)
             if tag == "string":
-                for kind in (lookalikes.numbers_key(""), lookalikes.times_key("")):
+                for kind in _LOOKALIKES:
                     aspect = _WIDTH + kind
                     notes[_note_of(column, aspect)] = self._of_segment(segment, column, aspect)
             if integer_widths.has_width(tag):
@@ -226,7 +227,11 @@ class StoredSpellings:
             return segment.spellings(column)
         found = self._aspects.get((segment.scope, column, aspect))
         if found is None:
-            found = _examined(column, segment.column(column, None), aspect)
+            found = NONE
+            if aspect == _WIDTH + lookalikes.order_key(""):
+                sample = range(min(segment.rows, lookalikes.SAMPLE_ROWS))
+                found = _examined(column, segment.column(column, sample), aspect)
+            found = found or _examined(column, segment.column(column, None), aspect)
             self._aspects.put((segment.scope, column, aspect), found)
         return found
 

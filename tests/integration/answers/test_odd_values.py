@@ -5,6 +5,7 @@ from datetime import date, datetime, timedelta
 from decimal import Decimal
 from itertools import count
 
+import psycopg
 import pyarrow as pa
 import pytest
 from listening_server import listening
@@ -19,10 +20,16 @@ NUMBERS, ROWS = count(), 100_000
 
 
 @pytest.fixture(scope="module")
-def db(tmp_path_factory):
+def server(tmp_path_factory):
     settings = StandaloneSettings(leaf=LeafSettings(seal_rows=ROWS, seal_age_s=3600.0))
     folder = tmp_path_factory.mktemp("odd")
-    with listening(folder, settings=settings, http=False) as server, server.connect() as made:
+    with listening(folder, settings=settings, http=False) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def db(server):
+    with server.connect() as made:
         yield made
 
 
@@ -267,3 +274,74 @@ def test_an_excluded_row_changes_nothing_in_either_dialect(db, odd):
     ]:
         right, found = (rows(db, f"{sql} FROM {one} WHERE id = 1") for one in (clean, polluted))
         assert found == right, sql
+
+
+@pytest.mark.parametrize("odd", ["timeout", 1.5])
+def test_an_integer_times_a_decimal_is_compared_and_rounded_exactly(db, odd):
+    name = create(db, [{"id": 1, "n": 3}, {"id": 2, "n": 100}, {"id": 3, "n": odd}])
+    items = "n * 0.1 > 0.3, n * 0.1 IN (0.3, 7), floor(n * 0.29), trunc(n * 0.29 + 1)"
+    found = rows(db, f"SELECT {items} FROM {name} WHERE id < 3 ORDER BY id")
+    assert found == [(False, True, 0, 1), (True, False, 29, 30)]
+
+
+@pytest.mark.parametrize(
+    "text", ["1234567890123456789.123456789", "0.1234567890123456789012345678901"]
+)
+def test_a_word_does_not_round_the_long_decimals_beside_it(db, text):
+    name = create(db, [{"w": "n/a"}])
+    db.execute(f"INSERT INTO {name} (w) VALUES ({text})")
+    found = rows(db, f"SELECT first(w), sum(w), first(w + 0) FROM {name} WHERE w = {text}")
+    assert found == [(Decimal(text),) * 3]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT id FROM {} ORDER BY ts",
+        "SELECT min(ts) FROM {}",
+        "SELECT arg_max(id, ts) FROM {}",
+        "SELECT id FROM {} AND ts < (SELECT '2026-03-02')",
+        "SELECT id FROM {} AND ts < ANY(['2026-03-02'])",
+        "SELECT id FROM {} AND ts < strftime(DATE '2026-03-02', '%Y-%m-%d')",
+    ],
+)
+def test_an_unreadable_date_is_not_sorted_as_text(db, sql):
+    times = ["2026-03-01T00:00:00Z", "2026-03-03T00:00:00Z", "12/31/2026"]
+    name = create(db, [{"id": n, "ts": ts} for n, ts in enumerate(times)])
+    with pytest.raises(Error, match='"12/31/2026" in ts looks like a date'):
+        db.execute(sql.format(f"{name} WHERE true"))
+    assert rows(db, sql.format(f"{name} WHERE id < 2"))
+
+
+def test_free_text_is_sorted_although_some_of_it_looks_like_a_date(db):
+    texts = [f"word {n}" for n in range(30)] + ["12/31/2026", "2026-03-01"]
+    name = create(db, [{"text": one} for one in texts])
+    assert rows(db, f"SELECT min(text), max(text) FROM {name}") == [("12/31/2026", "word 9")]
+
+
+def test_an_epoch_among_times_is_not_skipped(db):
+    name = create(db, [{"id": n, "ts": ts} for n, ts in enumerate(["2026-03-01", 0, 1772409600])])
+    with pytest.raises(Error, match="1772409600 in ts is a number"):
+        db.execute(f"SELECT id FROM {name} WHERE ts > DATE '2026-01-01'")
+    assert rows(db, f"SELECT id FROM {name} WHERE ts > DATE '2026-01-01' AND id < 2") == [(0,)]
+
+
+def test_lists_compare_a_word_as_scalars_do_or_are_refused(db):
+    name = create(db, [{"x": 5}, {"x": "timeout"}])
+    for listed in ("['timeout']", "ARRAY['timeout']::text[]"):
+        assert rows(db, f"SELECT x FROM {name} WHERE x <> ALL({listed})") == [(5,)]
+    with pytest.raises(Error, match="has an element of another type"):
+        db.execute(f"SELECT x FROM {name} WHERE [x] > [100]")
+
+
+def test_a_list_of_strings_is_a_parameter_for_a_mixed_field(server, db):
+    name = create(db, [{"id": 1, "x": 5}, {"id": 2, "x": "timeout"}])
+    with psycopg.connect(host="127.0.0.1", port=server.pg_port, dbname="alder") as driver:
+        for test, expected in (("= ANY", 2), ("<> ALL", 1)):
+            found = driver.execute(f"SELECT id FROM {name} WHERE x {test}(%s)", [["timeout"]])
+            assert found.fetchall() == [(expected,)]
+
+
+def test_a_number_that_a_filter_drops_does_not_change_the_order(db):
+    name = create(db, [{"id": n, "z": z} for n, z in enumerate(["9", "10", 5])])
+    assert rows(db, f"SELECT arg_max(id, z) FILTER (id < 2) FROM {name}") == [(0,)]

@@ -30,6 +30,7 @@ SPELLINGS = {
         f"2026-03-01 10:00:0{n}.000",
         f"2026-03-01T12:00:0{n}+02:00",
     ],
+    "interval": lambda n: [f"{n + 1} days", f"{24 * (n + 1)} hours", f"{n} days 24:00:00"],
     "boolean": lambda n: [[False, "false", "FALSE", 0], [True, "true", "t", 1]][n],
 }
 """For each type, the spellings of its key number ``n``. The first is also a SQL literal's text."""

@@ -39,7 +39,8 @@ ODD = {
     "boolean": [True, False],
     "object": [{"a": 1}, {"a": None}, {}],
     "list": [[1], [], ["u7"]],
-    "date": ["2026-03-04", "2026-03-04T10:30:00+02:00"],
+    "date": ["2026-03-04", "2026-03-04T10:30:00+02:00", "Wed, 4 Mar 2026 08:31:00 GMT"],
+    "day": ["3/4/2026", "Mar 4, 2026", "n/a"],
     "commas": ["1,200"],
     "several": ["timeout", "7", 7.0, 8, True],
 }
@@ -52,6 +53,7 @@ CONDITIONS = [
     "{x} > 800 OR {y} < 100", "{x} > 500 AND {y} IS NOT NULL", "coalesce({x}, 0) < 10",
     "{x} IS DISTINCT FROM 7", "try({x}) IS NULL", "{x} * 2 > 1700", "match({x}, 'u7')",
     "NOT is_odd AND {x} > 800", "NOT is_odd", "{x} < TIMESTAMP '2026-03-04 08:30:00'",
+    "{x} BETWEEN '2026-03-03T23:00:00-10:00' AND '2026-03-05T08:10:00Z'",
 ]  # fmt: skip
 STATEMENTS = [
     "SELECT count(*) FROM t WHERE {where}",
