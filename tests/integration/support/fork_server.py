@@ -121,7 +121,11 @@ def _accept(listener: socket.socket) -> socket.socket:
     # multiprocessing blocks SIGTERM while it starts its tracker, which may have started us.
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    while sys.stdin not in select.select([listener, sys.stdin], [], [])[0]:
+    # The inherited listener may have a number beyond those that select() takes.
+    ready = select.poll()
+    for file in (listener, sys.stdin):
+        ready.register(file, select.POLLIN)
+    while sys.stdin.fileno() not in dict(ready.poll()):
         connection, _ = listener.accept()
         if os.fork() == 0:
             signal.signal(signal.SIGCHLD, signal.SIG_DFL)
