@@ -16,10 +16,11 @@ from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.database_cut import database_cut
+from aggregator.execution.first_loads import NotLoaded
 from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
 from aggregator.execution.recent_inserts import Needs, RecentInserts
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
-from aggregator.execution.table_copies import check_in_copy
+from aggregator.execution.table_copies import check_in_copy, check_snapshot_loaded
 from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
@@ -67,13 +68,16 @@ class CutSelector:
     )
     """The last cut of some tables. It is selected again only if a leaf in this process changes."""
 
-    async def select(self, run: Run, collections: Mapping[str, Collection]) -> Cut:
+    async def select(
+        self, run: Run, collections: Mapping[str, Collection], needs_rows: bool = True
+    ) -> Cut:
         """Selects the cut for a query. ``collections`` is keyed by the statement's table names.
 
         Raises AlderError(UNAVAILABLE) if a shard can't be read, or if the shard may be behind a cut
         that it served earlier. Reading such a shard would violate monotonic reads (invariant I8).
         Also raises AlderError(DEADLINE), and the errors of
-        :func:`aggregator.execution.as_of.as_of_cut`.
+        :func:`aggregator.execution.as_of.as_of_cut`. If the query ``needs_rows``, and not only a
+        plan, raises NotLoaded during the first snapshot of a table.
         """
         begin = time.monotonic()
         names, stamps = tuple(collections), self._stamps(run, collections)
@@ -84,7 +88,7 @@ class CutSelector:
             found = None
         count_lookup(Cache.CUTS, found is not None)
         while found is None:
-            found = await self._try_select(run, collections, inserted)
+            found = await self._try_select(run, collections, inserted, needs_rows)
             if found and found.is_final and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, found))
         run.scatter_us += since_us(begin)
@@ -105,6 +109,8 @@ class CutSelector:
             wanted.append(_min_positions(run.request, {"": collection}, {})[key])
         if collection.initial_ends:
             wanted.append(log_positions(collection.initial_ends))
+        if collection.table and collection.table.end:
+            wanted.append(log_positions([collection.table.end]))
         return reduce(PositionVector.merged, wanted)
 
     @cached_property
@@ -147,6 +153,7 @@ class CutSelector:
         run: Run,
         collections: Mapping[str, Collection],
         inserted: Mapping[str, PositionVector],
+        needs_rows: bool,
     ) -> Cut | None:
         """Makes one attempt to select the cut. ``inserted``: the end of each table's inserts.
 
@@ -204,6 +211,15 @@ class CutSelector:
         }
         served, warnings, is_final = self.scatter.served, [], True
         for key, one in by_id.items():
+            try:
+                check_snapshot_loaded(one, newest[key])
+                if key in newest_of:
+                    await self._commits.check_loaded(one, newest[key], left_s(run, 0.0))
+            except NotLoaded:
+                if needs_rows:
+                    raise
+                is_final = False
+                continue
             if one.has_lake_sources and key in newest_of:
                 whole = await self._commits.cut(one, newest[key], left_s(run, 0.0))
                 needed = wanted[key].merged(served[key].front)[LOG_SOURCE, 0]
@@ -229,7 +245,11 @@ class CutSelector:
         }
         for name in as_of_cuts:
             as_of = TableName.decode(name).as_of
-            if covered[name].has_lake_sources and as_of and as_of.kind == TIMESTAMP:
+            is_time = as_of is not None and as_of.kind == TIMESTAMP
+            for past in (positions[name], as_of_cuts[name].except_at):
+                if past is not None:
+                    await self._commits.check_past(covered[name], past, is_time, left_s(run, 0.0))
+            if covered[name].has_lake_sources and is_time:
                 whole = await self._commits.cut(covered[name], positions[name], left_s(run, 0.0))
                 positions[name] = whole.positions
                 warnings += [old_commit_warning(covered[name])] * (not whole.is_known)

@@ -112,6 +112,8 @@ class Run:
     """The statement or one of its views calls ``current_user()`` or reads a claim."""
     incremental: bool = False
     """The plan is for a subscription, which runs it over changed rows if it can."""
+    waits_for_loads: bool = True
+    """False if the caller itself waits for the first snapshot of a table, and then tries again."""
     now_us: int | None = None
     """The value of now(); None for the current time."""
     shape_id: int = 0

@@ -25,6 +25,7 @@ from aggregator.execution.authorize import Authorized, authorized
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.early_plans import EarlyPlans, check_plan, narrowed
 from aggregator.execution.finish import combine
+from aggregator.execution.first_loads import WAIT_S_MAX, when_loaded
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import (
     AggregatorSettings,
@@ -148,7 +149,7 @@ class Queries:
             return prepared
 
         return await self.with_plan(
-            run, await self.authorize(run), nothing_more, False, skips_shards
+            run, await self.authorize(run), nothing_more, False, skips_shards, needs_rows=False
         )
 
     async def answer(self, run: Run) -> Answered:
@@ -385,16 +386,19 @@ class Queries:
         step: Callable[[Prepared], Awaitable[T]],
         runs: bool = True,
         skips_shards: bool = False,
+        needs_rows: bool = True,
     ) -> T:
         """Prepares a query and calls ``step`` with the prepared query.
 
         After an error, repeats the preparation and the step if another attempt can help. ``runs``:
         the step runs the plan. ``skips_shards``: the step needs no shard that the plan excludes,
-        and reads the cut only after it has run the plan.
+        and reads the cut only after it has run the plan. ``needs_rows``: rows are read at the cut,
+        now or later, so the query must wait for the first snapshots of its tables.
         """
         run.coverage = Coverage(Policy.from_proto(run.request.policy))
         statement, attempts = allowed.statement, itertools.count()
-        select, early = partial(self._cut_selector.select, run), self._early_plans
+        select = partial(self._cut_selector.select, run, needs_rows=needs_rows)
+        early = self._early_plans
         run.shape_id = statement.shape.id
 
         async def attempt(collections: Mapping[str, Collection]) -> T:
@@ -442,8 +446,14 @@ class Queries:
         is_trial = self.poison_statements.check(run.sql, time.monotonic())
         succeeded = False
         try:
-            done = await self._attempts.run(
-                run.sql, statement.tables, run.coverage, run.deadline_s, attempt
+            done = await when_loaded(
+                lambda: self._attempts.run(
+                    run.sql, statement.tables, run.coverage, run.deadline_s, attempt
+                ),
+                self._cut_selector.lag_sources,
+                WAIT_S_MAX if run.waits_for_loads else 0.0,
+                run.deadline_s,
+                is_concealed=bool(run.lent_by),
             )
             succeeded = True
             return done

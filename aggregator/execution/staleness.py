@@ -158,7 +158,9 @@ async def _lags(
     asking_log = _log_lags(lag_sources.log, collection, positions, now_us, timeout_s)
     if not (topics or connectors):
         return await asking_log
-    of_log, reports = await asyncio.gather(asking_log, _reports(lag_sources, collection, timeout_s))
+    of_log, reports = await asyncio.gather(
+        asking_log, tailer_reports(lag_sources, collection, timeout_s)
+    )
 
     def connector_lag_us(name: str) -> float:
         own = reports.get((name, WHOLE_SOURCE), ())
@@ -201,7 +203,7 @@ def lag_of(position: int, report: tailer_pb2.PartitionProgress, now_us: int) -> 
     return lag_us(position, report.ends, waiting_us, now_us)
 
 
-async def _reports(
+async def tailer_reports(
     lag_sources: LagSources, collection: Collection, timeout_s: float
 ) -> dict[PartitionKey, list[tailer_pb2.PartitionProgress]]:
     """Fetches the tailers' progress reports, grouped by partition.

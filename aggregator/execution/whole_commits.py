@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Final, NamedTuple
 
+from aggregator.execution.first_loads import NotLoaded, before_first_load
 from alder.catalog.lake_url import LakeUrl
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
@@ -45,6 +46,34 @@ class WholeCommits:
         default_factory=partial(LruCache, _SOURCES_MAX), init=False
     )
 
+    async def check_loaded(
+        self, collection: Collection, at: PositionVector, timeout_s: float
+    ) -> None:
+        """Raises NotLoaded if the newest positions lack a part of a table's first commit."""
+        offset = at[_LOG]
+        for source in collection.sources:
+            if source.kind.is_lake:
+                end = (await self._commits(collection, source.url, offset, timeout_s)).loaded_at
+                if end is None or offset < end:
+                    raise NotLoaded(collection, source, offset, end)
+
+    async def check_past(
+        self, collection: Collection, at: PositionVector, is_time: bool, timeout_s: float
+    ) -> None:
+        """Raises AlderError(OUT_OF_RANGE) if an AS OF is within the first commit of a table.
+
+        What the collection had before that commit can still be read. But if it had nothing, the
+        result for a time would claim that the table was empty then.
+        """
+        offset = at[_LOG]
+        for source in collection.sources:
+            if source.kind.is_lake:
+                commits = await self._commits(collection, source.url, offset, timeout_s)
+                is_early = commits.loaded_at is None or offset < commits.loaded_at
+                may_divide = commits.whole_at(offset) < offset or 0 < offset < commits.known_from
+                if is_early and (may_divide or (is_time and offset == 0)):
+                    raise before_first_load(collection)
+
     async def cut(self, collection: Collection, at: PositionVector, timeout_s: float) -> WholeCut:
         """The last positions up to ``at``, which the leaves have reached. Raises AlderError."""
         offset, name = at[_LOG], collection.name
@@ -54,9 +83,7 @@ class WholeCommits:
             offset = earlier
         opened_us = [one.opened_us for one in tables if one.open_from is not None]
         warnings = []
-        if any(one.loaded_at is None or offset < one.loaded_at for one in tables):
-            warnings.append(f"a table of {name} is not loaded yet, so its rows are missing")
-        elif opened_us and self.wall_clock_us() - min(opened_us) > _SLOW_COMMIT_US:
+        if opened_us and self.wall_clock_us() - min(opened_us) > _SLOW_COMMIT_US:
             warnings.append(f"{name} lacks a commit that is being loaded, and later appends")
         if any(one.is_cut or one.differs_at > collection.copy_begin for one in tables):
             warnings.append(f"{name} lacks rows of its table")
@@ -71,7 +98,9 @@ class WholeCommits:
         self, collection: Collection, url: str, offset: int, timeout_s: float
     ) -> Commits:
         key = collection.collection_id, collection.restore_id, url
-        if (known := self._known.get(key)) and offset <= known[0]:
+        # The first commit may end while the leaves are behind.
+        known = self._known.get(key)
+        if known and offset <= known[0] and known[1].loaded_at is not None:
             return known[1]
         request = log_pb2.ProducerRequest(
             topic=collection.log_topic, producer=LakeUrl.parse(url).producer, connector=True

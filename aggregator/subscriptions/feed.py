@@ -16,6 +16,7 @@ from typing import Final
 
 import pyarrow as pa
 
+from aggregator.execution import first_loads
 from aggregator.gather.coverage import leaf_of
 from aggregator.subscriptions.evaluation import State
 from aggregator.subscriptions.evaluator import Evaluator, Resources
@@ -145,14 +146,16 @@ class Feed:
 
     async def _advanced(self) -> State:
         """The next state. Once there is a result, an outage is endured for a query's timeout."""
-        give_up_s = math.inf
+        give_up_s, load_wait_end_s = math.inf, time.monotonic() + first_loads.WAIT_S_MAX
         while True:
             try:
                 return await self.evaluator.advance(self._state)
             except AlderError as error:
                 now_s = time.monotonic()
                 give_up_s = min(give_up_s, now_s + self._resources.settings.timeout_s_default)
-                if self._state is None or error.reason not in TEMPORARY or now_s >= give_up_s:
+                is_loading = first_loads.LOADING_KEY in error.metadata and now_s < load_wait_end_s
+                is_endured = self._state is not None and error.reason in TEMPORARY
+                if not (is_loading or is_endured) or now_s >= give_up_s:
                     raise
             await asyncio.sleep(RETRY_S)
 

@@ -13,6 +13,7 @@ from alder.catalog.lake_url import DELTA, FILES, LakeUrl
 from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unavailable, unsupported
 from alder.errors import AlderError
+from alder_common.records.lake_commits import Commits
 from tailer.settings import TailerSettings
 from tailer.sources.connector import Connector, Target
 from tailer.sources.driver import SourceDriver
@@ -20,7 +21,7 @@ from tailer.sources.files.links import Links
 from tailer.sources.lake.folder import Folder
 from tailer.sources.lake.follower import Follower
 from tailer.sources.lake.ledger import Ledger
-from tailer.sources.lake.listed import ListedTable
+from tailer.sources.lake.listed import ListedTable, NoFiles
 from tailer.sources.lake.model import LakeTable
 from tailer.sources.lake.records import RecordWriter
 from tailer.sources.model import ReadLimits
@@ -92,6 +93,11 @@ class TableConnector(Connector):
                 target.current_at_s, target.backlog_bytes = begun_s, 0
                 await self._swap_copy(ledger)
                 await asyncio.sleep(self._interval_s)
+        except AlderError as error:
+            # Queries wait for the first commit, which for an empty folder has no rows.
+            if isinstance(error.__cause__, NoFiles) and ledger.commits == Commits():
+                await ledger.commit()
+            raise
         finally:
             thread.shutdown(wait=False)
 

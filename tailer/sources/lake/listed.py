@@ -16,6 +16,7 @@ from alder.catalog.file_blocks import ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
 from alder.common_errors import over_limit, unavailable
+from alder.errors import AlderError, Reason
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
@@ -27,6 +28,10 @@ from tailer.sources.model import RawBatch
 
 _LISTINGS_MAX: Final = 10
 """A job adds and removes its files one by one. Its end is awaited for this many listings."""
+
+
+class NoFiles(AlderError):
+    """The URL matches no file. The folder may be new, or its disk may not be mounted."""
 
 
 class ListedTable:
@@ -73,7 +78,7 @@ class ListedTable:
         if problem := listing.failure or listing.warning:
             raise unavailable(problem)
         if not listing.files:
-            raise unavailable("no file matches it; rows are kept until one does")
+            raise NoFiles(Reason.UNAVAILABLE, "no file matches it; rows are kept until one does")
         return listing
 
     def _read(self, file: ListedFile) -> Iterator[pa.RecordBatch]:

@@ -327,7 +327,15 @@ def test_queries_see_the_whole_table_while_it_is_copied(t):
     with t.pg.connect() as writer:
         writer.execute("BEGIN; SELECT pg_current_xact_id()")
         t.db.mirror(t.pg.url())
-        assert "first snapshot" in t.warnings("SELECT count(*) FROM @")
+
+        def refusal(consistency):
+            with pytest.raises(alder.OperationalError) as refused:
+                t.db.execute(f"SELECT count(*) FROM {t.name}", timeout_s=1, consistency=consistency)
+            return str(refused.value)
+
+        for consistency in (None, "latest"):
+            progress = "yet (waiting for open transactions in PostgreSQL)"
+            eventually(lambda: progress in refusal(consistency), "the progress")  # noqa: B023
     t.check("count(*)")
     before = t.db.execute(f"SELECT count(*) FROM {t.name}")
     before.fetchall()

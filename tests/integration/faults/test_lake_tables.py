@@ -122,16 +122,11 @@ def test_a_query_sees_whole_commits_and_its_own_writes(server, tmp_path):
         db.create_collection("whole", source_urls=[table.url], shards=2)
 
         def version():
-            cursor = db.execute("SELECT count(*) FROM whole")
-            [(seen,)] = cursor.fetchall()
-            if not seen:
-                assert "not loaded yet" in cursor.trailer.warnings[0]
-                return None
             [(ratio, same)] = rows(db, "SELECT ratio, count(*) FROM whole WHERE id >= 0 GROUP BY 1")
             assert same == count
             return ratio
 
-        eventually(version, "the snapshot")
+        eventually(version, "the snapshot", alder.OperationalError)
         writing, seen = pool.submit(write), [0.5]
         while seen[-1] != last + 0.5:
             seen.append(version())
@@ -141,6 +136,54 @@ def test_a_query_sees_whole_commits_and_its_own_writes(server, tmp_path):
         for (moment,) in rows(db, "SELECT max(_log_time) FROM whole GROUP BY _offset // 1000"):
             sql = f"SELECT count(id), count(DISTINCT ratio) FROM whole AS OF TIMESTAMP '{moment}'"
             assert rows(db, sql) == [(count, 1)]
+
+
+def test_a_query_gets_all_rows_of_the_first_commit_or_an_error(server, tmp_path):
+    deltalake.write_deltalake(tmp_path, pa.table({"id": range(20_000)}))
+    sql = "SELECT count(*) FROM first_view"
+
+    def first_result(read):
+        with server.connect() as own:
+            return eventually(lambda: read(own), "a result", alder.OperationalError)
+
+    def subscribed(own):
+        with own.subscribe(sql) as batches:
+            return next(batches).added
+
+    reads = lambda own: rows(own, sql), lambda own: rows(own, sql, consistency="latest"), subscribed
+    with server.connect() as db, ThreadPoolExecutor(len(reads)) as pool:
+        db.create_collection("first", source_urls=[f"file://{tmp_path}?format=delta"], shards=2)
+        db.execute("CREATE VIEW first_view AS SELECT * FROM first")
+        assert list(pool.map(first_result, reads)) == [[(20_000,)]] * len(reads)
+        [(moment,)] = rows(db, "SELECT min(_log_time) FROM first")
+        for past in (f"TIMESTAMP '{moment}'", "POSITION 'log/0:500'"):
+            with pytest.raises(alder.Error, match="had not loaded its table at that point"):
+                db.execute(f"SELECT count(*) FROM first AS OF {past}")
+
+
+def test_a_table_that_cannot_be_read_fails_queries_with_the_cause(server, tmp_path):
+    sql, cause = "SELECT count(*) FROM absent", "has not loaded all rows.*can't be read"
+    with server.connect() as db:
+        db.create_collection("absent", source_urls=[f"file://{tmp_path}/t?format=delta"])
+        eventually(lambda: errors(db, "absent"), "the problem")
+        with pytest.raises(alder.OperationalError, match=cause):
+            db.execute(sql)
+        with pytest.raises(alder.OperationalError, match=cause), db.subscribe(sql) as batches:
+            next(batches)
+        deltalake.write_deltalake(tmp_path / "t", pa.table({"id": [1, 2]}))
+        assert eventually(lambda: rows(db, sql), "rows", alder.OperationalError) == [(2,)]
+
+
+@pytest.mark.parametrize("exists", [True, False])
+def test_a_folder_without_files_does_not_hold_up_queries(server, tmp_path, exists):
+    name, folder = f"no_files_{exists:d}", tmp_path if exists else tmp_path / "later"
+    sql = f"SELECT count(*) FROM {name}"
+    with server.connect() as db:
+        db.create_collection(name, source_urls=[f"file://{folder}/*.jsonl?removed=delete"])
+        assert rows(db, sql, min_positions=db.append(name, [{"id": 1}])) == [(1,)]
+        folder.mkdir(exist_ok=True)
+        (folder / "a.jsonl").write_text('{"id": 2}\n')
+        eventually(lambda: rows(db, sql) == [(2,)], "the file")
 
 
 @pytest.mark.parametrize("version_path", ["", "version"])
@@ -239,7 +282,7 @@ def test_a_table_that_lowers_versions_is_copied_again_or_warned_of(server, tmp_p
         db.create_collection(name, key_path="id", settings=settings)
         db.append(name, [{"id": 9, "version": 1}] * (not is_alone))
         db.change_sources(name, add_urls=[f"file://{tmp_path}?format=delta"])
-        eventually(lambda: read() == (first, False), "the snapshot", alder.ProgrammingError)
+        eventually(lambda: read() == (first, False), "the snapshot", alder.Error)
         deltalake.DeltaTable(tmp_path).update({"version": "2"})
         eventually(lambda: read() == ([(1, 2), (2, 2)], False), "the update")
         deltalake.DeltaTable(tmp_path).restore(0)
