@@ -181,6 +181,7 @@ class Connectors:
             log,
             declare,
             lambda: self._catalog.allow_deletions(request, _CATALOG_S_MAX),
+            lambda unsaved: self._catalog.add_conventions(unsaved, _CATALOG_S_MAX),
         )
 
     async def _declare(self, name: str, topic_id: str, source: str, table: TableCopy) -> Collection:

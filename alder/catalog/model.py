@@ -175,6 +175,7 @@ class Collection:
     - ``lost_objects``: segments that object storage has lost, and that an operator has given up.
     - ``diverged_shards``: shards whose replicas differ, so that queries must not read them.
     - ``group``: its colocation group, whose members have equal keys on the same leaves; 0 for none.
+    - ``file_decisions``: how its files were read; see :mod:`alder.catalog.conventions`.
     - ``log_moved``: its log was moved to Kafka, but the id of its topic is that of one on disk.
     """
 
@@ -210,6 +211,7 @@ class Collection:
     log_moved: bool = False
     has_untyped_keys: bool = False
     has_truncations: bool = False
+    file_decisions: tuple[str, ...] = ()
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -229,6 +231,7 @@ class Collection:
             erasures=tuple(map(Erasure.from_proto, message.erasures)),
             initial_ends=tuple(message.initial_ends),
             lost_objects=tuple(message.lost_objects),
+            file_decisions=tuple(message.file_decisions),
             diverged_shards=tuple(message.diverged_shards),
             backup_stores=tuple(message.backup_stores),
             table=TableCopy.from_proto(message.table) if message.HasField("table") else None,

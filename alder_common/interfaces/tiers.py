@@ -126,6 +126,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.ClaimIndexRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ClaimIndexResponse: ...
 
+    async def add_conventions(
+        self, request: catalog_pb2.AddConventionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.Conventions: ...
+
     async def set_log_trimming(
         self, request: catalog_pb2.SetLogTrimmingRequest, timeout_s: float | None = None
     ) -> catalog_pb2.SetLogTrimmingResponse: ...

@@ -194,6 +194,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.AllowDeletions": Rule(_needs(Right.DELETE), "collection", is_change=True),
     "Catalog.Erase": Rule(_needs(Right.DELETE, OPERATE), "collection", is_change=True),
     "Catalog.ClaimIndex": Rule(_needs(APPEND), "collection", is_change=True),
+    "Catalog.AddConventions": Rule(_needs(APPEND), "collection", is_change=True),
     "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.RecordBackup": Rule(_RECORDS, is_change=True),
     "Catalog.ChangeSources": Rule(

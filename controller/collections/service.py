@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, nullcontext
 from dataclasses import replace
 from typing import Final
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.model import (
     LOG_SOURCE,
     Collection,
@@ -44,6 +45,7 @@ from controller.collections import (
     verdicts,
 )
 from controller.collections.creation import all_created, replacement
+from controller.collections.file_decisions import add_decisions
 from controller.collections.partitions import registration
 from controller.collections.rebuild_start import checked_copy, checked_key_change
 from controller.collections.transformations import checked_ordinal_bits
@@ -375,6 +377,17 @@ class CollectionRequests:
         )
         owner = self._collection(state, name).settings.index_name
         return catalog_pb2.ClaimIndexResponse(index_name=owner)
+
+    async def add_conventions(
+        self, request: catalog_pb2.AddConventionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.Conventions:
+        """Stores how files of a collection were read, and returns all its conventions."""
+        self._catalog.check_open()
+        name, decisions = request.collection, request.decisions
+        state = await self._redefine(
+            lambda now: add_decisions(now.snapshot, self._collection(now, name), decisions)
+        )
+        return Conventions.of(self._collection(state, name)).to_proto()
 
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None

@@ -20,7 +20,7 @@ from alder.common_errors import unavailable, unsupported
 from alder.conversion import log_records
 from alder.conversion.arrow_ipc import from_bytes, to_bytes
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2, tailer_pb2
+from alder.v1 import catalog_pb2, log_pb2, tailer_pb2
 from alder_common.interfaces.tiers import LogClient
 
 BATCH_BYTES: Final = 2 << 20
@@ -119,6 +119,8 @@ class Target:
     """
     allow_deletions: Callable[[], Awaitable[object]]
     """Prepares the collection for its first deletion record. Raises AlderError."""
+    add_conventions: Callable[[catalog_pb2.AddConventionsRequest], Awaitable[object]]
+    """Stores how files were read. Raises AlderError."""
     problem: str = ""
     """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
     warning: str = ""

@@ -9,9 +9,10 @@ import asyncio
 import time
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cached_property, partial
 from typing import Final
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import FileBlock, ListedFile, decoded, list_of
 from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
@@ -190,21 +191,37 @@ class Discovery:
         names = sorted(settled)[: max(files_max - count, 0)]
         are_few = count + len(names) <= OWN_PARTITIONS
         alone = [ListedFile(one, settled[one]) for one in names if are_few or one in self._known]
-        found = await asyncio.to_thread(self._detect, source, alone) if alone else []
+        if names:
+            lookup = catalog_pb2.AddConventionsRequest(collection=self.collection)
+            stored = await self._catalog.add_conventions(lookup, timeout_s=10)
+            self._reader.conventions = Conventions.from_proto(stored)
+        found = await asyncio.to_thread(self._detect, alone, search) if alone else []
         shared = (name for name in names if not are_few and name not in self._known)
         waiting = [ListedFile(name, settled[name]) for name in shared]
         waiting.sort(key=lambda file: file.time_us)
         while found or waiting:
             files = [] if found else await asyncio.to_thread(self._count, source, waiting, search)
+            if unsaved := self._reader.conventions.take_unsaved(self.collection):
+                await self._catalog.add_conventions(unsaved, timeout_s=10)
             sent = request(found=found, files=list_of(files), known_files=count)
             response = await self._catalog.register_partitions(sent, timeout_s=10)
             self.source = source = Source.from_proto(response.source)
             count, found = count + len(found) + len(files), []
 
-    def _detect(self, source: Source, files: list[ListedFile]) -> list[catalog_pb2.SourcePartition]:
+    @cached_property
+    def _reader(self) -> FileReader:
+        return FileReader.of(self.source, read_limits(self._settings))
+
+    def _detect(
+        self, files: list[ListedFile], search: _Search
+    ) -> list[catalog_pb2.SourcePartition]:
         """The entries of files that each get a partition."""
-        reader = FileReader.of(source, read_limits(self._settings))
-        detected = (get() for _, get in fetched_ahead(partial(_with_format, reader), iter(files)))
+        detected = []
+        for _, get in fetched_ahead(partial(_with_format, self._reader), iter(files)):
+            try:
+                detected.append(get())
+            except AlderError as error:
+                search.errors.setdefault(WHOLE_SOURCE, error.message)
         return [
             catalog_pb2.SourcePartition(name=file.name, identity=file.identity, format=file.format)
             for file in detected
@@ -214,7 +231,7 @@ class Discovery:
         self, source: Source, waiting: list[ListedFile], search: _Search
     ) -> list[ListedFile]:
         """Takes the first files off the list, and counts their records for about a second."""
-        reader = FileReader.of(source, read_limits(self._settings))
+        reader = self._reader
         until_s, files, taken = time.monotonic() + _COUNTING_S, list[ListedFile](), 0
         large = (file for file in waiting if _is_large_text(file))
         room = range(_LARGE_PARTITIONS - len(source.partitions))
@@ -239,7 +256,9 @@ def _with_format(reader: FileReader, file: ListedFile) -> ListedFile:
     """An unreadable file is registered without a format, so that its partition shows the error."""
     try:
         return reader.detect(file)
-    except AlderError:
+    except AlderError as error:
+        if error.reason is Reason.INVALID_ARGUMENT:  # It is ambiguous, and a later file may help.
+            raise
         return file
 
 

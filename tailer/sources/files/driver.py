@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from contextlib import suppress
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.sources import Source
 from alder.errors import AlderError
 from alder_common.interfaces.tiers import CatalogClient
@@ -22,6 +23,7 @@ class Driver(SourceDriver):
 
     def open(self, what: Opening) -> FilePartition:
         reader, file = FileReader.of(what.source, self.limits), what.partition
+        reader.conventions = Conventions.of(what.collection)
         reader.keeps_wrappers = keeps_wrappers(what.collection)
         reader.refuses_earlier_logs = what.source.has_old_offsets and what.collection.has_deletions
         if file.blocks:

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 
 import numpy as np
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import EARLIER_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import ReadOptions
@@ -56,6 +57,8 @@ class FileReader:
     keeps_wrappers: bool = False
     refuses_earlier_logs: bool = False
     """True if deletions name records by the offsets that an earlier release gave them."""
+    conventions: Conventions = field(default_factory=Conventions)
+    """Those of the collection. :meth:`detect` follows them, and adds what a file shows."""
     _engine: Engine = field(default_factory=Engine)
     _formats: dict[ListedFile, FileFormat] = field(default_factory=dict)
     """That of the last file, because choosing it may take a pass over the whole file."""

@@ -9,6 +9,7 @@ from functools import partial
 from importlib.util import find_spec
 from typing import Any, Final
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.lake_url import DELTA, FILES, LakeUrl
 from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unavailable, unsupported
@@ -73,9 +74,10 @@ class TableConnector(Connector):
         url, ledger = LakeUrl.parse(target.source.url), Ledger(target.log)
         thread = ThreadPoolExecutor(1, "lake-table")
         run = partial(self._run_blocking, thread)
+        conventions = Conventions.of(target.collection)
         try:
             if url.format == FILES:
-                table = await run(ListedTable, target.source, self._settings)
+                table = await run(ListedTable, target.source, self._settings, conventions)
             else:
                 table = await run(open_table, url, Links.of(target.source))
             await ledger.load()
@@ -87,7 +89,10 @@ class TableConnector(Connector):
                 begun_s = time.monotonic()
                 if version := await run(table.newer_than, "" if follower.needs_copy else name):
                     target.backlog_bytes = None
+                    conventions.decisions.update(target.collection.file_decisions)
                     await follower.apply(version)
+                    if unsaved := conventions.take_unsaved(target.collection.name):
+                        await target.add_conventions(unsaved)
                     name, version = version.name, None
                 target.problem, target.activity = "", ""
                 target.current_at_s, target.backlog_bytes = begun_s, 0

@@ -12,6 +12,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
@@ -37,9 +38,10 @@ class NoFiles(AlderError):
 class ListedTable:
     """The files that a source's URL matches. Methods raise AlderError and OSError."""
 
-    def __init__(self, source: Source, settings: TailerSettings) -> None:
+    def __init__(self, source: Source, settings: TailerSettings, conventions: Conventions) -> None:
         self._lister = Lister(source.url, settings.files_listed_max, Links.of(source))
         self._reader = FileReader.of(source, read_limits(settings))
+        self._reader.conventions = conventions
         self._settings = settings
         options = FileUrl.parse(source.url).options
         self._options = digest(*sorted(one for one in options.items() if one[0] != "links"))
@@ -82,7 +84,7 @@ class ListedTable:
         return listing
 
     def _read(self, file: ListedFile) -> Iterator[pa.RecordBatch]:
-        for batch in self._reader.batches(file, 0):
+        for batch in self._reader.batches(self._reader.detect(file), 0):
             if isinstance(batch.records, pa.Table):
                 yield from batch.records.to_batches()
             elif len(batch.records):

@@ -452,7 +452,7 @@ def run_connector(t, on_append, is_done):
 
     async def run():
         log = SimpleNamespace(state=b"", append=append, load=AsyncMock())
-        target = Target(collection, Source("postgres1", t.pg.url(t.name)), log, declare, None)
+        target = Target(collection, Source("postgres1", t.pg.url(t.name)), log, declare, None, None)
         limits = ReadLimits(1 << 20, 1000, 1 << 20, 10)
         own = connector.SlotConnector({target}, "alder_own", limits, DecodeLimits())
         task = asyncio.create_task(own.run())

@@ -35,6 +35,7 @@ _RPCS = {
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase Mirror": ADMINS,
         "ClaimIndex": APPEND,
+        "AddConventions": APPEND,
         "RecordBackup": BACKUP,
         "RegisterPartitions StoreVerdict DeclareTable Heartbeat ClaimAlerts UpdateAlert": NODES,
     },

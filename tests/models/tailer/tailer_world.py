@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 import pyarrow as pa
 from log_records import Record, answered
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.model import Collection, Node, Shard, Snapshot
 from alder.catalog.sources import Source, SourcePartition
 from alder.conversion.arrow_ipc import from_bytes
@@ -15,6 +16,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
 from alder_common.catalog.slots import split_evenly
 from alder_common.interfaces.tiers import LeafClient, TailerClient
+from controller.collections.file_decisions import add_decisions
 from controller.collections.partitions import registered
 from controller.settings import ControllerSettings
 from leaf.rows.push_acceptance import AcceptanceState, PushHeader, applied, decide
@@ -229,6 +231,14 @@ class FakeCatalog:
         self.snapshot = replace(self.snapshot, revision=self.snapshot.revision + 1, **changes)
         self._changed.set()
         self._changed = asyncio.Event()
+
+    async def add_conventions(
+        self, request: catalog_pb2.AddConventionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.Conventions:
+        collection = self.snapshot.collections[request.collection]
+        for change in add_decisions(self.snapshot, collection, request.decisions):
+            self.set(collections={collection.name: (collection := change.collection)})
+        return Conventions.of(collection).to_proto()
 
     async def register_partitions(
         self,

@@ -107,7 +107,7 @@ def started(log, key="", writer=None):
     ledger = Ledger(log)
     asyncio.run(ledger.load())
     return Follower(
-        Target(collection, Source("file1", ""), log, None, None),
+        Target(collection, Source("file1", ""), log, None, None, None),
         ledger,
         writer or WRITERS[key],
         run,
