@@ -22,7 +22,7 @@ from aggregator.statement.names import (
 )
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, exact_numbers, followed, time_zones, types
+from aggregator.values import coercions, exact_numbers, followed, followed_limits, time_zones, types
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Exact, Value
@@ -30,7 +30,7 @@ from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.sql_types import SqlType
-from alder.catalog.table_copy import LOCAL_TIME
+from alder.catalog.table_copy import INFINITE_TIMES, LOCAL_TIME
 from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
@@ -318,8 +318,13 @@ class CollectionTable(Table):
             found = replace(found, elements=partial(lists.of_field, entry.path, tags, known.schema))
         is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
         if column := self._names.followed.get(entry.path):
-            if column.warning:
-                self._bindings.warn(column.warning, self._bindings.column(self._reference, entry))
+            if column.sql_type.startswith("DECIMAL") and entry.others:
+                tags = (*entry.types, *entry.others)
+                misfits = (stored_column(entry.path, tag, tags) for tag in entry.others)
+                others = [Value(self._column(one), self._type(one)) for one in misfits]
+                found = followed_limits.with_misfits(self._bindings, found, column, others)
+            if column.source_type in INFINITE_TIMES:
+                self._bindings.reads_followed_times = True
             found = followed.typed(found, column)
             if not column.sql_type:
                 below = (tag for own, _ in self._names.stored_tags(entry) for tag in own)

@@ -20,7 +20,16 @@ from aggregator.statement.scope import CLOCK_COLUMNS
 from aggregator.statement.security import CLOCK, is_volatile, reads_clock, with_utc_clock
 from aggregator.statement.table_name import is_default_schema
 from aggregator.statement.templates import fill_template
-from aggregator.values import casts, coercions, comparisons, nested, time_zones, types
+from aggregator.values import (
+    casts,
+    coercions,
+    comparisons,
+    followed_calls,
+    followed_limits,
+    nested,
+    time_zones,
+    types,
+)
 from aggregator.values.bounds import refuse_exclusion
 from aggregator.values.types import Kind
 from aggregator.values.value import Value
@@ -230,6 +239,8 @@ class Expressions:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         if target.kind is Kind.TEXT:
             target = replace(target, is_stated_text=True)
+        if target.sql.is_float and value.type.sql.is_decimal and value.member:
+            value = followed_limits.as_float(value)
         if node.is_try:
             value = _without_checks(value)
         if not self.context.is_postgres:  # PostgreSQL drops the offset of a literal.
@@ -260,6 +271,8 @@ class Expressions:
                 "a lambda is not allowed here; pass it to a function such as list_transform",
             )
         document, path = self.value(node.head, scope), self.value(node.body, scope)
+        if exact := followed_calls.extract_json(document, path):
+            return exact
         inner = document.node
         if document.type.is_dynamic:
             inner = coercions.json(document)

@@ -11,7 +11,15 @@ from aggregator.binding.scope import BoundColumn, Column, Scope
 from aggregator.functions.allowed import FUNNEL, GAP_FILL, GEO, MATCH, SCORE, SEARCH
 from aggregator.statement import sorted_numbers, templates
 from aggregator.statement.security import Catalog
-from aggregator.values import coercions, generic_calls, ordering, types, wide_numbers
+from aggregator.values import (
+    coercions,
+    followed,
+    followed_calls,
+    generic_calls,
+    ordering,
+    types,
+    wide_numbers,
+)
 from aggregator.values.calls import Call
 from aggregator.values.context import Context, element_example
 from aggregator.values.signatures import overloads
@@ -89,7 +97,8 @@ def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
         values = [builder.orders[0][1], *values]
     describe = partial(_describe_call, node)
     call = Call(name, values, builder.built, describe, labels, node.distinct)
-    return generic_calls.coerce_call(expressions.context, call)
+    call = call.having(*followed.search_arguments(context, name, values))
+    return followed_calls.bind_call(context, call) or generic_calls.coerce_call(context, call)
 
 
 def argument_scope(node: Expression, scope: Scope) -> Scope:

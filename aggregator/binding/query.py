@@ -14,6 +14,7 @@ from aggregator.binding.scope import Column, Found
 from aggregator.statement import instants, reader_values
 from aggregator.statement.access import MemberRead
 from aggregator.statement.barriers import Barrier
+from aggregator.statement.checked import Checked
 from aggregator.statement.instants import Instant
 from aggregator.statement.scope import Bindings
 from aggregator.values import coercions, nested, types
@@ -140,7 +141,8 @@ class BoundQuery:
 
     def _read_column(self, alias: str, column: Column) -> Column:
         value = column.value
-        if not isinstance(value.node, ColumnRef) and value.elements is None:
+        node = value.node.value if isinstance(value.node, Checked) else value.node
+        if not isinstance(node, ColumnRef) and value.elements is None:
             # Evaluating one member again could give another value, as with random().
             value = replace(value, member=None)
         if self.is_grouped:

@@ -264,9 +264,9 @@ class Answered:
     notes: tuple[str, ...] = ()
 
     def warnings(self) -> Sequence[str]:
-        """The warnings of the plan, and those about the state of its collections."""
-        plan, at = self.prepared.plan, self.prepared.at
-        found = [*plan.warnings, *copy_warnings(at.collections, at.positions)]
+        """The warnings about the state of the query's collections."""
+        at = self.prepared.at
+        found = [*copy_warnings(at.collections.values())]
         found += dict.fromkeys(filter(None, map(lost_rows_warning, at.collections.values())))
         return [*found, *map(unindexed_warning, at.unindexed), *at.warnings]
 

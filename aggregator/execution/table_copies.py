@@ -1,6 +1,6 @@
 """What a query must know about the copies of followed tables at its cut."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from aggregator.execution.first_loads import NotLoaded, before_first_load
@@ -37,17 +37,11 @@ def check_in_copy(collection: Collection, *cuts: PositionVector | None) -> None:
     )
 
 
-def copy_warnings(
-    collections: Mapping[str, Collection], positions: Mapping[str, PositionVector]
-) -> Iterator[str]:
-    """Warns of each table whose rows at these positions are not those of the database."""
-    for name, collection in collections.items():
-        if (table := collection.table) is None:
-            continue
-        if table.is_outdated:
+def copy_warnings(collections: Iterable[Collection]) -> Iterator[str]:
+    """Warns of each table that no longer gets the changes of the database."""
+    for collection in collections:
+        if collection.table and collection.table.is_outdated:
             yield (
                 f"{collection.name} lacks the newest changes, until its table is copied again; "
                 "see `alder status`"
             )
-        elif positions[name][_LOG] < table.exact_from:
-            yield f"numbers that did not fit their column of {collection.name} are NULL here"

@@ -364,7 +364,6 @@ class PlanCache:
             plan,
             assumed=frozenset(bindings.assumptions.used),
             instants=bound.instants,
-            warnings=bindings.warnings(),
             members=tuple(bindings.assumptions.resolved),
             ambiguities=tuple(bindings.ambiguities.found.items()),
             is_filter=spec.incremental and len(plan.reads) == 1 and is_filter(node),

@@ -60,6 +60,7 @@ _GROUPS: Final = {
 
 def apply_rules(call: Call, operands: Sequence[Value]) -> Value:
     """Binds an expression in PostgreSQL's dialect. Raises AlderError."""
+    operands = followed.search_arguments(call.context, call.name, operands)
     result = _apply(call, operands)
     if not coercions.can_repeat(result.node):
         return result

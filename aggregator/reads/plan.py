@@ -179,7 +179,7 @@ class Plan:
     ``instants``: the positions of result columns in UTC that stand for a TIMESTAMPTZ.
     ``whole_sql``: the statement with its aggregates in one step, for use if their tables have rows
     instead of partials. In a plan of the class `partials`, that table is named `rows`.
-    ``warnings``: what the statement probably gets wrong, although it can run. ``members``: the
+    ``members``: the
     members of lists to which a view with this statement is bound. ``is_filter``: a subscription
     may run the plan over the changed rows alone. ``ambiguities``: advice about the names
     that a view with this statement should not have.
@@ -198,7 +198,6 @@ class Plan:
     assumed: frozenset[StringPath] = frozenset()
     instants: tuple[int, ...] = ()
     whole_sql: str = ""
-    warnings: tuple[str, ...] = ()
     members: tuple[str, ...] = ()
     ambiguities: tuple[tuple[Ambiguity, str], ...] = ()
     is_filter: bool = False

@@ -458,12 +458,9 @@ class Names:
             return Field(path, "JSON")
         overflow = self.overflow and path not in paths.RECORD_FIELDS
         column = None if overflow else self.followed.get(path)
-        if column and column.is_exact_decimal:
+        if column and column.sql_type.startswith("DECIMAL"):
             own = declared_tags(column.sql_type)
             return Field(path, column.sql_type, tuple(own), others=tuple(sorted(key.types - own)))
-        if column and "float" in key.types <= {"float", column.sql_type.lower()}:
-            # As mixed values, NaN and the infinities would count as NULL.
-            return Field(path, "DOUBLE", tuple(sorted(key.types)))
         return Field(path, sql_type(key.types), tuple(sorted(key.types)), overflow)
 
 

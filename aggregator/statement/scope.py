@@ -73,6 +73,7 @@ class Bindings:
         self.has_word_tests = False
         self.has_dotted_keys = False
         self.has_checks = False
+        self.reads_followed_times = False
         """Some expression fails on the rows that it would misread."""
         self.spellings_named: set[str] = set()
         """The names in the statement for which a field in another letter case exists too."""
@@ -88,7 +89,6 @@ class Bindings:
         self._tables: set[str] = set()
         self._labels: dict[str, str] = {}
         self._refusals: list[tuple[AlderError, str]] = []
-        self._warnings: dict[str, str] = {}
         self.hides_fields = False
         # DESCRIBE removes its references, but their names stay in the tree.
         self._numbers = itertools.count()
@@ -191,15 +191,6 @@ class Bindings:
         for error, column in self._refusals:
             if column in read:
                 raise error
-
-    def warn(self, message: str, column: str) -> None:
-        """Passes on a source's warning about a generated column, if that is read."""
-        self._warnings[column] = message
-
-    def warnings(self) -> tuple[str, ...]:
-        """The warnings about the bound statement."""
-        found = (self._warnings.get(name) for name in self._read_columns())
-        return tuple(dict.fromkeys(filter(None, found)))
 
     def _read_columns(self) -> Iterator[str]:
         for reference in self.references:

@@ -109,7 +109,7 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
         sides = sorted(both, key=lambda one: any(isinstance(at, tuple) for at in one.origins))
         if not all(text_times.has_times(context.spellings(one.origins)) for one in sides):
             origins = frozenset()
-    column = left.column or right.column
+    column = followed.ruling_column(left, right)
     return replace(types.TEXT if Kind.TEXT in kinds else types.JSON, origins=origins, column=column)
 
 

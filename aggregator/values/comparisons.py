@@ -17,6 +17,7 @@ from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     followed,
+    followed_limits,
     mixed_comparisons,
     nested,
     time_zones,
@@ -77,6 +78,14 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
         found = compare_values(context, operator, others, right)
         return _for_objects(found, left, right, operator)
     left, right = _narrow_types([left, right], is_equality(operator))
+    left = followed_limits.stored_infinity(context, right, left)
+    right = followed_limits.stored_infinity(context, left, right)
+    if followed.is_citext(left) and right.is_string_literal:
+        return tree.comparison(
+            operator, followed.lower_case(left).node, followed.lower_case(right).node
+        )
+    if left.type.sql.is_decimal and right.literal in SPECIAL_FLOATS:
+        left = followed_limits.as_float(left)
     if column := left.type.column:
         right = followed.literal(context, right, column, is_equality(operator))
         if right.literal is not None and column.labels and not is_equality(operator):
@@ -247,6 +256,10 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
     if stored := _without_objects(value, others, EQUAL):
         return _for_objects(among(context, stored, others), value, others[0], EQUAL)
     value, *others = _narrow_types([without_noise(context, value), *others], True)
+    others = [followed_limits.stored_infinity(context, value, one) for one in others]
+    if followed.is_citext(value) and all(one.is_string_literal for one in others):
+        keys = [followed.lower_case(one).node for one in others]
+        return tree.one_of(followed.lower_case(value).node, keys)
     if column := value.type.column:
         others = [followed.literal(context, one, column, True) for one in others]
     others = _read_integer_strings(value, [_special_float(value, one) for one in others])

@@ -186,6 +186,11 @@ class Context:
         """True if a `*` has left out fields that have no column."""
         return self._bindings.omits_fields
 
+    @property
+    def reads_followed_times(self) -> bool:
+        """True if the statement, as far as it is bound, reads times of a PostgreSQL table."""
+        return self._bindings.reads_followed_times
+
     def note_word_test(self) -> None:
         """Records that the statement searches for words."""
         self._bindings.has_word_tests = True

@@ -4,7 +4,7 @@ import json
 import operator as operators
 import re
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -15,7 +15,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
-from alder.catalog.table_copy import BYTES, LOCAL_TIME, PADDED, UUID, TableColumn
+from alder.catalog.table_copy import BYTES, CITEXT, LOCAL_TIME, PADDED, UUID, TableColumn
 from alder.common_errors import invalid
 from alder_common.sql import text_times
 from alder_common.syntax import tree
@@ -42,6 +42,12 @@ _SHOW_FRACTIONS: Final = r"""regexp_replace(a0, '"\\u0000([-+.\deE]+)"', '\1', '
 _EXACT: Final = "\0exact"
 """The member of a JSON column's value that stands for its whole JSON, with all digits."""
 _WITH_FRACTIONS: Final = frozenset({"float", "list<float>", "json"})
+_LIKE: Final = frozenset({"~~", "!~~", "like_escape", "not_like_escape"})
+_CITEXT_SEARCHES: Final = re.compile(
+    r"regexp_.*|!?~|~~any|~~all|similar_to|replace|split_part|strpos|instr|translate"
+    r"|str(ing)?_split_regex|@>|<@|&&"
+)
+"""PostgreSQL's functions and operators that ignore the letter case of a citext, besides LIKE."""
 _JSON_KINDS: Final = frozenset({Kind.OBJECT, Kind.LIST, Kind.MIXED})
 
 
@@ -51,7 +57,7 @@ def typed(value: Value, column: TableColumn) -> Value:
     def with_rules(known: Type) -> Type:
         if known.kind is Kind.LIST and known.element:
             return replace(known, element=with_rules(known.element))
-        if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "TIMESTAMP"}:
+        if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "DATE", "TIMESTAMP"}:
             return known
         if is_text:  # The database compares strings as text, even if they look like times.
             origins = known.origins or types.UNKNOWN_ORIGIN
@@ -102,6 +108,12 @@ def exact_json(value: Value) -> Value:
     return found or Value(coercions.json(value), types.EXPLICIT_JSON)
 
 
+def exact_member(value: Value, path: Value) -> Value:
+    """A part of a value for which :func:`is_json` holds."""
+    found = tree.function("json_extract", hide_fractions(exact_json(value).node), path.node)
+    return Value(show_fractions(found), replace(types.EXPLICIT_JSON, column=value.type.column))
+
+
 def hide_fractions(node: Expression) -> Expression:
     """JSON in which DuckDB's functions can't round numbers. :func:`show_fractions` reverts it."""
     if isinstance(node, templates.Template) and node.sql == _SHOW_FRACTIONS:
@@ -129,13 +141,83 @@ def with_default(value: Value, column: TableColumn, offset: Expression) -> Value
 
 def has_order(context: Context, column: TableColumn) -> bool:
     """True for an enum. Refuses values that the database compares in a way that Alder does not."""
-    if column.comparison_warning:
+    if _is_only_text(column):
         context.refuse(f"{column.comparison_warning}; write CAST({column.name} AS VARCHAR)")
     return bool(column.labels)
 
 
+def ruling_column(left: Type, right: Type) -> TableColumn | None:
+    """The column whose rules apply when strings of two types are compared."""
+    columns = [one.column for one in (left, right) if one.column]
+    strict = [one for one in columns if one.source_type == CITEXT or _is_only_text(one)]
+    return next(iter(strict or columns), None)
+
+
+def _is_only_text(column: TableColumn) -> bool:
+    """True for a type such as inet, of which Alder has the text but not the rules."""
+    return bool(column.comparison_warning) and column.sql_type.startswith(sql_types.VARCHAR)
+
+
+def is_citext(value: Value) -> bool:
+    """True for a string that PostgreSQL compares without its letter case."""
+    column = value.type.column
+    return value.kind is Kind.TEXT and column is not None and column.source_type == CITEXT
+
+
+def lower_case(value: Value) -> Value:
+    """The key by which a citext is compared."""
+    node = tree.function("lower", coercions.text(value))
+    return Value(node, replace(types.TEXT, is_stated_text=True))
+
+
+def citext_operand(context: Context, value: Value, column: TableColumn) -> Value:
+    """The key of a value that is compared with a citext.
+
+    Beside another type, PostgreSQL may or may not ignore the case, depending on how it was written.
+    """
+    if not (is_citext(value) or value.is_string_literal or value.kind is Kind.NULL):
+        context.refuse(
+            f"the citext {column.name} is compared with a value of another type; write "
+            f"lower({column.name}) = lower(…) to ignore the letter case, or "
+            f"CAST({column.name} AS VARCHAR) to respect it"
+        )
+    return lower_case(value)
+
+
+def search_arguments(context: Context, function: str, values: Sequence[Value]) -> Sequence[Value]:
+    """The arguments with which LIKE ignores the case of a citext. Refuses other such searches."""
+    column = values[0].type.innermost.column if values else None
+    if not column or column.source_type != CITEXT or len(values) < 2:
+        return values
+    text, pattern, *others = values
+    if function in _LIKE:
+        return [lower_case(text), citext_operand(context, pattern, column), *others]
+    has_no_case = pattern.literal is not None and pattern.literal.lower() == pattern.literal.upper()
+    if _CITEXT_SEARCHES.fullmatch(function) and not has_no_case:
+        _refuse_case(context, column, "this search")
+    return values
+
+
+def check_grouping(context: Context, known: Type) -> None:
+    """Refuses to group by a citext. Each spelling of a value would form a group of its own."""
+    if known.column and known.column.source_type == CITEXT:
+        _refuse_case(context, known.column, "grouping")
+    elif known.has_column:
+        for inner in filter(None, (known.element, *known.fields().values())):
+            check_grouping(context, inner)
+
+
+def _refuse_case(context: Context, column: TableColumn, operation: str) -> None:
+    context.refuse(
+        f"{operation} would respect the letter case of the citext {column.name}, unlike in "
+        f"PostgreSQL; write lower({column.name}), or CAST({column.name} AS VARCHAR)"
+    )
+
+
 def rank(context: Context, value: Value, column: TableColumn) -> Value | None:
-    """The sort key of an enum's value; None for other columns."""
+    """The sort key of an enum or a citext; None for other columns."""
+    if column.source_type == CITEXT:
+        return lower_case(value)
     if not has_order(context, column):
         return None
     labels = tree.function("list_value", *map(tree.string, column.labels))
@@ -151,7 +233,8 @@ def literal(context: Context, value: Value, column: TableColumn, equality: bool)
         value = Value(tree.cast(value.node, "VARCHAR"), types.TEXT, literal=text or None)
     if not value.is_string_literal:
         return value
-    if not (column.source_type or (has_order(context, column) and not equality)):
+    needs_label = has_order(context, column) and not equality
+    if not (needs_label or column.source_type in {BYTES, PADDED, UUID, LOCAL_TIME}):
         return value
     if (text := value.literal) is None:
         raise placeholders.ValuesNeeded(value.node)
@@ -173,6 +256,10 @@ def literal(context: Context, value: Value, column: TableColumn, equality: bool)
 
 def operand(context: Context, value: Value, column: TableColumn) -> Value:
     """Like :func:`literal`, for any string that is compared with the column."""
+    if column.source_type == CITEXT:
+        return citext_operand(context, value, column)
+    if not (value.type.column and value.type.column.source_type == column.source_type):
+        has_order(context, column)  # Values of one type are equal if their texts are.
     template = _SPELLINGS.get(column.source_type)
     if not template or value.kind is not Kind.TEXT or value.type.column:
         return value

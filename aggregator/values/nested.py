@@ -14,6 +14,7 @@ from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     exact_numbers,
+    followed_limits,
     number_columns,
     time_zones,
     types,
@@ -284,6 +285,7 @@ def unify_values(context: Context, values: Sequence[Value]) -> tuple[list[Expres
 
     Beside a dynamic value all are JSON, because DuckDB would parse a string as JSON text.
     """
+    values = followed_limits.with_stored_infinities(context, values)
     values = number_columns.unrounded(context, time_zones.in_one_column(context, values))
     if context.is_postgres and len({one.type.sql for one in values if one.kind is Kind.NUMBER}) > 1:
         values = [_widening(one) for one in values]

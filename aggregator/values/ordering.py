@@ -280,6 +280,7 @@ def group_key(context: Context, value: Value, keep_type: bool = False) -> Value:
     The result is one expression, so that it can be read after grouping. A mixed value becomes JSON,
     unless ``keep_type`` is true. If the result has a ``typed`` form, it is computed from that.
     """
+    followed.check_grouping(context, value.type)
     if value.kind is Kind.MIXED and not value.type.explicit:
         node = _canonical(value)
         if keep_type and value.type.sql == sql_types.VARIANT and not value.type.decimals:

@@ -18,6 +18,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin, Type, named_type
 from aggregator.values.value import Value
 from alder.catalog import sql_types
+from alder.catalog.table_copy import INSTANT
 from alder_common.sql import text_times
 from alder_common.sql.spellings import layout_of
 from alder_common.syntax import tree
@@ -45,7 +46,10 @@ def zoned_type(stored: Type) -> Type:
     """The type that stored values of this type have under a time zone."""
     if stored.kind is Kind.LIST and stored.element and stored.element.sql in instants.TYPES:
         return types.list_of(zoned_type(stored.element))
-    return named_type(instants.TYPES[stored.sql]) if stored.sql in instants.TYPES else stored
+    if stored.sql not in instants.TYPES:
+        return stored
+    column = stored.column if stored.column and stored.column.source_type == INSTANT else None
+    return replace(named_type(instants.TYPES[stored.sql]), column=column)
 
 
 def stored_type(zoned: Type) -> Type:

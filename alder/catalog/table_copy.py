@@ -9,8 +9,13 @@ from dataclasses import dataclass, replace
 from alder.catalog.proto_fields import from_message, to_message
 from alder.v1 import catalog_pb2
 
-PADDED, UUID, BYTES, LOCAL_TIME = SPECIAL_TYPES = "bpchar", "uuid", "bytea", "timestamp"
-"""Types whose literals have several spellings, and that of times which are in no zone."""
+PADDED, UUID, BYTES, CITEXT = "bpchar", "uuid", "bytea", "citext"
+DATE, LOCAL_TIME, INSTANT = "date", "timestamp", "timestamptz"
+_LIMITS = {"infinity": "9999-12-31 23:59:59.999999", "-infinity": "0001-01-01"}
+INFINITE_TIMES = {DATE: _LIMITS | {"infinity": "9999-12-31"}, LOCAL_TIME: _LIMITS, INSTANT: _LIMITS}
+"""For each type of time, what is stored for its infinities. Clients can read no later time."""
+SPECIAL_TYPES = frozenset({PADDED, UUID, BYTES, CITEXT, *INFINITE_TIMES})
+"""The types that have their own rules for literals or comparisons."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,10 +23,10 @@ class TableColumn:
     """A column of a followed table. An empty ``sql_type`` stands for JSON.
 
     - ``labels``: the values of an enum, in their order.
-    - ``source_type``: the database's type, if it is one of :data:`SPECIAL_TYPES`.
+    - ``source_type``: the database's type, if it is one of :data:`SPECIAL_TYPES`, or if Alder has
+      only the text of its values.
     - ``default``: the JSON of its value in the rows before the offset ``added_at``.
-    - ``warning``: for queries that read it.
-    - ``comparison_warning``: for queries that order its values, or compare them with a literal.
+    - ``comparison_warning``: why comparisons are refused; for a time, only those with infinity.
     """
 
     name: str
@@ -30,13 +35,7 @@ class TableColumn:
     source_type: str = ""
     default: str = ""
     added_at: int = 0
-    warning: str = ""
     comparison_warning: str = ""
-
-    @property
-    def is_exact_decimal(self) -> bool:
-        """True if all current rows have the declared type, whatever deleted rows had."""
-        return self.sql_type.startswith("DECIMAL") and not self.warning
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +44,6 @@ class TableCopy:
 
     - ``begin``, ``end``: where its snapshot begins and ends; the end is None until it is complete.
     - ``columns``: empty for a copy by a release that declared none.
-    - ``exact_from``: earlier rows may have numbers that don't fit their column.
     - ``version``: increases with each change, and from one copy to the next.
     - ``is_outdated``: it no longer gets the table's changes, and waits for the next copy.
     """
@@ -53,7 +51,6 @@ class TableCopy:
     begin: int = 0
     end: int | None = None
     columns: tuple[TableColumn, ...] = ()
-    exact_from: int = 0
     version: int = 0
     is_outdated: bool = False
 

@@ -2,18 +2,16 @@
 
 A column without a declared scale gets one that holds all its values, and the table is copied again
 if a later value needs another. Values that no scale holds, such as NaN, are *misfits*. They are
-stored as floats, and queries are warned until the last of them is gone.
+stored as floats, and a query that needs one of them as a decimal fails.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from alder_common.records.change_events import NO_KEY
 from tailer.sources.postgres.tables import Column, Table
 
 DIGITS_MAX: Final = 38
@@ -21,10 +19,6 @@ UNSENT_TEXT: Final = "\0"
 _USUAL_SCALES: Final = (9, 20)
 """PostgreSQL gives a quotient up to 20 digits after the point, unless it is very small."""
 _WORDS: Final = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
-_MISFITS_MAX: Final = 100
-_FOREVER: Final = ""
-"""Stands for the keys that are too many to remember, so their columns stay inexact."""
-Misfits = Mapping[str, Sequence[str]]
 
 
 def is_unbounded(column: Column) -> bool:
@@ -90,38 +84,6 @@ def rescaled(table: Table, texts: Sequence[pa.Array], masks: Mapping[str, pa.Arr
                 if whole.isdigit() and sum(other.digits) <= DIGITS_MAX:
                     columns[at] = other
     return replace(table, columns=tuple(columns))
-
-
-def tracked(
-    known: Misfits,
-    table: Table,
-    texts: Sequence[pa.Array],
-    masks: Mapping[str, pa.Array],
-    operations: Sequence[str],
-    keys: pa.Array,
-) -> Misfits:
-    """The misfits after these changes."""
-    if not (known or masks):
-        return known
-    found = dict(known)
-    is_touched = pc.or_(
-        pc.is_in(keys, pa.array(known, pa.string())), pc.equal(pa.array(operations), "t")
-    )
-    for mask in masks.values():
-        is_touched = pc.or_(is_touched, pc.is_in(keys, keys.filter(mask)))
-    by_name = {one.name: values for one, values in zip(table.columns, texts, strict=False)}
-    for at in np.flatnonzero(is_touched.fill_null(True)).tolist():
-        if operations[at] == "t":
-            found.clear()
-            continue
-        key = keys[at].as_py()
-        kept = [name for name in found.pop(key, ()) if by_name[name][at].as_py() == UNSENT_TEXT]
-        names = [*kept, *(name for name, mask in masks.items() if mask[at].as_py())]
-        if names and operations[at] != "d":
-            if len(found) >= _MISFITS_MAX or key.startswith(NO_KEY):
-                key, names = _FOREVER, sorted({*names, *found.get(_FOREVER, ())})
-            found[key] = names
-    return found
 
 
 def _pattern(column: Column) -> str:

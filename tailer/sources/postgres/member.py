@@ -125,8 +125,6 @@ class Member:
 
     async def store(self, state: State, records: pa.Table | None = None) -> None:
         """Appends. Queries first learn of columns that the records need. Raises AlderError."""
-        if state.misfits != self.state.misfits and _inexact(self.state) - _inexact(state):
-            state = replace(state, fits_from=self.end + len(records or ()))
         if state.is_current and _declared_by(state) != _declared_by(self.state):
             self._declaration = _declaration(state)
             await self.declare()
@@ -239,17 +237,13 @@ class Member:
             self._commits.add([(state.lsn, self.end)] * (not state.partial))
 
 
-def _inexact(state: State) -> set[str]:
-    return {name for names in state.misfits.values() for name in names}
-
-
 def _declared_by(state: State) -> object:
-    return state.table, state.begin, state.end, state.fits_from, state.misfits
+    return state.table, state.begin, state.end, state.near_infinity
 
 
 def _declaration(state: State) -> TableCopy | None:
     if not (state.table and state.table.is_typed):
         return None
-    name, inexact = state.table.name.removeprefix("public."), _inexact(state)
-    columns = tuple(values.declared(one, name, inexact) for one in state.table.columns)
-    return TableCopy(state.begin, state.end, columns, state.fits_from)
+    name = state.table.name.removeprefix("public.")
+    columns = tuple(values.declared(one, name, state.near_infinity) for one in state.table.columns)
+    return TableCopy(state.begin, state.end, columns)

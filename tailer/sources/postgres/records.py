@@ -26,7 +26,15 @@ from tailer.sources.postgres.cursor import Row
 from tailer.sources.postgres.decimals import UNSENT_TEXT
 from tailer.sources.postgres.state import State
 from tailer.sources.postgres.tables import Table
-from tailer.sources.postgres.values import INTEGERS, joined, quoted, tag_of, to_json, unknown_labels
+from tailer.sources.postgres.values import (
+    INTEGERS,
+    has_times_near_infinity,
+    joined,
+    quoted,
+    tag_of,
+    to_json,
+    unknown_labels,
+)
 
 
 class Batch(NamedTuple):
@@ -85,13 +93,14 @@ def batch_of(
         found[log_records.TYPES.name] = types
     elif types != "{}":
         found[log_records.TYPES.name] = pa.repeat(types, len(events))
-    misfits = decimals.tracked(state.misfits, table, texts, masks, operations, keys)
-    labels = dict(state.new_labels)
+    labels, near_infinity = dict(state.new_labels), state.near_infinity
     for column, values in zip(table.columns, texts, strict=False):
         if column.labels and (new := unknown_labels(column, values)):
             labels[column.name] = sorted({*new, *labels.get(column.name, ())})
-    state = replace(state, records=state.records + len(events), misfits=misfits, new_labels=labels)
-    return Batch(pa.table(found), state)
+        if column.name not in near_infinity and has_times_near_infinity(column, values):
+            near_infinity += (column.name,)
+    state = replace(state, new_labels=labels, near_infinity=near_infinity)
+    return Batch(pa.table(found), replace(state, records=state.records + len(events)))
 
 
 def documents(table: Table, texts: Sequence[pa.Array], misfits: Mapping[str, pa.Array]) -> pa.Array:

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 import orjson
 
+from alder.catalog.table_copy import INFINITE_TIMES
 from alder.common_errors import unsupported
 from tailer.sources.postgres.decimals import first_scale
 from tailer.sources.postgres.tables import Column, Part, Table, written_by
@@ -25,8 +26,9 @@ class State:
     - ``commit``: the LSN and time of the last transaction that changed the table.
     - ``records``: counts all appended records.
     - ``copies_requested``: the requests for a new copy that have been seen.
-    - ``begin``, ``end``, ``fits_from``: as in :class:`alder.catalog.table_copy.TableCopy`.
-    - ``misfits``: by key, the columns in which a row has a number that its type can't hold.
+    - ``begin``, ``end``: as in :class:`alder.catalog.table_copy.TableCopy`.
+    - ``near_infinity``: the columns that may have had finite times which are stored like infinite
+      ones, or beyond them.
     - ``new_labels``: by column, values of an enum that its definition did not have yet.
     """
 
@@ -42,8 +44,7 @@ class State:
     copies_requested: int = 0
     begin: int = 0
     end: int | None = None
-    fits_from: int = 0
-    misfits: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    near_infinity: tuple[str, ...] = ()
     new_labels: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def encode(self) -> bytes:
@@ -64,7 +65,11 @@ class State:
             table["columns"] = [Column(**_frozen(one)) for one in table["columns"]]
             table["parts"] = [Part(**_frozen(one)) for one in table["parts"]]
             fields["table"] = Table(**_frozen(table))
-        return cls(**_frozen(fields))
+        if table and "near_infinity" not in fields:  # Its times were not watched.
+            columns = fields["table"].columns
+            fields["near_infinity"] = [c.name for c in columns if c.value_type in INFINITE_TIMES]
+        known = cls.__dataclass_fields__
+        return cls(**_frozen({name: one for name, one in fields.items() if name in known}))
 
 
 def _frozen(fields: dict[str, Any]) -> dict[str, Any]:

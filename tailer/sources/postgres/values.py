@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import single_sql_type
-from alder.catalog.table_copy import BYTES, SPECIAL_TYPES, TableColumn
+from alder.catalog.table_copy import BYTES, CITEXT, INFINITE_TIMES, SPECIAL_TYPES, TableColumn
 from tailer.sources.postgres.decimals import DIGITS_MAX, UNSENT_TEXT, fits
 from tailer.sources.postgres.tables import Column
 
@@ -29,7 +29,7 @@ _TAGS: Final = {
     BYTES: "binary",
     **{name: name for name in ("bool", "time", "interval")},
 }
-_ORDERED_AS_TEXT: Final = frozenset({"text", "varchar", "bpchar", "name", "char", "uuid"})
+_ORDERED_AS_TEXT: Final = frozenset({"text", "varchar", "name", "char"})
 _DOUBLE_DIGITS: Final = 15
 _ELEMENT: Final = re.compile(r'("(?:[^"\\]++|\\.)*+"|[^{},]+)', re.DOTALL)
 _ESCAPE: Final = re.compile(r"\\(.)", re.DOTALL)
@@ -52,32 +52,34 @@ def tag_of(column: Column) -> str:
     return f"list<{tag}>" if tag and column.is_array else tag
 
 
-def declared(column: Column, table: str, inexact: Container[str]) -> TableColumn:
-    """What queries need to know about a column. ``inexact`` names the columns with misfits."""
+def declared(column: Column, table: str, near_infinity: Container[str]) -> TableColumn:
+    """What queries need to know about a column. ``near_infinity`` is as in the table's state."""
     tag, name = tag_of(column), f"{table}.{column.name}"
-    warning = comparison_warning = ""
-    if column.name in inexact:
-        warning = (
-            f"{name} has values that no decimal of {DIGITS_MAX} digits holds, such as NaN, so "
-            "results may be rounded"
-        )
-    elif column.value_type.endswith(".citext"):
-        warning = f"{name} is compared with its letter case, unlike citext; use lower() or ILIKE"
-    elif "string" in tag and not column.labels and column.value_type not in _ORDERED_AS_TEXT:
+    kind = CITEXT if column.value_type.endswith(f".{CITEXT}") else column.value_type
+    defaults = pa.array([column.default], pa.string())
+    source_type, comparison_warning = kind if kind in SPECIAL_TYPES else "", ""
+    if column.name in near_infinity or has_times_near_infinity(column, defaults):
+        comparison_warning = f"{name} may have finite times that Alder can't tell from infinity"
+    elif "string" in tag and not (column.labels or source_type or kind in _ORDERED_AS_TEXT):
+        source_type = kind
         comparison_warning = f"{name} is compared as text, unlike PostgreSQL's {column.value_type}"
-    default = (
-        "" if column.default is None else to_json(column, pa.array([column.default]))[0].as_py()
-    )
     return TableColumn(
         column.name,
         tag and single_sql_type(tag),
         column.labels,
-        column.value_type * (column.value_type in SPECIAL_TYPES),
-        default,
+        source_type,
+        "" if column.default is None else to_json(column, defaults)[0].as_py(),
         column.added_at,
-        warning,
         comparison_warning,
     )
+
+
+def has_times_near_infinity(column: Column, texts: pa.Array) -> bool:
+    """True if a finite time among these equals what is stored for an infinity, or is beyond it."""
+    if not (limits := INFINITE_TIMES.get(column.value_type)):
+        return False
+    pattern = "|".join([*map(re.escape, limits.values()), r"\d{5}-\d\d-", " BC"])
+    return bool(pc.match_substring_regex(texts, pattern).true_count)
 
 
 def can_be_default(column: Column, text: str) -> bool:
@@ -126,9 +128,8 @@ def _scalars(column: Column, texts: pa.Array) -> pa.Array:
     if kind in _FLOATS or kind in _DECIMALS or kind == _JSON_NUMBER:
         return _numbers(column, _amounts(texts, column.scale) if kind == "money" else texts)
     if kind in _DATES:
-        last = "9999-12-31" if kind == "date" else "9999-12-31 23:59:59.999999"
-        texts = pc.if_else(pc.equal(texts, "infinity"), last, texts)
-        texts = pc.if_else(pc.equal(texts, "-infinity"), "0001-01-01", texts)
+        for infinite, stored in INFINITE_TIMES[kind].items():
+            texts = pc.if_else(pc.equal(texts, infinite), stored, texts)
         if pc.ends_with(texts, "BC").true_count:
             texts = pc.replace_substring_regex(texts, r"^(\S+)(.*) BC$", r"\1 (BC)\2")
     elif kind == "interval":

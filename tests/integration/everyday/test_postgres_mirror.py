@@ -167,18 +167,19 @@ def test_equal_rows_without_a_key_stay_apart_through_a_split(t, server):
     assert server.alder("verify", t.name).returncode == 0
 
 
-def test_numbers_are_exact_or_queries_are_warned(t):
+def test_numbers_are_exact_or_queries_fail(t):
     follow(t, "(id int PRIMARY KEY, p numeric)", "INSERT INTO @ VALUES (1, 0.1), (2, 0.2)")
     t.write("INSERT INTO @ VALUES (3, 'NaN'), (4, 1e60)")
-    assert "may be rounded" in t.warnings("SELECT sum(p) FROM @", min_lsn=t.pg.lsn())
-    assert t.warnings("SELECT sum(id) FROM @") == ""
-    assert str(t.read("SELECT sum(p) FROM @")) == "[(nan,)]"
+    with pytest.raises(alder.DataError, match=r"can't hold.*CAST\(p AS DOUBLE\)"):
+        t.read("SELECT sum(p) FROM @")
+    assert t.read("SELECT sum(try(p)) FROM @") == [(Decimal("0.3"),)]
     before = t.db.execute(f"SELECT count(*) FROM {t.name}")
     before.fetchall()
     t.write("DELETE FROM @ WHERE id = 3; UPDATE @ SET p = 0 WHERE id = 4")
     assert t.read("SELECT sum(p) FROM @ WHERE p > 0") == [(Decimal("0.3"),)]
     assert (t.warnings("SELECT p FROM @"), t.copy()) == ("", 0)
-    assert "did not fit" in t.warnings("SELECT p FROM @", as_of=before.positions)
+    with pytest.raises(alder.DataError, match="can't hold"):
+        t.warnings("SELECT p FROM @", as_of=before.positions)
     t.write("INSERT INTO @ VALUES (5, 1 / 3.0)")
     same(t, "SELECT sum(p) FROM @")
 
@@ -239,20 +240,21 @@ def test_jsonb_keeps_its_digits_and_tests_containment(t):
         floats ->> 0; floats::text; mixed::text; coalesce(data, '{}') ->> 'p'
         jsonb_build_object('a', data -> 'p')::text; data -> 'n' < '1.123456789012345679'
     """
+    native = "data ->> 'n'; data ->> 's'; data -> 'l' -> 0 ->> 'q'; floats ->> 0; data ->> 'z'"
     conditions = """
         tags @> '["a"]'; tags @> '"a"'; tags @> '{}'; '["a"]' <@ tags; tags <@ '["a", "c"]'
         mixed @> '1.5'; mixed <@ '["a", 1.5]'; data <@ '{"n": 2, "p": 1.0, "z": 1}'
         data @> '{"n": 1.123456789012345678}'; data @> '{"n": 1.123456789012345679}'
         data @> '{"l": [{"q": 2.1}]}'; floats <@ '[1.5]'
     """
-    for dialect, expressions in ("POSTGRES", values + conditions), ("", conditions):
+    for dialect, expressions in ("POSTGRES", values + conditions), ("", native + conditions):
         for expression in filter(str.strip, expressions.replace("\n", ";").split(";")):
             query = f"SELECT {expression} FROM {t.name} ORDER BY id"
             rows = t.db.execute(f"{dialect} {query}", min_lsn=t.pg.lsn()).fetchall()
             assert rows == t.pg.sql(query), (dialect, query)
 
 
-def test_enums_keep_their_order_and_other_types_warn(t):
+def test_enums_keep_their_order_and_other_types_are_not_compared(t):
     t.write("CREATE TYPE size AS ENUM ('small', 'large')")
     follow(t, "(id int PRIMARY KEY, s size, all_ size[], a inet, c char(4), u uuid[])")
     t.write("ALTER TYPE size ADD VALUE 'medium' BEFORE 'large'")

@@ -203,7 +203,7 @@ def test_a_scale_holds_all_numbers_that_one_scale_can():
             assert decimals.fits(decimals.with_digits(column, (whole, fraction)), number).true_count
 
 
-def test_misfits_are_remembered_until_they_are_gone():
+def test_only_a_number_that_another_scale_holds_needs_a_new_copy():
     column = decimals.first_scale(Column(2, "v", 1700, -1, "numeric"))
     state = State(table_of(7, (KEY, column)), is_current=True)
 
@@ -212,11 +212,18 @@ def test_misfits_are_remembered_until_they_are_gone():
         return batch_of(state, texts, [one[0] for one in changes], LIMITS).state
 
     state = after(("c", b"1", b"NaN"), ("c", b"2", b"1" * 40), ("u", b"2", b"1"))
-    assert state.misfits == after(("u", b"1", UNSENT)).misfits == {"(1)": ["v"]}
-    assert after(("d", b"1", None)).misfits == after(("t", None, None)).misfits == {}
-    assert len(after(*(("c", b"%d" % key, b"NaN") for key in range(500))).misfits) == 101
+    assert state.is_current
     rescaled = after(("c", b"3", b"0." + b"3" * 20))
     assert (rescaled.is_current, rescaled.table.columns[1].scale) == (False, 20)
+
+
+def test_a_state_that_did_not_watch_its_times_suspects_all_of_them():
+    table = table_of(7, (KEY, Column(2, "day", 1082, -1, "date")))
+    version, fields = json.loads(State(table).encode())
+    assert State.decode(json.dumps([version, fields]).encode()) == State(table)
+    del fields["near_infinity"]
+    earlier = json.dumps([version, fields | {"misfits": {"(1)": ["v"]}, "fits_from": 3}])
+    assert State.decode(earlier.encode()) == State(table, near_infinity=("day",))
 
 
 def test_no_point_is_offered_while_rows_have_later_values():

@@ -1,0 +1,99 @@
+"""The rules for values of a followed table that their column's type can't hold.
+
+A ``numeric`` such as NaN is stored as a float beside the column's decimals. An infinite time is
+stored as the last or first time that clients can read.
+"""
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+from typing import Final
+
+from aggregator.statement.scope import Bindings
+from aggregator.values import types
+from aggregator.values.context import Context
+from aggregator.values.types import Kind
+from aggregator.values.value import Value
+from alder.catalog import sql_types
+from alder.catalog.table_copy import DATE, INFINITE_TIMES, INSTANT, TableColumn
+from alder_common.syntax import tree
+from alder_common.syntax.nodes import Cast
+
+_AS_FLOAT: Final = "\0float"
+"""The member of a decimal that stands for all the column's numbers as floats."""
+
+
+def with_misfits(
+    bindings: Bindings, value: Value, column: TableColumn, others: Sequence[Value]
+) -> Value:
+    """A decimal column that fails the query in the rows that have one of the ``others``."""
+    name = column.name
+    if value.kind is Kind.LIST:
+        advice = f"read it as JSON with _doc.{name}"
+    else:
+        advice = f"write CAST({name} AS DOUBLE) to round it, or try({name}) to take it as NULL"
+    message = (
+        f"{name} has a value that {column.sql_type} can't hold, such as NaN or a number with too "
+        f"many digits; {advice}"
+    )
+    is_misfit = tree.disjunction([tree.operation("IS NOT NULL", one.node) for one in others])
+    checked = bindings.check(value.node, tree.when(is_misfit, tree.string(message)))
+    present = tree.first_of([tree.cast(one.node, "VARCHAR") for one in (value, *others)])
+    if value.kind is Kind.LIST:
+        return Value(checked, value.type, present=present)
+    floats = Value(
+        tree.first_of([tree.cast(one.node, "DOUBLE") for one in (value, *others)]), types.DOUBLE
+    )
+    return Value(checked, value.type, member={_AS_FLOAT: floats}.get, present=floats.node)
+
+
+def as_float(value: Value) -> Value:
+    """A decimal as a DOUBLE, also in the rows where its column has NaN or a very long number."""
+    floats = value.member(_AS_FLOAT) if value.member else None
+    return floats or Value(tree.cast(value.node, "DOUBLE"), types.DOUBLE)
+
+
+def stored_infinity(context: Context, time: Value, operand: Value) -> Value:
+    """Replaces an infinite literal by what the column of ``time`` stores for it.
+
+    Returns any other operand as it is. Refuses the statement if that would not be exact.
+    """
+    written = _infinity_of(operand) if time.kind is Kind.TIME else ""
+    if not written:
+        return operand
+    column = time.type.column
+    if column is None:
+        if context.reads_followed_times:
+            context.refuse(
+                "a time that is computed from PostgreSQL's infinity is finite in Alder, so it "
+                f"can't be compared with '{written}'; compare the table's column itself"
+            )
+        return operand
+    text = INFINITE_TIMES[column.source_type][written]
+    if column.comparison_warning:
+        context.refuse(f"{column.comparison_warning}; to match both, write '{text}' instead")
+    if column.source_type == DATE:
+        return Value(tree.cast(tree.string(text), "DATE"), types.named_type("DATE"))
+    if column.source_type == INSTANT and time.type.sql != sql_types.TIMESTAMP:
+        instant = datetime.fromisoformat(text).replace(tzinfo=UTC).isoformat(" ")
+        return Value(tree.cast(tree.string(instant), "TIMESTAMPTZ"), types.TIMESTAMPTZ)
+    return Value(tree.cast(tree.string(text), "TIMESTAMP"), types.TIMESTAMP)
+
+
+def with_stored_infinities(context: Context, values: Sequence[Value]) -> Sequence[Value]:
+    """Like :func:`stored_infinity`, for values of which any may be the result, as in COALESCE."""
+    time = next((one for one in values if one.kind is Kind.TIME and one.type.column), None)
+    return [stored_infinity(context, time, one) for one in values] if time else values
+
+
+def infinite_literals() -> list[Value]:
+    """Both infinities, as the user would write them."""
+    return [Value(tree.string(one), types.TEXT, literal=one) for one in ("infinity", "-infinity")]
+
+
+def _infinity_of(value: Value) -> str:
+    """``infinity`` or ``-infinity`` if the value is that literal, with or without a cast."""
+    text = value.literal
+    if isinstance(value.node, Cast) and value.kind is Kind.TIME:
+        text = tree.string_value(value.node.child)
+    text = (text or "").strip().lower().removeprefix("+")
+    return text if text in {"infinity", "-infinity"} else ""
