@@ -47,7 +47,9 @@ def open_s3(
     With ``silence_s``, a request has no time limit, but fails after so long without an answer or
     without further bytes. Raises OSError if the profile can't be read.
     """
-    config = _from_profile() if os.environ.get("AWS_PROFILE") else {}
+    config: dict[str, Any] = {}
+    if os.environ.get("AWS_PROFILE"):
+        config = {**_profile_settings(), "credential_provider": _credentials}
     if checksums:
         config["checksum_algorithm"] = "SHA256"
     if silence_s:
@@ -62,15 +64,27 @@ def open_s3(
     )
 
 
-def _from_profile() -> dict[str, Any]:
+def profile_options() -> dict[str, str]:
+    """The current settings and keys of ``AWS_PROFILE``, for another library with obstore's options.
+
+    Empty without a profile. Raises OSError if the profile can't be read.
+    """
+    if not os.environ.get("AWS_PROFILE"):
+        return {}
+    keys = _credentials()
+    keys["session_token"] = keys.pop("token")
+    del keys["expires_at"]
+    return {f"aws_{name}": value for name, value in (_profile_settings() | keys).items() if value}
+
+
+def _profile_settings() -> dict[str, Any]:
     """obstore reads no profiles. As in other AWS tools, variables override the profile."""
     profile = aws.profile()
-    config = {
+    return {
         option: profile[name]
         for name, (option, variables) in _PROFILE_SETTINGS.items()
         if name in profile and not any(map(os.environ.get, variables))
     }
-    return config | {"credential_provider": _credentials}
 
 
 def _credentials() -> dict[str, Any]:

@@ -1,20 +1,22 @@
-"""Delta tables. ``deltalake`` reads their logs and deletion vectors.
-
-That library applies column mapping and deletion vectors only in a scan of a whole table. So this
-module reads a single data file by itself, and gives it the table's columns.
-"""
+"""Delta tables. ``deltalake`` reads their logs, which list the data files and their deletions."""
 
 import json
+import posixpath
+from base64 import z85decode
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, partial
+from functools import partial
 from typing import Any, Final
 from urllib.parse import quote, unquote
+from uuid import UUID
 
 import deltalake
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from alder.common_errors import unsupported
+from alder_common.s3.access import profile_options
+from tailer.sources.files.storage import StoredFile
+from tailer.sources.lake.data_files import PARQUET, Column, read_rows
+from tailer.sources.lake.deleted_rows import NO_POSITIONS, Positions, decode_vector, read_vector
 from tailer.sources.lake.folder import Folder, plain_path
 from tailer.sources.lake.model import TableVersion, digest
 
@@ -26,8 +28,7 @@ _FEATURES: Final = {
 """The reader features that this module handles. A column of the type variant is still refused."""
 _PHYSICAL_NAME: Final = "delta.columnMapping.physicalName"
 _COLUMN_ID: Final = "delta.columnMapping.id"
-_BATCH_BYTES: Final = 8 << 20
-_BATCH_ROWS_MAX: Final = 32_768
+_UUID_CHARACTERS: Final = 20
 Json = Mapping[str, Any]
 
 
@@ -45,7 +46,10 @@ class DeltaTable:
             return None
         self._folder.check_links(_LOG)
         root = self._folder.root
-        table = deltalake.DeltaTable(f"file://{quote(root)}" if root.startswith("/") else root)
+        if root.startswith("/"):
+            table = deltalake.DeltaTable(f"file://{quote(root)}")
+        else:
+            table = deltalake.DeltaTable(root, storage_options=profile_options())
         self._number = table.version()
         newest = self._name(self._number)
         if unknown := set(table.protocol().reader_features or ()) - _FEATURES:
@@ -55,7 +59,7 @@ class DeltaTable:
         actions = pa.table(table.get_add_actions()).sort_by("modification_time")
         wanted = "path", "size_bytes", "modification_time", "partition", "deletion_vector"
         added = actions.select([one for one in wanted if one in actions.column_names]).to_pylist()
-        reader = _FileReader(self._folder, table, fields, added)
+        reader = _FileReader(self._folder, table, fields)
         files = {digest(*one.values()): partial(reader.read, one) for one in added}
         return TableVersion(newest, columns, files)
 
@@ -69,101 +73,62 @@ class DeltaTable:
 class _FileReader:
     """Reads the data files of one version of a table."""
 
-    def __init__(
-        self,
-        folder: Folder,
-        table: deltalake.DeltaTable,
-        fields: Sequence[Json],
-        added: Sequence[Json],
-    ) -> None:
+    def __init__(self, folder: Folder, table: deltalake.DeltaTable, fields: Sequence[Json]) -> None:
         self._folder = folder
-        self._fields = fields
-        self._schema = pa.schema(table.schema().to_arrow())
         self._mode = table.metadata().configuration.get("delta.columnMapping.mode", "none")
-        self._masks = cache(partial(self._read_masks, table, added))
+        partitioned_by = table.metadata().partition_columns
+        self._columns = [
+            Column(own.name, own.type)
+            if own.name in partitioned_by
+            else self._field(field, own.type)
+            for field, own in zip(fields, pa.schema(table.schema().to_arrow()), strict=True)
+        ]
 
     def read(self, action: Json) -> Iterator[pa.RecordBatch]:
-        path, begin = self._path(action["path"]), 0
-        mask = self._masks()[path] if action.get("deletion_vector") else pa.array([], pa.bool_())
-        with self._folder.open(path) as file:
-            parquet = pq.ParquetFile(
-                file,
-                buffer_size=1 << 20,
-                pre_buffer=False,
-                coerce_int96_timestamp_unit="us",
-                page_checksum_verification=True,
-            )
-            for index in range(parquet.num_row_groups):
-                group = parquet.metadata.row_group(index)
-                rows = _BATCH_BYTES * group.num_rows // max(1, group.total_byte_size)
-                size = max(1, min(rows, _BATCH_ROWS_MAX))
-                for batch in parquet.iter_batches(size, [index], use_threads=False):
-                    kept, begin = mask[begin : begin + len(batch)], begin + len(batch)
-                    # A deletion vector may end with its last deleted row.
-                    kept = pa.concat_arrays([kept, pa.repeat(True, len(batch) - len(kept))])
-                    yield self._with_table_columns(batch, action.get("partition") or {}).filter(
-                        kept
-                    )
+        values = action.get("partition") or {}
+        partition = {column: values.get(column.name) for column in self._columns}
+        deleted = self._deleted(action.get("deletion_vector"))
+        return read_rows(self._file(action["path"]), PARQUET, self._columns, partition, deleted)
 
-    def _path(self, uri: str) -> str:
+    def _file(self, uri: str) -> StoredFile:
         path = plain_path(unquote(uri))
         is_absolute = path.startswith("/") or "://" in path
-        return self._folder.checked(path if is_absolute else f"{self._folder.root}/{path}")
+        return self._folder.file(path if is_absolute else f"{self._folder.root}/{path}")
 
-    def _read_masks(
-        self, table: deltalake.DeltaTable, added: Sequence[Json]
-    ) -> dict[str, pa.Array]:
-        """The rows that each file with a deletion vector still has, at one bit per row."""
-        for vector in filter(None, (one.get("deletion_vector") for one in added)):
-            if vector["storageType"] == "p":
-                self._path(vector["pathOrInlineDv"])
-            elif vector["storageType"] == "u":
-                self._path(vector["pathOrInlineDv"][:-20] or "vector")  # The rest is a UUID.
-        return {
-            plain_path(unquote(path.as_py())): mask.values
-            for batch in pa.RecordBatchReader.from_stream(table.deletion_vectors())
-            for path, mask in zip(*batch.columns, strict=True)
-        }
+    def _deleted(self, vector: Json | None) -> Positions:
+        """The rows that a descriptor deletes. It has the vector itself, its URI, or its UUID."""
+        if not vector:
+            return NO_POSITIONS
+        storage, text = vector["storageType"], vector["pathOrInlineDv"]
+        if storage == "i":
+            return decode_vector(z85decode(text)[: vector["sizeInBytes"]])
+        if storage == "u":
+            subfolder, name = (
+                text[:-_UUID_CHARACTERS],
+                UUID(bytes=z85decode(text[-_UUID_CHARACTERS:])),
+            )
+            text = quote(posixpath.join(subfolder, f"deletion_vector_{name}.bin"))
+        # The first byte of a file is the version of its format.
+        return read_vector(self._file(text), vector.get("offset") or 1)
 
-    def _with_table_columns(self, batch: pa.RecordBatch, partition: Json) -> pa.RecordBatch:
-        stored, columns = batch.to_struct_array(), []
-        for field, wanted in zip(self._fields, self._schema, strict=True):
-            if wanted.name in partition:
-                value = pa.scalar(partition[wanted.name], wanted.type)
-                columns.append(pa.repeat(value, len(batch)))
-            else:
-                columns.append(self._member(stored, field, wanted.type))
-        return pa.RecordBatch.from_arrays(columns, self._schema.names)
-
-    def _member(self, stored: pa.StructArray, field: Json, wanted: pa.DataType) -> pa.Array:
-        """Finds a column or a struct's field in a file, which lacks those that were added later."""
+    def _field(self, field: Json, declared: pa.DataType) -> Column:
         name, number = _ids(field) if self._mode != "none" else (field["name"], None)
-        keys: list[object] = [one.name.lower() for one in stored.type]
-        key: object = name.lower()
+        children = self._children(field["type"], declared)
         if self._mode == "id":
-            keys = [(one.metadata or {}).get(b"PARQUET:field_id") for one in stored.type]
-            key = str(number).encode()
-            if not any(keys):
-                raise unsupported("it maps columns by id, but a data file has no field ids")
-        if key not in keys:
-            return pa.nulls(len(stored), wanted)
-        return self._converted(stored.field(keys.index(key)), field["type"], wanted)
+            return Column(field["name"], declared, children, field_id=number, stored_names=None)
+        return Column(field["name"], declared, children, stored_names=[name], ignores_case=True)
 
-    def _converted(self, values: pa.Array, kind: Json | str, wanted: pa.DataType) -> pa.Array:
+    def _children(self, kind: Json | str, declared: pa.DataType) -> list[Column]:
         if isinstance(kind, str):
-            return values.cast(wanted)
-        nulls = values.is_null()
+            return []
         if kind["type"] == "struct":
-            fields = zip(kind["fields"], wanted, strict=True)
-            members = [self._member(values, field, own.type) for field, own in fields]
-            return pa.StructArray.from_arrays(members, wanted.names, mask=nulls)
-        offsets = pa.array(values.offsets.to_numpy(), pa.int32())
+            fields = zip(kind["fields"], declared, strict=True)
+            return [self._field(field, own.type) for field, own in fields]
         if kind["type"] == "array":
-            elements = self._converted(values.values, kind["elementType"], wanted.value_type)
-            return pa.ListArray.from_arrays(offsets, elements, mask=nulls)
-        keys = self._converted(values.keys, kind["keyType"], wanted.key_type)
-        items = self._converted(values.items, kind["valueType"], wanted.item_type)
-        return pa.MapArray.from_arrays(offsets, keys, items, mask=nulls)
+            inner = [(kind["elementType"], declared.value_type)]
+        else:
+            inner = [(kind["keyType"], declared.key_type), (kind["valueType"], declared.item_type)]
+        return [Column("", own, self._children(child, own)) for child, own in inner]
 
 
 def _ids(field: Json) -> tuple[str, int | None]:

@@ -15,7 +15,7 @@ import pyarrow as pa
 
 from tailer.sources.files.links import FILE_SCHEME, Links
 from tailer.sources.files.s3.objects import S3_SCHEME, list_objects, split_url
-from tailer.sources.files.storage import stored_file
+from tailer.sources.files.storage import StoredFile, stored_file
 
 
 def plain_path(location: str) -> str:
@@ -47,11 +47,15 @@ class Folder:
             )
         return path
 
-    def open(self, path: str) -> pa.NativeFile:
-        """Opens a file of the table."""
+    def file(self, path: str) -> StoredFile:
+        """The current version of a file of the table."""
         self.checked(path)
         identity = stored_file(path).identity() if path.startswith(S3_SCHEME) else ""
-        return stored_file(path, identity, self._links).open()
+        return stored_file(path, identity, self._links)
+
+    def open(self, path: str) -> pa.NativeFile:
+        """Opens a file of the table."""
+        return self.file(path).open()
 
     def identity(self, name: str) -> str:
         """The size and modification time of a file below the root; empty if there is none."""

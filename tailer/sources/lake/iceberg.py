@@ -1,17 +1,14 @@
-"""Iceberg tables, in a folder or in a catalog. ``pyiceberg`` reads their metadata and files."""
+"""Iceberg tables, in a folder or in a catalog. ``pyiceberg`` reads their metadata."""
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cached_property, partial
 from typing import Any, Final, NoReturn
 
 import pyarrow as pa
 from pyiceberg.catalog import Catalog, load_catalog
-from pyiceberg.expressions import AlwaysTrue
 from pyiceberg.io import FileIO, InputFile
-from pyiceberg.io.pyarrow import ArrowScan, _read_all_delete_files
 from pyiceberg.serializers import FromInputFile
-from pyiceberg.table import DataScan, FileScanTask
 from pyiceberg.table.metadata import TableMetadata
 
 from alder.catalog.file_blocks import time_us_of
@@ -19,6 +16,7 @@ from alder.catalog.lake_url import LakeUrl
 from alder.common_errors import unavailable, unsupported
 from tailer.sources.files.links import Links
 from tailer.sources.lake.folder import Folder, plain_path
+from tailer.sources.lake.iceberg_files import FileReader, list_files
 from tailer.sources.lake.model import TableVersion, digest
 
 _SUFFIX: Final = ".metadata.json"
@@ -102,35 +100,14 @@ def _open_with(remote: FileIO, folder: Folder, location: str) -> Any:
 
 
 def _version(name: str, metadata: TableMetadata, files: FileIO) -> TableVersion:
-    try:
-        tasks = list(DataScan(metadata, files).plan_files())
-    except ValueError as error:
-        if "equality deletes" not in str(error):
-            raise
-        raise unsupported(
-            "it has equality deletes, which pyiceberg can't read; compact the table, and have its "
-            "writers use position deletes or copy-on-write"
-        ) from error
-    schema = metadata.schema()
-    scan = ArrowScan(metadata, files, schema, AlwaysTrue())
-    # The library lists the newest files first.
-    readers = {_file_id(one): partial(_read, scan, files, one) for one in reversed(tasks)}
-    if len(readers) < len(tasks):
+    live, reader = list_files(metadata, files), FileReader(metadata, files)
+    readers = {file.id: partial(reader.read, file) for file in live}
+    if len(readers) < len(live):
         raise unsupported("it lists a data file twice; remove one of the entries")
-    columns = [f"{one.field_id} {one.name} {one.field_type}" for one in schema.fields]
-    has_defaults = any(one.initial_default is not None for one in schema.fields)
+    fields = metadata.schema().fields
+    columns = [f"{one.field_id} {one.name} {one.field_type}" for one in fields]
+    has_defaults = any(one.initial_default is not None for one in fields)
     return TableVersion(name, columns, readers, has_defaults)
-
-
-def _file_id(task: FileScanTask) -> str:
-    deletes = sorted(one.file_path for one in task.delete_files)
-    return digest(task.file.file_path, task.file.file_size_in_bytes, *deletes)
-
-
-def _read(scan: ArrowScan, files: FileIO, task: FileScanTask) -> Iterator[pa.RecordBatch]:
-    # The public method collects all batches of a file in memory.
-    deletes = _read_all_delete_files(files, [task])
-    return scan._record_batches_from_scan_tasks_and_deletes([task], deletes)
 
 
 class _File(InputFile):

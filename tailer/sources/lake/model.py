@@ -30,7 +30,7 @@ class TableVersion:
 
 
 class LakeTable(Protocol):
-    """A table, as its library reads it. All calls block, and raise the library's errors."""
+    """A table, as its library lists it. All calls block, and raise the library's errors."""
 
     def newer_than(self, name: str) -> TableVersion | None:
         """The newest version; None if it has this name."""

@@ -8,13 +8,13 @@ from typing import BinaryIO, cast
 import pyarrow as pa
 from pyarrow import orc
 
-from tailer.sources.files.storage import StoredFile, is_damage
+from tailer.sources.files.storage import is_damage
 from tailer.sources.files.typed.orc_calendar import rebase_stripe
-from tailer.sources.files.typed.typed_files import Run
+from tailer.sources.files.typed.typed_files import Openable, Run
 from tailer.sources.model import ReadLimits
 
 
-def orc_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
+def orc_runs(file: Openable, limits: ReadLimits) -> Iterator[Run]:
     """Yields one :class:`Run` per stripe. A stripe's row count is known only after it is read.
 
     Values in the legacy calendar and Spark's local times are converted.

@@ -44,7 +44,10 @@ def rebase_stripe(
     batch: pa.RecordBatch, file: BinaryIO, stripes: orc.ORCFile, index: int
 ) -> pa.RecordBatch:
     """Converts a stripe's values to the Gregorian calendar. Raises pa.ArrowInvalid and OSError."""
-    if stripes.writer != "ORC_JAVA":
+    # Iceberg's values are always Gregorian, whatever the footer says.
+    if stripes.writer != "ORC_JAVA" or any(
+        b"iceberg.id" in (f.metadata or ()) for f in batch.schema
+    ):
         return batch
     is_old = [any(map(has_old_values, leaves(column))) for column in batch.columns]
     if not any(is_old) or _is_proleptic(file, stripes):

@@ -2,7 +2,7 @@
 
 Old writers store times as INT96. Arrow converts those to nanosecond timestamps, which have a
 smaller range: 9999-12-31 would become a day in 1816. So a row group with such a time is read in
-microseconds.
+microseconds, and so is any other if the caller needs no nanoseconds.
 """
 
 from collections.abc import Callable, Iterator
@@ -15,25 +15,27 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.typed.legacy_calendar import LegacyCalendar, calendar_of, rebase_batch
-from tailer.sources.files.typed.typed_files import Run
+from tailer.sources.files.typed.typed_files import Openable, Run
 from tailer.sources.model import ReadLimits
 
 _NANOSECONDS_US: Final = (1 << 63) // 1_000
 """The largest distance from 1970 that a nanosecond timestamp can hold, in microseconds."""
 
 
-def parquet_runs(file: StoredFile, limits: ReadLimits) -> Iterator[Run]:
+def parquet_runs(
+    file: Openable, limits: ReadLimits, needs_nanoseconds: bool = True
+) -> Iterator[Run]:
     """Yields one :class:`Run` per row group. Page checksums are verified if the file has them.
 
     Values in the legacy calendar of Spark and Hive are converted.
     """
     with ExitStack() as stack:
         opened = partial(pq.ParquetFile, page_checksum_verification=True)
-        parquet = stack.enter_context(opened(file.open()))
+        unit = "ns" if needs_nanoseconds else "us"
+        parquet = stack.enter_context(opened(file.open(), coerce_int96_timestamp_unit=unit))
         columns = [parquet.schema.column(index) for index in range(len(parquet.schema))]
-        old_times = [column.path for column in columns if column.physical_type == "INT96"]
+        old_times = [c.path for c in columns if c.physical_type == "INT96" and needs_nanoseconds]
         far = parquet
         if old_times:
             far = stack.enter_context(opened(file.open(), coerce_int96_timestamp_unit="us"))

@@ -10,7 +10,7 @@ unknown. If only one value is invalid, such as text that is not UTF-8, only its 
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
 import numpy as np
 import pyarrow as pa
@@ -23,6 +23,12 @@ from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 _SUSPECT_ROWS: Final = 1024
 """A batch that fails validation is searched for its invalid rows in pieces of this many rows."""
 type Records = pa.RecordBatch | pa.Array
+
+
+class Openable(Protocol):
+    """What the readers of Parquet and ORC need from a file."""
+
+    def open(self) -> pa.NativeFile: ...
 
 
 class DescribedTexts(NamedTuple):

@@ -1,19 +1,32 @@
 """Data files read as their libraries read the table, and nothing outside of its folder is read."""
 
 import json
+import os
 import shutil
 import struct
 import sys
+import uuid
 import zlib
+from base64 import z85encode
+from datetime import UTC, date, datetime
 from decimal import Decimal
+from pathlib import Path
+from unittest.mock import Mock
 
 import deltalake
+import fastavro
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 from lake_tables import Delta, Iceberg, rows_of
+from pyarrow import orc
+from pyiceberg.catalog.memory import InMemoryCatalog
 from pyiceberg.manifest import DataFile, DataFileContent, FileFormat
+from pyiceberg.partitioning import PartitionField, PartitionSpec
+from pyiceberg.schema import Schema
+from pyiceberg.transforms import IdentityTransform
 from pyiceberg.typedef import Record
+from pyiceberg.types import ListType, MapType, NestedField, StringType, StructType
 from pyroaring import BitMap
 
 from alder.catalog.lake_url import LakeUrl
@@ -64,6 +77,7 @@ def added(file, path="", **members):
     return {"add": {"path": path or file.name, "partitionValues": {}} | common | members}
 
 
+FAR = datetime(9999, 12, 31, 23, 59, 59)
 PLAIN = [{"name": "id", "type": "long", "nullable": True, "metadata": {}}]
 
 
@@ -102,23 +116,83 @@ def test_delta_columns_are_mapped_at_any_depth(tmp_path, mode):
     assert found == wanted.sort_by("number").to_pylist()
 
 
-def test_delta_deletion_vectors_are_applied(tmp_path):
+def deletion_vector(*rows):
+    return struct.pack("<IQI", 1681511377, 1, 0) + BitMap(rows).serialize()
+
+
+def framed(vector):
+    return struct.pack(">I", len(vector)) + vector + struct.pack(">I", zlib.crc32(vector))
+
+
+@pytest.mark.parametrize("storage", ["u", "p", "i"])
+def test_delta_deletion_vectors_are_applied(tmp_path, storage):
     root = tmp_path / "a table%"
     (root / "p=x y").mkdir(parents=True)
     pq.write_table(pa.table({"id": range(10)}), file := root / "p=x y/a.parquet", row_group_size=4)
-    data = struct.pack("<IQI", 1681511377, 1, 0) + BitMap([0, 5]).serialize()
-    framed = b"\1" + struct.pack(">I", len(data)) + data + struct.pack(">I", zlib.crc32(data))
-    (root / "deletion_vector_00000000-0000-0000-0000-000000000000.bin").write_bytes(framed)
-    vector = {"storageType": "u", "pathOrInlineDv": "0" * 20, "offset": 1}
-    vector |= {"sizeInBytes": len(data), "cardinality": 2}
+    data, name = deletion_vector(0, 5), uuid.UUID("d2c639aa-8816-431a-aaf6-d3fe2512ff61")
+    (root / "ab").mkdir()
+    before = b"\1" + framed(deletion_vector(1))
+    (vector_file := root / f"ab/deletion_vector_{name}.bin").write_bytes(before + framed(data))
+    vector = {
+        "u": {"pathOrInlineDv": f"ab{z85encode(name.bytes).decode()}", "offset": len(before)},
+        "p": {"pathOrInlineDv": vector_file.as_uri(), "offset": len(before)},
+        "i": {"pathOrInlineDv": z85encode(data + bytes(-len(data) % 4)).decode()},
+    }[storage] | {"storageType": storage, "sizeInBytes": len(data), "cardinality": 2}
     add = added(file, "p=x%20y/a.parquet", stats='{"numRecords":10}', deletionVector=vector)
     commit(root, 0, *definition(PLAIN, ["deletionVectors"]), add)
     url = f"{root.as_uri()}?format=delta"
     assert [one["id"] for one in read(url)] == [1, 2, 3, 4, 6, 7, 8, 9]
-    vector["pathOrInlineDv"] = "../" + "0" * 20
+    [mask] = pa.table(deltalake.DeltaTable(root).deletion_vectors())["selection_vector"].to_pylist()
+    assert [row for row, is_kept in enumerate(mask) if not is_kept] == [0, 5]
+    (tmp_path / "link").symlink_to(tmp_path)
+    if storage != "p":
+        assert read(f"{(tmp_path / 'link' / root.name).as_uri()}?format=delta") == read(url)
+    if storage != "i":
+        vector_file.write_bytes(before + framed(data).replace(b"\5\0", b"\6\0"))
+        with pytest.raises(AlderError, match="deletion vectors is damaged"):
+            read(url)
+    vector |= {"storageType": "u", "pathOrInlineDv": "../" + "0" * 20}
     commit(root, 0, *definition(PLAIN, ["deletionVectors"]), add)
     with pytest.raises(PermissionError, match="outside of its folder"):
         read(url)
+
+
+def test_a_delta_file_in_the_legacy_calendar_keeps_its_dates(tmp_path):
+    marks = {"org.apache.spark.version": "3.5.1", "org.apache.spark.legacyDateTime": ""}
+    days = pa.array([-719_164, 20_000], pa.date32())
+    table = pa.table({"day": days, "until": [FAR, datetime(1960, 1, 1)]}, metadata=marks)
+    pq.write_table(table, file := tmp_path / "a.parquet", use_deprecated_int96_timestamps=True)
+    fields = [PLAIN[0] | {"name": "DAY", "type": "date"}]
+    fields += [PLAIN[0] | {"name": "until", "type": "timestamp"}]
+    commit(tmp_path, 0, *definition(fields, []), added(file))
+    assert read(f"file://{tmp_path}?format=delta") == [
+        {"DAY": date(1, 1, 1), "until": FAR.replace(tzinfo=UTC)},
+        {"DAY": date(2024, 10, 4), "until": datetime(1960, 1, 1, tzinfo=UTC)},
+    ]
+
+
+def test_a_delta_table_in_s3_is_opened_with_the_profile(tmp_path, monkeypatch):
+    (tmp_path / "config").write_text(
+        "[profile lake]\nregion = eu-west-3\nendpoint_url = http://127.0.0.1:1\n"
+        "aws_access_key_id = own\naws_secret_access_key = made-up\n"
+    )
+    for name in [name for name in os.environ if name.startswith("AWS_")]:
+        monkeypatch.delenv(name)
+    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+    monkeypatch.setenv("AWS_PROFILE", "lake")
+    monkeypatch.setenv("AWS_CONFIG_FILE", f"{tmp_path}/config")
+    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", f"{tmp_path}/none")
+    monkeypatch.setattr("tailer.sources.lake.folder.Folder.identity", lambda *_: "")
+    library = Mock(side_effect=LookupError)
+    monkeypatch.setattr(deltalake, "DeltaTable", library)
+    with pytest.raises(LookupError):
+        read("s3://box/t?format=delta")
+    assert library.call_args.kwargs["storage_options"] == {
+        "aws_region": "eu-west-3",
+        "aws_endpoint": "http://127.0.0.1:1",
+        "aws_access_key_id": "own",
+        "aws_secret_access_key": "made-up",
+    }
 
 
 def test_a_replaced_delta_table_is_noticed(tmp_path):
@@ -214,8 +288,125 @@ def test_iceberg_position_deletes_are_applied_and_equality_deletes_refused(tmp_p
     assert len(opened(iceberg.url).newer_than("").files.keys() - before.files.keys()) == 1
     assert len(read(iceberg.url)) == count - 1
     append_entry(iceberg, tmp_path / "t/data/keys", DataFileContent.EQUALITY_DELETES)
-    with pytest.raises(AlderError, match="equality deletes, which pyiceberg can't read"):
+    with pytest.raises(AlderError, match="equality deletes, which are not supported"):
         read(iceberg.url)
+
+
+def adopt(root, schema, files, partitioned_by=(), file_format=FileFormat.PARQUET):
+    """An Iceberg table of existing files, given with their partition values."""
+    catalog = InMemoryCatalog("own", warehouse=f"file://{root}")
+    catalog.create_namespace("own")
+    spec = PartitionSpec(
+        *(
+            PartitionField(schema.find_field(name).field_id, 1000 + at, IdentityTransform(), name)
+            for at, name in enumerate(partitioned_by)
+        )
+    )
+    table = catalog.create_table("own.t", schema, f"file://{root}", spec)
+    mapping = {"schema.name-mapping.default": table.schema().name_mapping.model_dump_json()}
+    with table.transaction() as change:
+        change.set_properties(mapping)
+        with change.update_snapshot().fast_append() as append:
+            for path, partition in files.items():
+                entry = {"file_path": str(path), "file_format": file_format, "spec_id": 0}
+                entry |= {"partition": Record(*partition), "content": DataFileContent.DATA}
+                append.append_data_file(
+                    DataFile.from_args(record_count=1, file_size_in_bytes=1, **entry)
+                )
+    return table, f"file://{root}?format=iceberg"
+
+
+def test_iceberg_reads_the_files_of_hive(tmp_path):
+    item = pa.struct({"a": pa.int32()})
+    rows = {
+        "until": [FAR, None],
+        "items": pa.array([None, [{"a": 1}, None]], pa.list_(item)),
+        "named": pa.array([None, [("k", {"a": 2})]], pa.map_(pa.string(), item)),
+    }
+    file = tmp_path / "a.parquet"
+    pq.write_table(pa.table(rows), file, use_deprecated_int96_timestamps=True, store_schema=False)
+    schema = Schema(
+        NestedField(1, "until", "timestamp"),
+        NestedField(2, "items", ListType(6, StructType(NestedField(7, "a", "int")), False)),
+        NestedField(3, "named", MapType(8, "string", 9, StructType(NestedField(10, "a", "long")))),
+        NestedField(4, "region", "string", required=True),
+        NestedField(5, "day", "date"),
+    )
+    table, url = adopt(tmp_path, schema, {file: ["north", 20_000]}, ["region", "day"])
+    partition = {"region": "north", "day": date(2024, 10, 4)}
+    assert read(url) == [row | partition for row in pa.table(rows).to_pylist()]
+    with table.update_schema() as change:
+        change.rename_column("items.a", "b").add_column(("items", "c"), StringType())
+        change.delete_column("until")
+    assert [row["items"] for row in read(url)] == [None, [{"b": 1, "c": None}, None]]
+
+
+@pytest.mark.parametrize("file_format", [FileFormat.PARQUET, FileFormat.ORC])
+def test_iceberg_columns_are_found_by_id_and_have_defaults(tmp_path, file_format):
+    def stored(name, kind, number):
+        ids = dict.fromkeys(["PARQUET:field_id", "iceberg.id"], str(number))
+        return pa.field(name, kind, metadata=ids)
+
+    key, file = uuid.UUID(int=7), tmp_path / "data"
+    fields = stored("b", pa.int32(), 1), stored("a", pa.binary(16), 2), stored("c", pa.int8(), 9)
+    write = pq.write_table if file_format is FileFormat.PARQUET else orc.write_table
+    write(pa.table([[1], [key.bytes], [0]], pa.schema(fields)), file)
+    schema = Schema(
+        NestedField(1, "a", "long"),
+        NestedField(2, "b", "uuid"),
+        NestedField(3, "c", "string", required=True, initial_default="none"),
+    )
+    _, url = adopt(tmp_path, schema, {file: ()}, (), file_format)
+    newest = max(tmp_path.glob("metadata/*.metadata.json"))
+    metadata = json.loads(newest.read_text())
+    metadata["schemas"][0]["fields"][2]["initial-default"] = "none"
+    newest.write_text(json.dumps(metadata))
+    assert read(url) == [{"a": 1, "b": key, "c": "none"}]
+    del metadata["schemas"][0]["fields"][2]["initial-default"]
+    newest.write_text(json.dumps(metadata))
+    with pytest.raises(AlderError, match="lacks the required column c"):
+        read(url)
+
+
+def test_an_iceberg_deletion_vector_changes_only_its_own_file(tmp_path):
+    paths = [tmp_path / f"{number}.parquet" for number in range(3)]
+    for number, path in enumerate(paths):
+        pq.write_table(pa.table({"id": [10 * number, 10 * number + 1]}), path)
+    table, url = adopt(tmp_path, Schema(NestedField(1, "id", "long")), dict.fromkeys(paths, ()))
+    before, snapshot = opened(url).newer_than(""), table.current_snapshot()
+    blobs = [framed(deletion_vector(1)), framed(deletion_vector(0))]
+    (tmp_path / "d.puffin").write_bytes(b"PFA1" + b"".join(blobs))
+
+    def rewrite(source, target, change):
+        """The library writes no vectors, so their entries are made from those of data files."""
+        with Path(source.removeprefix("file://")).open("rb") as file:
+            reader = fastavro.reader(file)
+            schema, records = json.loads(reader.metadata["avro.schema"]), list(reader)
+        change(schema, records)
+        with Path(target.removeprefix("file://")).open("wb") as file:
+            fastavro.writer(file, schema, records)
+
+    def as_vectors(schema, entries):
+        schema["fields"][-1]["type"]["fields"] += [
+            {"name": "referenced_data_file", "field-id": 143, "type": "string"},
+            {"name": "content_offset", "field-id": 144, "type": "long"},
+        ]
+        for number, entry in enumerate(entries):
+            vector = {"content": 1, "file_format": "PUFFIN", "file_path": f"{tmp_path}/d.puffin"}
+            vector["referenced_data_file"] = str(paths[number])
+            entry["data_file"] |= vector | {"content_offset": 4 + len(blobs[0]) * (number % 2)}
+        entries[1]["status"] = 2  # It was deleted, although its file remains.
+        del entries[2]
+
+    def with_vectors(_, manifests):
+        manifests.append(manifests[0] | {"manifest_path": f"{tmp_path}/d.avro", "content": 1})
+
+    rewrite(snapshot.manifests(table.io)[0].manifest_path, f"{tmp_path}/d.avro", as_vectors)
+    rewrite(snapshot.manifest_list, f"{tmp_path}/list.avro", with_vectors)
+    newest = max(tmp_path.glob("metadata/*.metadata.json"))
+    newest.write_text(newest.read_text().replace(snapshot.manifest_list, f"{tmp_path}/list.avro"))
+    assert len(opened(url).newer_than("").files.keys() - before.files.keys()) == 1
+    assert sorted(row["id"] for row in read(url)) == [0, 10, 11, 20, 21]
 
 
 def test_an_iceberg_folder_without_one_newest_version_is_refused(tmp_path, iceberg):
