@@ -11,7 +11,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.read_options import DAY_FIRST, LOG_FORMATS, MONTH_FIRST, ReadOptions
-from tailer.decode.headers import split_header
+from tailer.decode.headers import sizes_of, split_header
 from tailer.decode.model import Mask
 from tailer.decode.time_grammar import DATED_TIME, UNDATED_TIME, YEAR_FIRST, date_order
 from tailer.sources.files.logs import envelopes, tables
@@ -113,10 +113,10 @@ def _envelope_name(plain: LogFormat, lines: pa.Array) -> str | None:
 
 
 def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
-    is_named, prefixes, texts = split_header(lines, envelopes.COMPOSE_LINE)
+    is_named, prefixes, texts = split_header(lines, envelopes.NAMED_LINE)
     if 2 * len(texts) <= len(lines):
         return False
-    if 2 * matches(lines, envelopes.REPLICA_LINE).sum() > len(texts):
+    if 2 * matches(lines, envelopes.certain_lines(inner)[Kind.COMPOSE]).sum() > len(texts):
         return True
     names = prefixes["container"]
     # The name of a container repeats, unlike the header of a table.
@@ -129,7 +129,11 @@ def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
 
 
 def _is_timestamped(inner: LogFormat, lines: pa.Array) -> bool:
-    is_timed, _, texts = split_header(lines, envelopes.TIMESTAMPED_LINE)
+    is_timed, prefixes, texts = split_header(lines, envelopes.PREFIXES[Kind.TIMESTAMPED])
+    times = prefixes["timestamp"]
+    is_trimmed = len(np.unique(sizes_of(times))) > 1 and not matches(times, r"\.\d*0\D").any()
+    if not (is_trimmed or matches(times, envelopes.NINE_DIGITS).any()):
+        return False
     # The tool may begin with a notice of its own, and the head may end in the middle of a line.
     first = min(int(is_timed.argmax()), _NOTICE_LINES_MAX)
     if not (len(texts) and is_timed[first:-1].all()) or matches(lines, CRI).any():

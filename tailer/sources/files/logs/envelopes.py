@@ -4,6 +4,7 @@ An *envelope* is what a runtime or a tool adds to each line, such as a time and 
 :func:`wrapped_documents` adds those fields back to the documents of the lines.
 """
 
+import re
 from dataclasses import dataclass
 from functools import cache
 from typing import Final
@@ -14,28 +15,38 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder_common.arrays.json_tokens import escaped
-from tailer.decode.headers import split_header
+from tailer.decode.headers import sizes_of, split_header
 from tailer.decode.model import Mask, RowIndices
 from tailer.decode.time_grammar import Calendar
 from tailer.sources.files.logs import containers, json_values
 from tailer.sources.files.logs.containers import Fields
 from tailer.sources.files.logs.lines import as_text, joined, matches
-from tailer.sources.files.logs.model import Kind
+from tailer.sources.files.logs.model import Kind, LogFormat
 
-_TIME: Final = r"(?P<timestamp>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{9}(?:Z|[+-]\d\d:\d\d))(?: |$)"
+_TIME: Final = r"(?P<timestamp>\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d%s(?:Z|[+-]\d\d:\d\d))(?: |$)"
+NINE_DIGITS: Final = _TIME % r"\.\d{9}"
 """Docker and Kubernetes write all nine digits if they are asked for timestamps."""
-TIMESTAMPED_LINE: Final = f"^{_TIME}"
-TIMED_JSON: Final = rf'^{_TIME}\{{\s*".*\}}$'
-"""The lines with only a time that no other format resembles."""
-KUBECTL_LINE: Final = rf"^\[pod/(?P<pod>[\w.-]+)/(?P<container>[\w.-]+)\](?: |$)(?:{_TIME})?"
-COMPOSE_LINE: Final = rf"^(?P<container>[A-Za-z][\w.@-]*) +\|(?: |$)(?:{_TIME})?"
-REPLICA_LINE: Final = r"^[A-Za-z][\w.-]*[-_]\d+  +\|(?: |$)"
-"""The lines of Compose that no other format resembles."""
-_PREFIXES: Final = {
-    Kind.COMPOSE: COMPOSE_LINE,
-    Kind.KUBECTL: KUBECTL_LINE,
-    Kind.TIMESTAMPED: TIMESTAMPED_LINE,
+_ANY_DIGITS: Final = _TIME % r"(?:\.\d{1,9})?"
+_TRIMMED: Final = _TIME % r"\.(?:\d{9}|\d{6,7}[1-9])"
+"""Other runtimes drop trailing zeros. After a name, a shorter time is usually the program's own."""
+_POD: Final = r"^\[pod/(?P<pod>[\w.-]+)/(?P<container>[\w.-]+)\](?: |$)"
+_SERVICE: Final = r"^(?P<container>%s[\w.@-]*) +\|(?: |$)"
+_NAME_START: Final = r"(?:(?:\d+|\d{1,3}[-_])[a-z]|[A-Za-z])"
+"""A name that begins with a digit must not look like a number or a date."""
+_TIMED_JSON: Final = rf'^{NINE_DIGITS}\{{\s*".*\}}$'
+NAMED_LINE: Final = f"{_SERVICE % _NAME_START}(?:{_TRIMMED})?"
+_REPLICA_END: Final = r"[\w.-]*[-_]\d+  +\|(?: |$)"
+PREFIXES: Final = {
+    Kind.COMPOSE: rf"{_SERVICE % r'\w'}(?:{_TRIMMED})?",
+    Kind.KUBECTL: f"{_POD}(?:{_TRIMMED})?",
+    Kind.TIMESTAMPED: f"^{_ANY_DIGITS}",
 }
+_STRICT_PREFIXES: Final = {
+    Kind.COMPOSE: f"{_SERVICE % '[A-Za-z]'}(?:{NINE_DIGITS})?",
+    Kind.KUBECTL: f"{_POD}(?:{NINE_DIGITS})?",
+    Kind.TIMESTAMPED: f"^{NINE_DIGITS}",
+}
+_FIRST_TIME: Final = re.compile(rf"(?:\S{{1,300}} [ |]*(?:\x1b\[0m )?)?({_ANY_DIGITS})".encode())
 _ZONED: Final = r'"[^"]*(?:Z|UTC|GMT|:[\d.,]+ ?[+-]\d\d:?\d\d)"'
 _EXACT_TIMES: Final = {"timestamp": rf"{_ZONED}|\d", "time": rf"{_ZONED}|\d{{13}}"}
 """The values of JSON that are surely instants. A short number in ``time`` may be a duration."""
@@ -76,7 +87,37 @@ class Unwrapped:
         return np.asarray(pc.add(fractions.cast(pa.float64()), whole).fill_null(np.nan))
 
 
-def unwrap(kind: Kind, heads: pa.Array, tails: pa.Array, calendar: Calendar) -> Unwrapped:
+def prefix_of(log: LogFormat, kind: Kind) -> str:
+    """The pattern of an envelope that is in front of a line."""
+    return (_STRICT_PREFIXES if log.is_strict else PREFIXES)[kind]
+
+
+def certain_lines(log: LogFormat) -> dict[Kind, str]:
+    """The lines with an envelope that no other format resembles, so that any log may have them."""
+    start = "[A-Za-z]" if log.is_strict else _NAME_START
+    return {Kind.COMPOSE: f"^{start}{_REPLICA_END}", Kind.TIMESTAMPED: _TIMED_JSON}
+
+
+def without_repeated_times(lines: pa.Array) -> pa.Array:
+    """Docker splits long binary lines into parts, and prints the line's time before each part."""
+
+    def repair(line: bytes) -> bytes:
+        if not (first := _FIRST_TIME.match(line)):
+            return line
+        # If a part ends inside a character, Docker replaces the fragments by longer characters.
+        part = rb"(?s)(.{%d,%d}?)%s" % (size, size + 16, re.escape(first[1]))
+        return first[0] + re.sub(part + rb"|(.+)", rb"\1\2", line[first.end() :])
+
+    size = containers.DOCKER_PART_BYTES
+    if not (is_long := sizes_of(lines) > size).any():
+        return lines
+    repaired = pa.array(map(repair, lines.filter(is_long).to_pylist()), lines.type)
+    return pc.replace_with_mask(lines, is_long, repaired)
+
+
+def unwrap(
+    log: LogFormat, kind: Kind, heads: pa.Array, tails: pa.Array, calendar: Calendar
+) -> Unwrapped:
     """Unwraps records of one kind of envelope, whose split lines have been joined."""
     if kind is Kind.CRI:
         fields, texts = containers.cri_fields(heads, calendar)
@@ -84,8 +125,15 @@ def unwrap(kind: Kind, heads: pa.Array, tails: pa.Array, calendar: Calendar) -> 
         fields, texts = containers.docker_fields(heads, tails)
         texts = pc.coalesce(containers.unescaped(texts), texts)
     else:
-        _, fields, texts = split_header(heads, _PREFIXES[kind])
+        _, fields, texts = split_header(heads, prefix_of(log, kind))
         fields["timestamp"] = json_values.present(fields["timestamp"])
+        is_short = np.asarray(fields["timestamp"].is_null()) & (not log.is_strict)
+        if is_short.any() and (is_short := is_short & matches(texts, rf'^{_ANY_DIGITS}\{{"')).any():
+            _, own, rest = split_header(texts.filter(is_short), f"^{_ANY_DIGITS}")
+            texts = pc.replace_with_mask(texts, is_short, rest)
+            fields["timestamp"] = pc.replace_with_mask(
+                fields["timestamp"], is_short, own["timestamp"]
+            )
     names = [fields[name] for name in ("pod", "container", "stream") if name in fields]
     streams = pc.binary_join_element_wise(*names, "/") if names else pa.repeat("", len(texts))
     return Unwrapped(kind, fields, as_text(texts.view(pa.binary())), streams)

@@ -94,11 +94,9 @@ def _general_tests(log: LogFormat) -> Iterator[_Test]:
         yield from ((Kind.DOCKER, (DOCKER_LINE,)), (Kind.CRI, (CRI,)))
     yield Kind.JSON, (JSON_LINE,)
     if not log.is_stream:
-        yield Kind.KUBECTL, (envelopes.KUBECTL_LINE,)
-        is_compose = log.name == "compose"
-        yield Kind.COMPOSE, (envelopes.COMPOSE_LINE if is_compose else envelopes.REPLICA_LINE,)
-        is_timed = log.name == "timestamped"
-        yield Kind.TIMESTAMPED, (envelopes.TIMESTAMPED_LINE if is_timed else envelopes.TIMED_JSON,)
+        yield Kind.KUBECTL, (envelopes.prefix_of(log, Kind.KUBECTL),)
+        for kind, certain in envelopes.certain_lines(log).items():
+            yield kind, (envelopes.prefix_of(log, kind) if log.name == kind.format else certain,)
     yield Kind.APPLICATION, (LEVELED_LINE,)
     if not log.options.types:
         yield Kind.PLAIN_ACCESS, (PLAIN_ACCESS_LINE,)

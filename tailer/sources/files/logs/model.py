@@ -44,6 +44,7 @@ class Kind(IntEnum):
 ENVELOPES: Final = (Kind.CRI, Kind.DOCKER, Kind.COMPOSE, Kind.KUBECTL, Kind.TIMESTAMPED)
 """The formats that wrap the lines of a program, which have a format of their own."""
 GUESS: Final = "?"
+_LENIENT: Final = "+"
 _STREAMS: Final = "\0"
 """Precedes the formats of the streams in a stored state."""
 _TITLES: Final = {
@@ -72,6 +73,8 @@ class LogFormat:
 
     A container log has *streams*, such as stderr or one service of Compose. ``streams`` has the
     :attr:`state` of each stream's own format, for which ``is_stream`` is true.
+
+    ``is_strict``: it was registered when fewer envelopes were known, and must keep its records.
     """
 
     name: str
@@ -79,24 +82,26 @@ class LogFormat:
     detail: str = ""
     streams: Mapping[str, str] = field(default_factory=dict)
     is_stream: bool = False
+    is_strict: bool = False
 
     @classmethod
     def restored(cls, state: str, options: ReadOptions) -> LogFormat:
         """The inverse of :attr:`state`."""
         name, _, detail = state.partition(":")
-        log = cls(name, options, detail)
+        log = cls(name.removesuffix(_LENIENT), options, detail, is_strict=_LENIENT not in name)
         if log.is_table or _STREAMS not in detail:
             return log
         detail, _, streams = detail.partition(_STREAMS)
-        return cls(name, options, detail, streams=orjson.loads(streams))
+        return replace(log, detail=detail, streams=orjson.loads(streams))
 
     @property
     def state(self) -> str:
         """What must be stored to continue reading the log later."""
+        name = self.name if self.is_strict or self.is_stream else self.name + _LENIENT
         detail = self.detail
         if self.streams:
             detail += _STREAMS + orjson.dumps(self.streams).decode()
-        return f"{self.name}:{detail}" if detail else self.name
+        return f"{name}:{detail}" if detail else name
 
     def of_stream(self, state: str) -> LogFormat:
         """The format of a stream of this log. The option ``format`` only names the envelope."""

@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from tailer.decode.headers import sizes_of
 from tailer.decode.model import Mask, RowIndices
-from tailer.sources.files.logs import containers, slow_queries, traces
+from tailer.sources.files.logs import containers, envelopes, slow_queries, traces
 from tailer.sources.files.logs.kinds import Kinds, classify
 from tailer.sources.files.logs.lines import as_text, first_lines, joined, matches
 from tailer.sources.files.logs.model import Kind, LogFormat
@@ -99,7 +99,8 @@ class Lines:
 
 def link(log: LogFormat, lines: pa.Array, is_apart: Mask | None = None) -> Lines:
     """Finds the records of binary lines. Those that ``is_apart`` marks continue no record."""
-    raw = as_text(lines)
+    has_envelopes = log.keeps_json and not (log.is_stream or log.is_strict)
+    raw = as_text(envelopes.without_repeated_times(lines) if has_envelopes else lines)
     trimmed = pc.ascii_rtrim_whitespace(raw)
     # A space at the end of a part of a container's line belongs to the message.
     texts = pc.ascii_rtrim(raw, "\r") if log.name in {"cri", "zeek"} else trimmed

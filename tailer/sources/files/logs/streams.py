@@ -172,7 +172,7 @@ class _SecondStage:
     def _unwrap(self, kind: Kind) -> Iterator[_Inner]:
         whole, positions = self._whole, np.flatnonzero(self._whole.kinds == kind)
         heads, tails = whole.heads.take(positions), whole.tails.take(positions)
-        unwrapped = unwrap(kind, heads, tails, Calendar(self._written_us))
+        unwrapped = unwrap(self._log, kind, heads, tails, Calendar(self._written_us))
         encoded = unwrapped.streams.dictionary_encode()
         names = [f"{kind.format}/{name}" for name in encoded.dictionary.to_pylist()]
         codes = np.asarray(encoded.indices)

@@ -11,6 +11,7 @@ from log_samples import AT, SAMPLES, TRACES, line
 from text_files import LIMITS, by_offset, reader, rows
 
 from tailer.sources.files.logs import containers, records, streams
+from tailer.sources.files.logs.model import LogFormat
 
 STAMP = f"{AT}.000000000Z"
 UNCAUGHT = [
@@ -88,6 +89,13 @@ ENVELOPES = {
     "compose": (prefixed("web-#  | "), 4, "container", set()),
     "compose in colour": (prefixed("\x1b[3#mweb_#    |\x1b[0m "), 4, "container", set()),
     "compose with times": (prefixed(f"shop-web-#  | {STAMP} "), 4, "container", TIMES),
+    "compose with digits": (prefixed("2fa-#  | "), 4, "container", set()),
+    "kubectl with short times": (
+        prefixed(f"[pod/a/c#] {AT}.1234567Z "),
+        4,
+        "container",
+        {"pod", *TIMES},
+    ),
     "kubectl": (prefixed("[pod/web-#/app] "), 4, "pod", {"container"}),
     "kubectl with times": (prefixed(f"[pod/web/c#] {STAMP} "), 4, "container", {"pod", *TIMES}),
 }
@@ -244,6 +252,37 @@ def test_json_without_an_exact_time_gets_that_of_the_runtime(wrap, own, needs_ru
     assert row.get("@timestamp") == (STAMP if wrap in needs_runtime_time else own.get("@timestamp"))
 
 
+@pytest.mark.parametrize("name", ["", "web-1  | ", "\x1b[36mweb-1  |\x1b[0m "])
+@pytest.mark.parametrize("filler", ["x", "é"])
+def test_the_time_that_docker_repeats_in_a_long_line_is_removed(name, filler, monkeypatch):
+    monkeypatch.undo()
+    document = {"quote": f"{STAMP} a", "text": filler * 40_000}
+    data = json.dumps(document, ensure_ascii=False).encode()
+    parts = [data[at : at + 16_384] for at in range(0, len(data), 16_384)]
+    long_line = b"".join(f"{STAMP} ".encode() + part for part in parts)
+    found = by_offset(reader(name.encode() + long_line + f"\n{name}{STAMP} end".encode(), "a.log"))
+    assert found[0].items() >= document.items()
+    assert found[1]["message"] == "end"
+
+
+@pytest.mark.parametrize("fractions", [[".123456789", ".12345678", ""], [".123456", ".5", ".123"]])
+@pytest.mark.parametrize("name", ["", "[pod/a/b] "])
+def test_times_may_lack_their_trailing_zeros(fractions, name):
+    times = [f"{AT}{fraction}Z" for fraction in fractions]
+    found = rows("\n".join(f'{name}{time} {{"level": "info"}}' for time in times))
+    assert [(row["timestamp"], row["level"]) for row in found] == [(one, "info") for one in times]
+
+
+def test_a_log_that_was_registered_with_fewer_envelopes_keeps_its_records():
+    lines = [f"gate-1  | {AT} INFO a", f"2fa-1   | {AT} ERROR b", "2fa-1   | \tat a.B"]
+    opened = reader("\n".join(lines), "a.log")
+    assert list(by_offset(opened)) == [0, 1]
+    assert LogFormat.restored(opened.log.state, opened.log.options) == opened.log
+    earlier = LogFormat.restored("compose", opened.log.options)
+    assert list(by_offset(replace(opened, log=earlier))) == [0, 1, 2]
+    assert earlier.state == "compose"
+
+
 def test_json_after_a_time_is_parsed_in_any_log():
     lines = [f"{STAMP} INFO starting"] * 9 + [f'{STAMP} {{"level": "error"}}']
     assert rows("\n".join(lines))[-1] == {"timestamp": STAMP, "level": "error"}
@@ -265,6 +304,8 @@ def test_json_after_a_time_is_parsed_in_any_log():
         (f"{STAMP} INFO a\n{STAMP} [main] WARN b\n", "application"),
         (f"info  | {AT} a\nerror | {AT} b\ninfo  | {AT} c\n", "application"),
         (f"name  | time\nann   | {AT}\nann   | {AT}\n", None),
+        (f"{AT}.120Z {{}}\n{AT}.121Z {AT} a\n", "application"),
+        (f"07-Apr-2026  | {AT} | 5\n08-Apr-2026  | {AT} | 6\n", None),
         ("order-1 | 5 | tea\norder-2 | 6 | milk\n", None),
         (f"ann  | {AT} | 5\nann  | {AT} | 6\n", None),
     ],
