@@ -175,14 +175,26 @@ async def quarantine(call: Call) -> None:
 
 async def redrive(call: Call) -> None:
     """Decodes one page of quarantined records again, and responds with each record's outcome."""
-    if (await call.text()).strip() not in ("", "{}"):
-        raise invalid("this request takes no body; choose records with the URL parameter only")
+    await _refuse_body(call)
     response = await call.backend.query.redrive_quarantine(_page(call), TIMEOUT_S)
     records = [
         {"position": str(RecordPosition.from_proto(one.position)), "reason": one.reason or None}
         for one in response.records
     ]
     await call.reply({"records": records})
+
+
+async def drop_records(call: Call) -> None:
+    """Drops one page of quarantined records, and responds with their positions."""
+    await _refuse_body(call)
+    response = await call.backend.query.drop_quarantined(_page(call), TIMEOUT_S)
+    records = [{"position": str(RecordPosition.from_proto(one))} for one in response.records]
+    await call.reply({"records": records})
+
+
+async def _refuse_body(call: Call) -> None:
+    if (await call.text()).strip() not in ("", "{}"):
+        raise invalid("this request takes no body; choose records with the URL parameter only")
 
 
 def _page(call: Call) -> quarantine_pb2.QuarantineRequest:

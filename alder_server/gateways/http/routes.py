@@ -36,6 +36,7 @@ API: Final = (
     Endpoint("POST", f"{_COLLECTION}/files/preview", files.preview, files.PARAMETERS),
     Endpoint("GET", f"{_COLLECTION}/quarantine", resources.quarantine, ("after", "only")),
     Endpoint("POST", f"{_COLLECTION}/quarantine/redrive", resources.redrive, ("after", "only")),
+    Endpoint("POST", f"{_COLLECTION}/quarantine/drop", resources.drop_records, ("after", "only")),
     Endpoint("GET", "/v1/session", resources.session),
     Endpoint("GET", "/v1/catalog", resources.catalog),
     Endpoint("GET", "/v1/functions", resources.functions),

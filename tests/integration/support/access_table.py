@@ -96,6 +96,7 @@ ROUTES = {
     "POST /v1/collections/{name}/files/preview": APPEND,
     "GET /v1/collections/{name}/quarantine": RECORDS,
     "POST /v1/collections/{name}/quarantine/redrive": RECORDS,
+    "POST /v1/collections/{name}/quarantine/drop": OPERATE,
     "POST /v1/logs": APPEND,
     "POST /v1/traces": APPEND,
     "GET /v1/session": ANY_USER,

@@ -297,6 +297,22 @@ def test_a_drop_on_the_editor_loads_the_file_and_markup_stays_text(sign_in, http
     assert http.rows(f"SELECT month(_time), count(*) FROM {name} GROUP BY 1") == [(2, 6)]
 
 
+def test_the_page_asks_for_a_name_and_sends_the_zone_and_all_types(sign_in, http):
+    dialog = choose(sign_in(), "Продажи 2026.csv", b"a,b,c,at\n1,2,3,2026-03-01 08:00:00\n")
+    expect(named(dialog, "textbox", "Collection")).to_be_focused()
+    expect(named(dialog, "textbox", "Collection")).to_have_value("")
+    named(dialog, "textbox", "Collection").fill("sales")
+    named(dialog, "textbox", "Read options").fill("types=a:text header=yes types=b:text, c:text")
+    named(dialog, "combobox", "Time zone").fill("Mars/Olympus")
+    named(dialog, "button", "Preview").click()
+    named(dialog, "button", "Load").click()
+    expect(dialog.locator(".notice.bad")).to_contain_text("Mars/Olympus")
+    named(dialog, "combobox", "Time zone").fill("Europe/Moscow")
+    named(dialog, "button", "Load").click()
+    expect(named(dialog, "link", "Explore sales")).to_be_visible()
+    assert http.rows("SELECT a, b, c, hour(_time) FROM sales") == [("1", "2", "3", 5)]
+
+
 def test_by_keyboard_and_a_second_copy_only_on_request(sign_in, http):
     page, waits = sign_in(), []
 

@@ -108,6 +108,7 @@ def test_the_usual_definitions_of_shippers_are_accepted(http):
         ("/no/_doc", {"content_type": "text/plain; charset=Shift_JIS"}, "UTF-8"),
         ("/v1/collections/no/documents?partition=0&partition=1", {}, "only one"),
         ("/v1/collections/no/quarantine/redrive", {}, "no body"),
+        ("/v1/collections/no/quarantine/drop", {}, "no body"),
     ],
 )
 def test_headers_and_parameters_that_would_be_ignored_are_refused(http, path, headers, word):

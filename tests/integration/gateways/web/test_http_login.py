@@ -35,6 +35,7 @@ ROUTES = {
     "POST /v1/collections/{name}/files/preview": (None, {"admin", "append"}, 400),
     "GET /v1/collections/{name}/quarantine": (None, {"admin"}, 200),
     "POST /v1/collections/{name}/quarantine/redrive": (None, {"admin"}, 200),
+    "POST /v1/collections/{name}/quarantine/drop": (None, {"admin", "operate"}, 200),
     "GET /v1/session": (None, ANYBODY, 200),
     "GET /v1/catalog": (None, ANYBODY, 200),
     "GET /v1/functions": (None, ANYBODY, 200),

@@ -249,6 +249,28 @@ def test_markup_stays_text_everywhere(page, server) -> None:
     assert_text(page, "td")
 
 
+def test_quarantined_records_are_dropped_after_a_question(page, server) -> None:
+    with server.connect() as client:
+        client.create_collection("keyless", key_path="id")
+        client.append(
+            "keyless",
+            [{"n": number} for number in range(103)],
+        )
+        eventually(lambda: len([*client.quarantine("keyless")]) == 103, "the quarantine")
+        named(page, "link", "Quarantine").click()
+        page.get_by_role("link", name="keyless").click()
+        for button, left, message in (
+            ("Drop log/0/1", 103, "1 record"),
+            ("Drop all of keyless", 102, "102 records"),
+        ):
+            named(page, "button", button).click()
+            assert len([*client.quarantine("keyless")]) == left
+            named(page.get_by_role("dialog"), "button", "Drop").click()
+            expect(page.get_by_role("status")).to_contain_text(f"Dropped {message}.")
+        assert not [*client.quarantine("keyless")]
+        client.drop_collection("keyless")
+
+
 def test_queries_are_stopped_and_cancelled(page, server) -> None:
     http = Http(server.http_port)
     run(page, f"SET timeout_s = 3600; {ENDLESS}")

@@ -1,4 +1,5 @@
 // The steps of loading one file: preview, choice of the collection, progress, outcome.
+import { LOCAL_ZONE } from "../explore/zone.js";
 import { get } from "../shared/api.js";
 import { forget } from "../shared/catalog.js";
 import { errorNotice, h, notice, toast } from "../shared/dom.js";
@@ -8,12 +9,14 @@ import { queryable, send } from "./requests.js";
 
 const PARTLY = "Some rows may be stored. Load the same file again to add the rest, without duplicates.";
 const TIME_LABELS = new Map([["", "Time of loading"], ["auto", "Found in each row"]]);
-const NAME_RULE = "Use up to 63 letters, digits and _, with no digit first.";
+const NAME_RULE = "Use up to 63 of the letters a to z, digits and _, with no digit first.";
 const fill = (parent, ...children) => parent.replaceChildren(...children.flat().filter(Boolean));
 
+// Empty if a collection's name can't have the file's letters. What is left of them could be the same for unrelated files.
 function nameOf(file) {
   const stem = file.name.toLowerCase().replace(/\.(gz|zstd?|zip)$/, "").replace(/(?<=.)\.[^.]*$/, "");
-  const words = stem.normalize("NFKD").replace(/\p{M}/gu, "").match(/[a-z0-9]+/g) ?? ["data"];
+  const letters = stem.normalize("NFKD").replace(/\p{M}/gu, "");
+  const words = /(?![a-z])\p{L}/u.test(letters) ? [] : (letters.match(/[a-z0-9]+/g) ?? []);
   return words.join("_").slice(0, 55).replace(/^\d/, "t_$&");
 }
 
@@ -27,14 +30,18 @@ export function uploadForm(dialog, file) {
   const plain = { autocomplete: "off", spellcheck: "false", oninput: update };
   const name = h("input", { id: "upload-name", ...plain, value: nameOf(file), required: true, pattern: "[A-Za-z_]\\w{0,62}" });
   const time = h("select", { id: "upload-time", onchange: () => ((timePath = time.value), update()) });
+  const zone = h("input", { id: "upload-zone", ...plain, list: "upload-zones" });
+  const zones = h("datalist", { id: "upload-zones" }, Intl.supportedValuesOf("timeZone").map((value) => h("option", { value })));
   const options = h("input", { id: "upload-options", ...plain, placeholder: "Detected from the file" });
-  const [nameHint, timeHint] = [h("small", { "aria-live": "polite" }), h("small", {})];
+  const [nameHint, timeHint, zoneHint] = [h("small", { "aria-live": "polite" }), h("small", {}), h("small", {})];
   const fields = h(
     "fieldset",
     {},
     field("Collection", name, nameHint),
     field("Event time", time, timeHint),
-    field("Read options", options, h("small", {}, "For example: dates=day-first sheet=2")),
+    field("Time zone", zone, zoneHint),
+    field("Read options", options, h("small", {}, "For example: dates=day-first types=zip:text,id:text")),
+    zones,
   );
   const [report, failure] = [h("div", { class: "upload-report" }), h("div", { role: "alert" })];
   const [bar, status] = [h("progress", { "aria-label": "Progress" }), h("span", { class: "muted", role: "status" })];
@@ -48,7 +55,8 @@ export function uploadForm(dialog, file) {
   let copy = ""; // The server stores a file once for each value.
 
   const existing = () => collections.find((one) => one.name.toLowerCase() === name.value.toLowerCase());
-  const request = () => ({ file, name: existing()?.name ?? name.value, options: options.value });
+  // A preview stores nothing, so it need not wait for a name.
+  const request = () => ({ file, name: existing()?.name ?? (name.value || "new_collection"), options: options.value });
   const isPreviewed = () => preview?.options === options.value;
 
   function update() {
@@ -63,9 +71,11 @@ export function uploadForm(dialog, file) {
     const usual = old ? "Set by the collection." : "Becomes the _time of each row.";
     timeHint.textContent = isDoubtful ? "The first rows seem to have no time there." : usual;
     timeHint.className = isDoubtful ? "upload-caution" : "";
+    Object.assign(zone, { disabled: Boolean(old), placeholder: old ? "" : "UTC" }, old && { value: "" });
+    zoneHint.textContent = old ? "Set by the collection." : `For times without an offset. Yours is ${LOCAL_ZONE}.`;
     const effect = old ? `${old.name} exists. The rows are appended.` : "Creates a new collection.";
     nameHint.textContent = name.validity.patternMismatch || !name.value ? NAME_RULE : effect;
-    nameHint.className = old || name.validity.patternMismatch ? "upload-caution" : "";
+    nameHint.className = old || !name.value || name.validity.patternMismatch ? "upload-caution" : "";
     submit.textContent = isPreviewed() ? (old ? "Append" : "Load") : "Preview";
     fields.disabled = Boolean(running);
     fields.hidden = isStored;
@@ -96,7 +106,7 @@ export function uploadForm(dialog, file) {
   }
 
   async function load(signal) {
-    const wanted = { ...request(), timePath: !existing() && (timePath || "_log_time") };
+    const wanted = { ...request(), timePath: !existing() && (timePath || "_log_time"), zone: zone.value.trim() };
     const headers = { accept: "application/x-ndjson", "idempotency-key": copy };
     isSending = true;
     const result = await send("files", wanted, { signal, headers, onSent, onLine }).finally(forget);
@@ -141,7 +151,7 @@ export function uploadForm(dialog, file) {
     }
     running = isSending = status.textContent = null;
     update();
-    (isStored ? (actions.querySelector("a") ?? dialog.querySelector("button")) : submit).focus();
+    (isStored ? (actions.querySelector("a") ?? dialog.querySelector("button")) : name.value ? submit : name).focus();
     if (failure.firstChild) dialog.scrollTop = dialog.scrollHeight;
   }
 

@@ -34,8 +34,15 @@ async function post(path, body, { signal, headers, onSent, onLine }) {
   throw new Error(status > 200 ? `The request failed with HTTP status ${status}.` : "The connection to the server broke.");
 }
 
-// `options` is text such as "dates=day-first sheet=My data".
-export async function send(route, { file, name, options, timePath }, settings) {
+// Splits text such as "dates=day-first sheet=My data". All `types` become one list.
+function optionsOf(text) {
+  const options = text.trim().split(/\s+(?=\w+=)/).filter(Boolean);
+  const { types, others = [] } = Object.groupBy(options, (one) => (one.startsWith("types=") ? "types" : "others"));
+  const columns = types?.flatMap((one) => one.slice("types=".length).split(",")).map((one) => one.trim());
+  return columns ? [...others, `types=${columns.join(",")}`] : others;
+}
+
+export async function send(route, { file, name, options, timePath, zone }, settings) {
   if (file.size > FILE_BYTES_MAX) {
     throw new Error(`The file exceeds ${FILE_BYTES_MAX >> 20} MiB. Compress it, or load it with \`alder ingest\`.`);
   }
@@ -43,8 +50,9 @@ export async function send(route, { file, name, options, timePath }, settings) {
     throw new Error("This is a folder, or a file that has changed since you chose it. Choose a file again.");
   });
   const search = new URLSearchParams({ filename: file.name, modified_ms: file.lastModified });
-  for (const option of options.trim().split(/\s+(?=\w+=)/)) if (option) search.append("option", option);
+  for (const option of optionsOf(options)) search.append("option", option);
   if (timePath) search.set("time_path", timePath);
+  if (zone) search.set("time_zone", zone);
   return post(`collections/${name}/${route}?${search}`, file, settings);
 }
 

@@ -1,6 +1,6 @@
-// Records that could not be decoded, and trying them again.
+// Records that could not be decoded, and redriving or dropping them.
 import { call, get } from "../shared/api.js";
-import { h, showDialog, toast } from "../shared/dom.js";
+import { form, h, showDialog, toast } from "../shared/dom.js";
 import { count, counted } from "../shared/values.js";
 import { action, heading, link, table } from "./parts.js";
 
@@ -23,6 +23,8 @@ export async function quarantine(options, update) {
     action("Show", `Show ${only}`, () => show(name, only), update),
     " ",
     action("Redrive", `Redrive ${only}`, () => redrive(name, { only }), update),
+    " ",
+    action("Drop", `Drop ${only}`, async () => offerDrop(name, `the record ${only}`, { only }, update), update),
   ];
   const columns = [
     ["Position", ({ position }) => position],
@@ -31,9 +33,10 @@ export async function quarantine(options, update) {
     ["Actions", actions, "number"],
   ];
   const all = action("Redrive all", `Redrive all of ${name}`, () => redrive(name, {}), update);
+  const dropAll = action("Drop all", `Drop all of ${name}`, async () => offerDrop(name, "all records", {}, update), update);
   return [
     top,
-    h("div", { class: "row" }, choices, h("span", { class: "end" }, all)),
+    h("div", { class: "row" }, choices, h("span", { class: "end" }, all, " ", dropAll)),
     table("Records", records, columns, "No further records."),
     h(
       "div",
@@ -51,14 +54,32 @@ async function show(name, only) {
   return "";
 }
 
-async function redrive(name, options) {
-  let [tried, applied] = [0, 0];
+// Repeats a request for each page of records. Returns how many it changed, and how many stay in quarantine.
+async function changePages(name, route, verb, options) {
+  let [changed, left] = [0, 0];
   for (let page = options; page; ) {
-    toast(`Redriving: ${counted(tried, "record")} so far…`);
-    const { records } = await call("POST", pathOf(name, "/redrive", page));
-    tried += records.length;
-    applied += records.filter(({ reason }) => !reason).length;
+    toast(`${verb}: ${counted(changed + left, "record")} so far…`);
+    const { records } = await call("POST", pathOf(name, route, page));
+    const failed = records.filter(({ reason }) => reason).length;
+    [changed, left] = [changed + records.length - failed, left + failed];
     page = !options.only && records.length && { after: records.at(-1).position };
   }
-  return `${counted(applied, "record")} applied, ${count(tried - applied)} still in quarantine.`;
+  return [changed, left];
+}
+
+async function redrive(name, options) {
+  const [applied, left] = await changePages(name, "/redrive", "Redriving", options);
+  return `${counted(applied, "record")} applied, ${count(left)} still in quarantine.`;
+}
+
+function offerDrop(name, what, options, update) {
+  async function drop() {
+    const [dropped] = await changePages(name, "/drop", "Dropping", options);
+    dialog.close();
+    toast(`Dropped ${counted(dropped, "record")}.`);
+    update();
+  }
+  const effect = h("p", {}, "A dropped record leaves the quarantine, and can't be redriven.");
+  const dialog = showDialog(`Drop ${what} of ${name}?`, form(effect, "Drop", drop));
+  return "";
 }
