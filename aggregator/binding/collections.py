@@ -319,10 +319,10 @@ class CollectionTable(Table):
         is_whole = (entry.types or any(self._names.members(entry))) and not entry.others
         if column := self._names.followed.get(entry.path):
             if column.sql_type.startswith("DECIMAL") and entry.others:
-                tags = (*entry.types, *entry.others)
-                misfits = (stored_column(entry.path, tag, tags) for tag in entry.others)
-                others = [Value(self._column(one), self._type(one)) for one in misfits]
-                found = followed_limits.with_misfits(self._bindings, found, column, others)
+                every = (*entry.types, *entry.others)
+                fields = (stored_column(entry.path, tag, every) for tag in entry.others)
+                misfits = [Value(self._column(one), self._type(one)) for one in fields]
+                found = followed_limits.with_misfits(self._bindings, found, column, misfits)
             if column.source_type in INFINITE_TIMES:
                 self._bindings.reads_followed_times = True
             found = followed.typed(found, column)

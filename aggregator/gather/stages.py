@@ -136,7 +136,7 @@ class _StagedGather:
             and await self._gather_inputs(other)
         ):
             try:
-                return await self._finish(replace(other, warnings=plan.warnings))
+                return await self._finish(replace(other))
             except AlderError as error:
                 if error.reason is not Reason.LIMIT:
                     raise

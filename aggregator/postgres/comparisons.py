@@ -57,8 +57,8 @@ def _any(call: Call, value: Value, array: Value) -> Value:
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
     is_stored = isinstance(listed.node, ColumnRef) and tree.literal(value.node)
-    is_stored = is_stored and not listed.type.has_column  # Such strings have their own rules.
-    if operator == comparison_keys.EQUAL and is_stored and call.node.is_filter:
+    has_rules = listed.type.has_column
+    if operator == comparison_keys.EQUAL and is_stored and not has_rules and call.node.is_filter:
         return call.sql("list_contains(a0, a1)", listed, value)
 
     def test(element: Value) -> Value:

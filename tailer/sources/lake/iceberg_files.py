@@ -1,7 +1,7 @@
 """Lists the data files of an Iceberg snapshot with their deletions, and reads them."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import fastavro
 import numpy as np
@@ -96,7 +96,7 @@ def _entries(manifest: ManifestFile, files: FileIO) -> list[tuple[ManifestEntry,
         with files.new_input(manifest.manifest_path).open() as opened:
             for index, record in enumerate(fastavro.reader(pa.BufferReader(opened.read()))):
                 if entries[index].data_file.file_format == FileFormat.PUFFIN:
-                    file = record["data_file"]  # type: ignore[index, call-overload]
+                    file = cast("dict[str, Any]", record)["data_file"]
                     fields = "referenced_data_file", "file_path", "content_offset"
                     vectors[index] = Vector(*(file[name] for name in fields))
     pairs = zip(entries, vectors, strict=True)
