@@ -11,12 +11,13 @@ from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qsl
 
+from alder.catalog.read_options import collect_options
 from alder.common_errors import invalid
 
 OPTIONS: Final = (
     "format", "encoding", "delimiter", "header", "skip", "decimal", "thousands", "dates", "types",
     "sheet", "pattern", "follow", "links", "records", "origin", "partitions", "removed", "history",
-    "tables", "spelling",
+    "tables", "spelling", "totals",
 )  # fmt: skip
 _PATTERN_OPTION: Final = re.compile("(?:^|[?&])pattern=")
 
@@ -41,7 +42,7 @@ class FileUrl:
     def options(self) -> dict[str, str]:
         """The value of each option, by name."""
         rest, expression = _split_expression(self.query)
-        options = dict(parse_qsl(rest, keep_blank_values=True))
+        options = collect_options(parse_qsl(rest, keep_blank_values=True))
         return options | {"pattern": expression} if expression else options
 
     def is_set(self, option: str) -> bool:

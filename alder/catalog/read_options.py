@@ -4,7 +4,7 @@ Options are given as strings, in the query of a source's URL or as command-line 
 """
 
 import codecs
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -49,6 +49,7 @@ class ReadOptions:
     the lines of a log. ``follow`` makes a source follow files that grow. ``links`` lists the
     folders to which a source's symbolic links may lead. ``records`` is the path of the JSON list
     whose elements are the events. ``origin`` says whether records get the field ``_origin``.
+    ``totals`` says whether the last row of a table has totals, and so is not data.
 
     The other options are only for sources. ``partitions``: whether ``key=value`` folders become
     fields. ``removed``: what happens to the rows of a file that is gone. ``history``: its rows
@@ -76,6 +77,7 @@ class ReadOptions:
     history: bool = False
     tables: str | None = None
     spelling: tuple[str, ...] = ()
+    totals: bool | None = None
 
     @classmethod
     def parse(cls, texts: Mapping[str, str]) -> "ReadOptions":
@@ -98,6 +100,7 @@ class ReadOptions:
             thousands=_one_of("thousands", texts, _THOUSANDS),
             dates=_dates(texts.get("dates")),
             types=_types(texts.get("types", "")),
+            totals=_one_of("totals", texts, _YES_NO),
             sheet=texts.get("sheet") or None,
             pattern=texts.get("pattern") or None,
             follow=bool(_one_of("follow", texts, _YES_NO)),
@@ -121,6 +124,15 @@ class ReadOptions:
                 "the options 'decimal' and 'thousands' can't be set to the same character"
             )
         return options
+
+
+def collect_options(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
+    """The value of each option. The lists of a repeated ``types`` are joined."""
+    options: dict[str, str] = {}
+    for name, value in pairs:
+        is_continued = name == "types" and name in options
+        options[name] = f"{options[name]},{value}" if is_continued else value
+    return options
 
 
 def _check_records(options: ReadOptions) -> None:

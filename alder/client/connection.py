@@ -40,7 +40,7 @@ from alder.conversion.tables import Table
 from alder.errors import AlderError, Reason
 from alder.rpc.subscriptions import subscription_of
 from alder.rpc.traces import client_span
-from alder.v1 import log_pb2, query_pb2
+from alder.v1 import catalog_pb2, log_pb2, query_pb2
 
 QUERY_TIMEOUT_S: Final = 300.0
 
@@ -302,6 +302,10 @@ class Connection(CollectionCalls, QuarantineCalls):
         response = self._open_channel().unary("Log.offsets", request, timeout_s)
         ends = {(LOG_SOURCE, one.partition): one.end_offset for one in response.partitions}
         return Token({collection: PositionVector(ends)})
+
+    def add_conventions(self, request: catalog_pb2.AddConventionsRequest) -> None:
+        """Stores how ``alder ingest`` has read a file, for the collection's later files."""
+        self._unary("Catalog.add_conventions", request, CATALOG_TIMEOUT_S)
 
     def status(self, timeout_s: float | None = None) -> ClusterStatus:
         """Returns the state of the cluster: nodes, shards, row counts and lag."""

@@ -18,6 +18,7 @@ import click
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TextColumn, TimeElapsedColumn
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection, CollectionSettings
 from alder.catalog.read_options import ReadOptions
@@ -86,7 +87,7 @@ def ingest(
     If a run is interrupted, run it again: it resumes where it stopped in each FILE that has not
     changed. After a completed run, the next run appends everything again.
 
-    The exit code is 1 if a FILE can't be read to its end, or if all of its records go to
+    The exit code is 1 if a FILE is ambiguous or damaged, or if all of its records go to
     quarantine. Records that are not JSON objects are detected immediately; other problems are
     detected only with --wait. An empty FILE is not an error.
     """
@@ -120,13 +121,16 @@ def send_files(
     ``wait_s`` is the longest time to wait until queries see all documents; 0 means don't wait.
     Raises CommandError if a file is damaged or all its records are rejected.
     """
+    conventions = inputs[0].conventions
+    for source in inputs:
+        source.conventions = conventions
     before = Before.of(connection, name, wait_s) if wait_s else None
     with closing(Uploads(connection, name, resumable)) as uploads:
         if start_over:
             uploads.start_over(inputs)
         display = _Display(sum(source.size_bytes for source in inputs))
         with _reporting_progress(uploads) if resumable else nullcontext(), display.progress:
-            token, sent, failures = _append_all(uploads, name, inputs, display, times)
+            token, sent, failures = _append_all(connection, uploads, name, inputs, display, times)
             if before is not None:
                 _wait_until_visible(connection, name, token, wait_s, display)
                 count_refused(connection, name, before, sent)
@@ -166,6 +170,7 @@ def _ensure_collection(
         wanted.check(known[name])
         for source in inputs:
             source.keeps_wrappers = keeps_wrappers(known[name])
+            source.conventions = Conventions.of(known[name])
         return known[name]
     if create:
         with ignoring(Reason.ALREADY_EXISTS):
@@ -177,6 +182,7 @@ def _ensure_collection(
 
 
 def _append_all(
+    connection: Connection,
     uploads: Uploads,
     name: str,
     inputs: Sequence[DocumentInput],
@@ -201,6 +207,8 @@ def _append_all(
             for batch in source.batches():
                 for note in source.new_notes() if source.is_growing else ():
                     display.say(f"{source.name}: {note}")
+                if unsaved := source.conventions.take_unsaved(name):
+                    connection.add_conventions(unsaved)
                 if documents := upload.missing(batch.documents):
                     if times and not sent[-1].records and (warning := times.warning(documents)):
                         display.say(f"warning: {source.name}: {warning}")

@@ -17,6 +17,7 @@ from typing import Final, cast
 import pyarrow as pa
 import xxhash
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import time_us_of
 from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
@@ -28,7 +29,9 @@ from alder.conversion.documents import (
     TruncatedDocument,
     TypedDocument,
 )
+from alder.errors import AlderError, Reason
 from alder_common.file_identity import identity_of
+from alder_common.records.unreadable import unreadable_record
 from alder_server.ingest.local_file import LocalFile, MemoryFile
 from alder_server.ingest.pipe import Pipe
 from alder_server.ingest.piped_records import PipedRecords
@@ -37,8 +40,10 @@ from tailer.decode.engine import Engine
 from tailer.decode.typed.tables import TableDecoder
 from tailer.sources.files.damage import BEFORE_IS_KEPT
 from tailer.sources.files.formats import NO_OPTIONS, FileFormat, adds_origin, choose_format
+from tailer.sources.files.hive import with_spelling
 from tailer.sources.files.json.mongodb_exports import without_wrappers
 from tailer.sources.files.origin import origin_of, with_origin
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
 
 STDIN: Final = "-"
@@ -53,7 +58,7 @@ _HASHED_BYTES: Final = 1 << 20
 
 
 class DamagedInputError(CommandError):
-    """Raised for a partly unreadable file, after all its readable documents have been returned."""
+    """Raised for an ambiguous or damaged file, once its readable documents have been returned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +92,8 @@ class DocumentInput:
         self.is_growing = False
         self.keeps_wrappers = False
         """Set for a collection that needs MongoDB's Extended JSON as it is."""
+        self.conventions = Conventions()
+        """Those of the collection, to which reading adds what the file shows."""
         self._shown: set[str] = set()
         self._options = options
         self._format: FileFormat | None = None
@@ -159,8 +166,14 @@ class DocumentInput:
     def records(self) -> Iterator[tuple[RawBatch, int]]:
         """Yields batches of undecoded records, each with the number of bytes read so far."""
         engine = Engine()
-        for batch, position_bytes in self._written_records():
-            yield batch if self.keeps_wrappers else without_wrappers(batch, engine), position_bytes
+        try:
+            for written, position_bytes in self._written_records():
+                batch = written if self.keeps_wrappers else without_wrappers(written, engine)
+                yield with_spelling(batch, self.conventions.names), position_bytes
+        except AlderError as error:
+            if error.reason is not Reason.INVALID_ARGUMENT:
+                raise
+            raise DamagedInputError(error.message) from error  # The other files are still read.
 
     def _written_records(self) -> Iterator[tuple[RawBatch, int]]:
         if self._path == STDIN:
@@ -170,7 +183,9 @@ class DocumentInput:
                 yield from self._piped(stream)
         else:
             file, before = self._file, os.stat(self._path) if self._path else None
-            self._format = choose_format(file, time_us_of(file.identity()), _LIMITS, self._options)
+            self._format = choose_format(
+                file, time_us_of(file.identity()), _LIMITS, self._options, self.conventions
+            )
             origin = origin_of(self.name)
             if self._path:  # Links are not resolved, because their names may describe pods.
                 origin = origin_of(os.path.abspath(self._path), socket.gethostname())
@@ -190,7 +205,7 @@ class DocumentInput:
 
     def _piped(self, stream: io.BufferedReader) -> Iterator[tuple[RawBatch, int]]:
         pipe = Pipe(self.name, stream)
-        self._format = PipedRecords(pipe, _LIMITS, self._options)
+        self._format = PipedRecords(pipe, _LIMITS, Rules(self._options, self.conventions))
         for batch in self._format.batches(0):
             self.is_growing = pipe.is_live and not pipe.has_ended
             yield batch, 0
@@ -216,10 +231,11 @@ class DocumentInput:
         for entry in batch.quarantined:
             self._report(entry)
             if entry.value:
-                is_whole = entry.size_bytes <= len(entry.value)
-                value = (
-                    entry.value if is_whole else TruncatedDocument(entry.value, entry.size_bytes)
-                )
+                value: Document = entry.value
+                if isinstance(records, pa.Table):
+                    value = unreadable_record(entry.reason, entry.value)
+                elif entry.size_bytes > len(entry.value):
+                    value = TruncatedDocument(entry.value, entry.size_bytes)
                 numbered.append((entry.offset, value))
         return [document for _, document in sorted(numbered, key=lambda pair: pair[0])]
 

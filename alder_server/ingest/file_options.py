@@ -22,6 +22,7 @@ _FLAGS: Final = {
         "FORM",
         "How to read dates like 01/02/2024: day-first, month-first, or a format such as %d.%m.%Y.",
     ),
+    "totals": ("yes|no", "Whether the last row has totals, and so is left out."),
     "sheet": ("SHEET", "Name or number of the spreadsheet sheet to read."),
     "pattern": ("REGEX", "Regular expression for the lines of a log; named groups become fields."),
     "records": ("PATH", "JSON list whose elements are the events, such as Records."),

@@ -9,18 +9,15 @@ import re
 import tempfile
 import time
 from collections.abc import Iterator
-from contextlib import suppress
 from typing import IO, Final
 
-import pyarrow as pa
-
-from alder.catalog.read_options import ReadOptions
 from alder_server.ingest.local_file import LocalFile
 from alder_server.ingest.pipe import Pipe
 from tailer.sources.files.formats import FileFormat, choose_format, json_reader, streamed_format
 from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.reader import LogText
 from tailer.sources.files.logs.streams import PAUSE_S
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv_parts import CsvParts
 from tailer.sources.files.text.table_layout import HEAD_BYTES
 from tailer.sources.model import RawBatch, ReadLimits, empty_batch
@@ -36,10 +33,11 @@ _JSON_LINE: Final = re.compile(rb"\{.*\}\r?\n")
 class PipedRecords:
     """Reads a pipe once. Implements FileFormat, but also yields empty batches."""
 
-    def __init__(self, pipe: Pipe, limits: ReadLimits, options: ReadOptions) -> None:
+    def __init__(self, pipe: Pipe, limits: ReadLimits, rules: Rules) -> None:
         self._pipe = pipe
         self._limits = limits
-        self._options = options
+        self._rules = rules
+        self._options = rules.options
         self._reader: FileFormat | LogText | CsvParts | None = None
 
     @property
@@ -112,7 +110,8 @@ class PipedRecords:
             copy.writelines(iter(pipe.receive, b""))
             copy.flush()
             file = LocalFile(pipe.name, copy.name)
-            self._reader = choose_format(file, _now_us(), self._limits, self._options)
+            conventions = self._rules.conventions
+            self._reader = choose_format(file, _now_us(), self._limits, self._options, conventions)
             yield from self._reader.batches(0)
 
     def _growing_table(self, copy: IO[bytes]) -> CsvParts | None:
@@ -123,10 +122,10 @@ class PipedRecords:
         pipe, deadline = self._pipe, time.monotonic() + _BULK_S_MAX
         while copy.write(pipe.gather(_BATCH_S)) >= _BULK_BYTES_MIN and time.monotonic() < deadline:
             pass
-        if not pipe.has_ended:
-            with suppress(pa.ArrowInvalid):  # The reader for files reports it.
-                return CsvParts(pipe.name, self._sample(), self._limits, self._options)
-        return None
+        if pipe.has_ended:
+            return None
+        parts = CsvParts(pipe.name, self._sample(), self._limits, self._rules)
+        return parts if parts.has_columns else None  # The reader for files reports why not.
 
     def _rows(self, parts: CsvParts, copy: IO[bytes]) -> Iterator[RawBatch]:
         """Yields the rows of a growing table. ``copy`` holds the text that is not yet read."""

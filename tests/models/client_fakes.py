@@ -407,12 +407,19 @@ class FakeCatalog:
             raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {request.name!r}")
         return catalog_pb2.DropCollectionResponse(revision=3)
 
+    async def add_conventions(
+        self, request: catalog_pb2.AddConventionsRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.Conventions:
+        stored = self.model.collections[request.collection].file_decisions
+        stored.extend(request.decisions)
+        return catalog_pb2.Conventions(decisions=stored)
+
     async def register_partitions(self, request: object, timeout_s: float | None = None) -> None:
         raise NotImplementedError
 
     new_generation = heartbeat = define = undefine = accelerate = register_partitions
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = register_partitions
-    claim_index = add_conventions = register_partitions
+    claim_index = register_partitions
     record_backup = erase = allow_deletions = set_log_trimming = store_verdict = register_partitions
     add_columns = mirror = declare_table = register_partitions
 

@@ -19,14 +19,18 @@ import orjson
 from aggregator.protection.query_quotas import counted_as_query
 from alder.auth.model import Identity
 from alder.auth.quotas import Quotas
+from alder.catalog.conventions import Conventions
 from alder.catalog.model import check_collection_name
 from alder.catalog.positions import PositionVector
+from alder.catalog.read_options import collect_options
 from alder.client.token import Token
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion.documents import Target
 from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
+from alder.v1.catalog_pb2 import AddConventionsRequest
 from alder_common.processes.limited_process import LimitedProcess, LimitExceeded, Limits
+from alder_server.gateways.backend import TIMEOUT_S
 from alder_server.gateways.http.call import Call, media_type
 from alder_server.gateways.http.errors import error_response
 from alder_server.gateways.intake import collections, earlier_load, idempotency
@@ -91,6 +95,8 @@ async def _load(call: Call) -> AsyncGenerator[object]:
         producer = _producer(call, digest)
         find = partial(reader, "choose_time_path")
         collection = await collections.opened(backend, call.identity, name, call.time, find)
+        if unsaved := await reader("new_conventions", name):
+            await backend.catalog.add_conventions(unsaved, TIMEOUT_S)
         # With a key, the caller says that this is a retry, which must not undo later changes.
         has_key = call.headers.get(idempotency.HEADER)
         count_repeated = idempotency.count_stored if has_key else earlier_load.count_kept
@@ -150,10 +156,17 @@ async def _receive(call: Call, reader: _Reader) -> None:
         raise invalid(f"the file did not arrive within {UPLOAD_S:g} s") from None
     if not size_bytes:
         raise invalid("the file is empty")
-    options = dict(one.partition("=")[::2] for one in given.getlist("option"))
+    options = collect_options(one.partition("=")[::2] for one in given.getlist("option"))
     known = call.backend.follower.snapshot.collections.get(call.name)
     keeps = keeps_wrappers(known) if known else names_wrapper(call.time.path or "")
-    await reader("open", given.get("filename") or "the file", int(modified_ms), options, keeps)
+    conventions = None
+    if known:  # This process may not have seen yet what the previous upload has stored.
+        lookup = AddConventionsRequest(collection=call.name)
+        conventions = Conventions.from_proto(
+            await call.backend.catalog.add_conventions(lookup, TIMEOUT_S)
+        )
+    name = given.get("filename") or "the file"
+    await reader("open", name, int(modified_ms), options, keeps, conventions)
 
 
 @asynccontextmanager

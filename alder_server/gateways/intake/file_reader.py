@@ -15,6 +15,7 @@ from typing import Any, Final
 import pyarrow as pa
 
 from alder.catalog import paths
+from alder.catalog.conventions import Conventions
 from alder.catalog.read_options import ReadOptions
 from alder.cli.errors import CommandError
 from alder.common_errors import invalid, over_limit
@@ -22,6 +23,7 @@ from alder.conversion.documents import Batch, Target, batches, message
 from alder.conversion.rejections import EXPLAINED_MAX
 from alder.errors import AlderError
 from alder.system.terminal import one_line
+from alder.v1.catalog_pb2 import AddConventionsRequest
 from alder.v1.log_pb2 import AppendRequest
 from alder_server.gateways.intake.checks import value_at
 from alder_server.ingest.document_input import DamagedInputError, DocumentInput
@@ -51,12 +53,18 @@ class FileReader:
         self._data += piece
 
     def open(
-        self, name: str, modified_ms: int, options: Mapping[str, str], keeps_wrappers: bool = False
+        self,
+        name: str,
+        modified_ms: int,
+        options: Mapping[str, str],
+        keeps_wrappers: bool = False,
+        conventions: Conventions | None = None,
     ) -> None:
         """Chooses how to read the received bytes."""
         file = MemoryFile(name, self._data, modified_ms)
         self._input = DocumentInput(file, ReadOptions.parse(options))
         self._input.keeps_wrappers = keeps_wrappers
+        self._input.conventions = conventions or Conventions()
 
     def preview(self) -> dict[str, object]:
         """Describes the first records."""
@@ -98,6 +106,10 @@ class FileReader:
     def choose_time_path(self) -> str:
         """The time path for a new collection. Call it between ``convert`` and ``next_message``."""
         return choose_time_path(_unpack(*self._batches[0]).values)
+
+    def new_conventions(self, collection: str) -> AddConventionsRequest | None:
+        """The request that stores what the converted file has shown, if anything."""
+        return self._input.conventions.take_unsaved(collection)
 
     def next_message(self, target: Target) -> AppendRequest | None:
         """Returns the next converted batch with its sequence number, or None after the last."""

@@ -11,6 +11,7 @@ from typing import Final
 import numpy as np
 
 from alder_common.records.key_count import key_count
+from alder_common.records.unreadable import unreadable_reason
 from tailer.decode.model import DecodeLimits
 
 Number = bytes
@@ -83,6 +84,8 @@ class StrictParser:
             text = document.decode()
         except UnicodeDecodeError as error:
             raise RefusedError(f"invalid UTF-8 at byte {error.start}") from None
+        if reason := unreadable_reason(text):
+            raise RefusedError(reason)
         if b"\\" in document:
             document = document.replace(b"\\\\", b"__").replace(b'\\"', b"__")
         quotes = document.count(b'"')

@@ -1,11 +1,16 @@
 """Creates quarantine entries for the unreadable parts of a file, so that no loss is silent (I7)."""
 
+from dataclasses import replace
 from typing import Final
 
-from tailer.sources.model import RawBatch, gap
+from tailer.sources.model import Quarantined, RawBatch, empty_batch, gap
 
 BEFORE_IS_KEPT: Final = "; what came before is kept"
 """The suffix of a quarantine reason when the rest of the file is not read."""
+
+
+class UnreadableError(Exception):
+    """A file that can't be read at all. The message says why, and what to do."""
 
 
 def broken_reason(name: str, why: str) -> str:
@@ -13,12 +18,13 @@ def broken_reason(name: str, why: str) -> str:
     return f"{name} can't be read from here on ({why}){BEFORE_IS_KEPT}"
 
 
-def damaged_rest(name: str, offset: int, why: str) -> RawBatch:
+def damaged_rest(name: str, offset: int, why: str, start: bytes = b"") -> RawBatch:
     """Returns one quarantine entry for the unreadable rest of a file, from ``offset`` on.
 
     The number of lost rows is unknown, so the entry takes a single offset.
     """
-    return gap(offset, offset + 1, broken_reason(name, why))
+    entry = Quarantined(offset, broken_reason(name, why), start, len(start))
+    return replace(empty_batch(offset), end=offset + 1, quarantined=(entry,))
 
 
 def damaged_rows(name: str, begin: int, end: int, why: str) -> RawBatch:

@@ -10,10 +10,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import CSV_WITH_HEADER
 from alder.catalog.read_options import LOG_FORMATS, ReadOptions
-from tailer.sources.files.archives import ZIP, ArchivedFile, ArchiveError, is_spreadsheet, only_file
+from tailer.sources.files.archives import ZIP, ArchivedFile, is_spreadsheet, only_file
 from tailer.sources.files.compressions import CompressedFile, compressed_file, may_be_compressed
+from tailer.sources.files.damage import UnreadableError
 from tailer.sources.files.json.json_documents import JsonDocuments, comments_above, holds_documents
 from tailer.sources.files.json.json_lines import JsonLines
 from tailer.sources.files.json.json_lists import list_path
@@ -22,20 +24,21 @@ from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream, format_suffix, is_compressed
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import CsvRows
-from tailer.sources.files.text.spreadsheets import SpreadsheetRows
+from tailer.sources.files.text.csv_survey import Survey
+from tailer.sources.files.text.spreadsheets import as_text_table
 from tailer.sources.files.text_encoding import (
     WINDOWS,
     WINDOWS_NOTE,
     begins_as_windows,
-    marked_encoding,
+    read_head,
 )
 from tailer.sources.files.typed.arrow import arrow_runs
 from tailer.sources.files.typed.avro import avro_runs
 from tailer.sources.files.typed.orc import orc_runs
 from tailer.sources.files.typed.parquet import parquet_runs
 from tailer.sources.files.typed.typed_files import Runs, TableRows
-from tailer.sources.files.utf8 import utf8_blocks
 from tailer.sources.model import RawBatch, ReadLimits, gap
 
 _HEAD_BYTES: Final = 1 << 16
@@ -112,8 +115,8 @@ class Format:
     """What detection has decided about a file.
 
     ``wrappers`` enclose the content, the outermost first: ``compressed`` or ``zip``. ``detail`` is
-    the state of a log's format, or ``comments`` if such precede JSON documents. ``head`` has the
-    first bytes if detection has just read them, and is not stored.
+    the state of a log's format, the survey of a text table, or ``comments`` if such precede JSON
+    documents. ``head`` has the first bytes if detection has just read them, and is not stored.
     """
 
     kind: str
@@ -142,11 +145,17 @@ class Format:
 
 
 def choose_format(
-    file: StoredFile, log_time_us: int, limits: ReadLimits, options: ReadOptions = NO_OPTIONS
+    file: StoredFile,
+    log_time_us: int,
+    limits: ReadLimits,
+    options: ReadOptions = NO_OPTIONS,
+    conventions: Conventions | None = None,
 ) -> FileFormat:
     """The reader of a file that has no stored format. Raises OSError."""
     found = detect_format(file, log_time_us, options)
-    return open_format(file, found, log_time_us, limits, options)
+    return open_format(
+        file, found, log_time_us, limits, Rules(options, conventions or Conventions())
+    )
 
 
 def detect_format(
@@ -173,10 +182,10 @@ def detect_format(
     elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
         try:
             return detect_format(only_file(file), written_us, options, may_unpack).inside("zip")
-        except ArchiveError:
+        except UnreadableError:
             return Format("jsonl").inside("zip")  # The reader reports why it can't be opened.
-    if (is_log or not chosen) and (log := _log_format(file, written_us, options, head)):
-        return log
+    if (is_log or not chosen) and (log := _found_log(head, options, written_us, file.name)):
+        return Format("log", (), options.encoding or "", _ends_lines_with_cr(head), log.state)
     chosen = chosen or _found_format(head)
     if chosen not in {"json", "jsonl"}:
         return Format(chosen)
@@ -187,26 +196,26 @@ def detect_format(
 
 
 def open_format(
-    file: StoredFile, found: Format, log_time_us: int, limits: ReadLimits, options: ReadOptions
+    file: StoredFile, found: Format, log_time_us: int, limits: ReadLimits, rules: Rules
 ) -> FileFormat:
     """The reader of a file in a known format. Raises OSError."""
-    kind, encoding = found.kind, found.encoding or None
+    kind, encoding, options = found.kind, found.encoding or None, rules.options
     try:
         for wrapper in found.wrappers:
             file = only_file(file) if wrapper == "zip" else compressed_file(file) or file
-    except ArchiveError as error:
+        if kind in ("csv", CSV_WITH_HEADER, "xlsx"):
+            if kind == CSV_WITH_HEADER:
+                rules = replace(rules, options=replace(options, skip=0))
+            survey = Survey.parse(found.detail) if found.detail else None
+            rows = CsvRows(file, log_time_us, limits, rules, survey)
+            return as_text_table(rows) if kind == "xlsx" else rows
+    except UnreadableError as error:
         return Unreadable(f"{file.name} can't be read: {error}")
     if kind == "log":
         log = LogFormat.restored(found.detail, options)
         return LogFile(file, log_time_us, limits, log, encoding, found.ends_with_cr)
     if kind in _TYPED_READERS:
         return TableRows(_TYPED_READERS[kind], file, log_time_us, limits)
-    if kind == "xlsx":
-        return SpreadsheetRows(file, log_time_us, limits, options)
-    if kind == "csv":
-        return CsvRows(file, log_time_us, limits, options)
-    if kind == CSV_WITH_HEADER:
-        return CsvRows(file, log_time_us, limits, replace(options, skip=0))
     head = found.head
     if not head:
         head = _head(file, options.encoding) if found.detail else b""
@@ -217,19 +226,6 @@ def open_format(
 def adds_origin(reader: object, options: ReadOptions) -> bool:
     """Whether the records of a reader are to say where they came from. Those of logs do."""
     return isinstance(reader, LogFile) if options.origin is None else options.origin
-
-
-def _log_format(
-    file: StoredFile, written_us: int, options: ReadOptions, head: bytes
-) -> Format | None:
-    encoding = options.encoding
-    if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
-        encoding = marked_encoding(file)
-        head = _head(file, encoding)
-    log = _found_log(head, options, written_us, file.name)
-    if log is None:
-        return None
-    return Format("log", (), encoding or "", _ends_lines_with_cr(head), log.state)
 
 
 def json_reader(
@@ -304,10 +300,5 @@ def holds_table(head: bytes) -> bool:
 
 def _head(file: StoredFile, encoding: str | None) -> bytes:
     """The first bytes of a file's text, decompressed and converted to UTF-8."""
-    head = b""
     with ByteStream(file) as stream:
-        for block in utf8_blocks(stream, _HEAD_BYTES, encoding):
-            head += block
-            if len(head) >= _HEAD_BYTES:
-                break
-    return head
+        return read_head(stream, _HEAD_BYTES, encoding)

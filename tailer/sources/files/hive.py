@@ -18,15 +18,15 @@ import pyarrow as pa
 
 from alder.catalog import paths
 from alder.catalog.read_options import ReadOptions
-from tailer.sources.files.origin import with_missing_members, with_renamed_members
+from tailer.sources.files.origin import with_missing_members, with_respelled_members
 from tailer.sources.model import RawBatch
 
 Value = bool | int | float | date | datetime | str
 _NULL: Final = "__HIVE_DEFAULT_PARTITION__"
 _READINGS: Final[tuple[tuple[str, str, Callable[[str], Value]], ...]] = (
-    # "03" is a month or an hour, and "007" a day of the year, but "08001" is a code.
-    ("number", r"0|-?[1-9]\d{0,17}|\d{2,3}", int),
-    ("number", r"-?(0|[1-9]\d{0,8})\.(\d{0,5}[1-9]|0)", float),
+    # Each number has only one of these notations, so 007 and 7, or 1.10 and 1.1, stay apart.
+    ("number", r"0|-?[1-9]\d{0,17}", int),
+    ("number", r"-?(0|[1-9]\d{0,8})\.\d{0,5}[1-9]", float),
     ("boolean", "true|false", lambda text: text == "true"),
     ("date", r"\d{4}-\d\d-\d\d", date.fromisoformat),
     ("time", r"\d{4}-\d\d-\d\d (?!24)\d\d:\d\d:\d\d(\.\d{1,6})?", datetime.fromisoformat),
@@ -36,6 +36,10 @@ _DECLARED_READINGS: Final[tuple[tuple[str, str, Callable[[str], Value]], ...]] =
     ("number", r"-?\d+(\.\d+)?([eE][-+]?\d\d?)?", float),
     ("date", r"\d{8}", date.fromisoformat),
 )
+_CALENDAR_UNIT: Final = re.compile(
+    r"(.*_)?(month|week|day|doy|day_?of_?(month|year)|hour|minute|mm|dd|hh|hr)", re.IGNORECASE
+)
+"""The keys under which 03 is the number 3, and not a code."""
 _TAGS: Final[dict[type, str]] = {date: "date", datetime: "timestamp"}
 
 
@@ -51,11 +55,13 @@ def partition_values(name: str, root: str, options: ReadOptions) -> dict[str, Va
     name = os.fsencode(name[len(root) :]).decode(errors="replace")
     folders = name.split("/")[:-1] if options.partitions is not False else []
     pairs = (map(unquote, folder.split("=", 1)) for folder in folders if "=" in folder[1:])
-    return {key: _parse(text, options.types.get(key)) for key, text in pairs if text != _NULL}
+    return {key: _parse(key, text, options.types.get(key)) for key, text in pairs if text != _NULL}
 
 
 @lru_cache(maxsize=1_024)
-def _parse(text: str, declared: str | None) -> Value:
+def _parse(key: str, text: str, declared: str | None) -> Value:
+    if not declared and _CALENDAR_UNIT.fullmatch(key) and re.fullmatch("[0-9]{2,3}", text):
+        return int(text)
     for kind, form, parse in (*_READINGS, *(_DECLARED_READINGS if declared else ())):
         if declared in (None, kind) and re.fullmatch(form, text, re.ASCII):
             with suppress(ValueError):
@@ -64,12 +70,20 @@ def _parse(text: str, declared: str | None) -> Value:
 
 
 def with_spelling(raw: RawBatch, names: Sequence[str]) -> RawBatch:
-    """Gives these names to the top-level fields that have them in lower case, as Hive does."""
+    """Gives these names to the top-level fields that have them in another letter case.
+
+    In JSON, that is only the lower case, which Hive writes.
+    """
     spelled, records = {name.lower(): name for name in names}, raw.records
     if not isinstance(records, pa.Table):
-        return replace(raw, records=with_renamed_members(records, spelled))
-    own = records.column_names
-    renamed = [name if spelled.get(name, name) in own else spelled[name] for name in own]
+        changed = {old: new for old, new in spelled.items() if old != new}
+        return replace(raw, records=with_respelled_members(records, changed)) if changed else raw
+    renamed = records.column_names
+    for index, name in enumerate(records.column_names):
+        if spelled.get(name.lower(), name) not in renamed:
+            renamed[index] = spelled[name.lower()]
+    if renamed == records.column_names:
+        return raw
     table = records.rename_columns(renamed).replace_schema_metadata(records.schema.metadata)
     return replace(raw, records=table)
 

@@ -73,6 +73,15 @@ def with_renamed_members(records: pa.Array, names: Mapping[str, str]) -> pa.Arra
     return texts
 
 
+def with_respelled_members(records: pa.Array, names: Mapping[str, str]) -> pa.Array:
+    """Renames top-level members, except in the objects that already have the new name."""
+    for old, new in names.items():
+        if _has_text(texts := records.cast(pa.binary()), f'"{old}"'):
+            has_new = pc.match_substring_regex(texts, _member(new))
+            records = pc.if_else(has_new, texts, with_renamed_members(texts, {old: new}))
+    return records
+
+
 def _texts(records: pa.Array) -> pa.Array:
     return pc.ascii_rtrim_whitespace(records.cast(pa.binary()).view(pa.string())).view(pa.binary())
 

@@ -12,14 +12,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
-import numpy as np
-
-from alder.catalog.conventions import Conventions
+from alder.catalog.conventions import FILE_WIDE, Conventions
 from alder.catalog.file_blocks import EARLIER_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source
-from alder.common_errors import unavailable
+from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine
 from tailer.sources.files.formats import (
@@ -37,6 +35,8 @@ from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.pattern import fixed_folder
 from tailer.sources.files.storage import StoredFile, stored_file
+from tailer.sources.files.text.column_readings import Rules
+from tailer.sources.files.text.csv import CsvRows
 from tailer.sources.files.typed.typed_files import TableRows
 from tailer.sources.model import RawBatch, ReadLimits
 
@@ -62,6 +62,8 @@ class FileReader:
     _engine: Engine = field(default_factory=Engine)
     _formats: dict[ListedFile, FileFormat] = field(default_factory=dict)
     """That of the last file, because choosing it may take a pass over the whole file."""
+    _ambiguous: dict[tuple[ListedFile, frozenset[str]], str] = field(default_factory=dict)
+    """Why files were refused under certain conventions, so that a retry does not read them."""
 
     @classmethod
     def of(cls, source: Source, limits: ReadLimits) -> FileReader:
@@ -81,7 +83,7 @@ class FileReader:
                     raise unavailable(regrouped_reason(file))
                 for note in () if offset else rows.notes:
                     logger.info("%s: %s", file.name, note)
-                batch, offset = _from_offset(batch, offset), batch.end
+                batch, offset = batch.since(offset) if batch.begin < offset else batch, batch.end
                 if not self.keeps_wrappers:
                     batch = without_wrappers(batch, self._engine)
                 if adds_origin(rows, self.options):
@@ -91,8 +93,7 @@ class FileReader:
                 _check_unchanged(stored, file)
                 if values and len(batch.offsets):
                     batch = with_values(batch, values)
-                spelling = self.options.spelling
-                yield with_spelling(batch, spelling) if spelling else batch
+                yield with_spelling(batch, (*self.conventions.names, *self.options.spelling))
             _check_unchanged(stored, file)
 
     def is_earlier_log(self, file: ListedFile) -> bool:
@@ -103,10 +104,27 @@ class FileReader:
             return isinstance(rows, LogFile)
 
     def detect(self, file: ListedFile) -> ListedFile:
-        """Returns a new file with its format, and logs what had to be guessed."""
+        """Returns a new file with its format, which includes the column types of a text table.
+
+        Raises AlderError(INVALID_ARGUMENT) if the file is ambiguous.
+        """
+        attempt = file, frozenset(self.conventions.decisions.intersection(FILE_WIDE))
+        if attempt in self._ambiguous:
+            raise invalid(self._ambiguous[attempt])
         with self._accessing(file) as stored:
             found = detect_format(stored, file.time_us, self.options)
-            for note in open_format(stored, found, file.time_us, self.limits, self.options).notes:
+            rules = Rules(self.options, self.conventions)
+            rows = open_format(stored, found, file.time_us, self.limits, rules)
+            try:
+                found = (
+                    replace(found, detail=rows.survey().text())
+                    if isinstance(rows, CsvRows)
+                    else found
+                )
+            except AlderError as error:
+                self._ambiguous[attempt] = error.message
+                raise
+            for note in rows.notes:
                 logger.info("%s: %s", file.name, note)
             _check_unchanged(stored, file)
         return file._replace(format=found.text())
@@ -114,7 +132,7 @@ class FileReader:
     def count(self, file: ListedFile) -> int:
         """The offset after a file's last record."""
         with self._opened(file) as (stored, rows):
-            count = rows.stated_count() if isinstance(rows, TableRows) else None
+            count = rows.stated_count() if isinstance(rows, TableRows | CsvRows) else None
             if count is None:
                 count = max((batch.end for batch in rows.batches(0)), default=0)
             _check_unchanged(stored, file)
@@ -132,7 +150,10 @@ class FileReader:
             found = detect_format(stored, file.time_us, self.options, may_unpack=not file.format)
         else:
             found = Format.parse(file.format)
-        return open_format(stored, found, file.time_us, self.limits, self.options)
+        # A table without a stored survey is from an earlier release. It must be read in the same
+        # way every time, so later decisions don't apply, and it is too late to refuse it.
+        rules = Rules(self.options, Conventions(self.conventions.keys), may_guess=True)
+        return open_format(stored, found, file.time_us, self.limits, rules)
 
     @contextmanager
     def _accessing(self, file: ListedFile) -> Iterator[StoredFile]:
@@ -165,20 +186,4 @@ def _changed(file: ListedFile) -> AlderError:
     return AlderError(
         Reason.IDENTITY_CHANGED,
         f"file {file.name} changed after it was registered; write further records to a new file",
-    )
-
-
-def _from_offset(batch: RawBatch, offset: int) -> RawBatch:
-    if batch.begin >= offset:
-        return batch
-    if batch.schemas is not None or batch.types is not None:
-        return batch.since(offset)
-    first = int(np.searchsorted(batch.offsets, offset))
-    return replace(
-        batch,
-        begin=offset,
-        records=batch.records.slice(first),
-        offsets=batch.offsets[first:],
-        log_times_us=batch.log_times_us[first:],
-        quarantined=tuple(entry for entry in batch.quarantined if entry.offset >= offset),
     )

@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -67,6 +67,21 @@ class LocalFile:
             return pa.OSFile(f"/dev/fd/{descriptor}")
         finally:
             os.close(descriptor)
+
+
+class MemoryText(NamedTuple):
+    """Presents bytes as a file that never changes."""
+
+    name: str
+    data: bytes
+
+    def identity(self) -> str:
+        """The name, because there are no versions."""
+        return self.name
+
+    def open(self) -> pa.NativeFile:
+        """Opens the bytes for reading."""
+        return pa.BufferReader(self.data)
 
 
 def stored_file(name: str, identity: str = "", links: Links = ANY_LINKS) -> StoredFile:

@@ -18,6 +18,7 @@ from alder.catalog.file_url import FileUrl
 from alder.catalog.sources import Source
 from alder.common_errors import over_limit, unavailable
 from alder.errors import AlderError, Reason
+from alder_common.records.unreadable import unreadable_record
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
@@ -90,7 +91,7 @@ class ListedTable:
             elif len(batch.records):
                 yield from _texts(batch)
             if batch.quarantined:
-                refusals = [_refusal(one.reason, one.value) for one in batch.quarantined]
+                refusals = [unreadable_record(one.reason, one.value) for one in batch.quarantined]
                 yield pa.record_batch({JSON_ROWS: refusals})
 
 
@@ -115,9 +116,4 @@ def _valid_text(record: bytes) -> str:
     try:
         return record.decode()
     except UnicodeDecodeError:
-        return _refusal("the record is not valid UTF-8", record)
-
-
-def _refusal(reason: str, record: bytes) -> str:
-    """A record that is not JSON, and so goes to quarantine."""
-    return f"unreadable: {reason}: {record.decode(errors='backslashreplace')}"
+        return unreadable_record("the record is not valid UTF-8", record)

@@ -20,7 +20,7 @@ from tailer.sources.files.json.json_lists import Lists, NoList
 from tailer.sources.files.json.json_structure import Edges, Structure
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
-from tailer.sources.files.utf8 import utf8_blocks
+from tailer.sources.files.text_encoding import utf8_blocks
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits, oversize_reason
 
 _COMMENTS: Final = re.compile(rb"(?:\s*(?://|#|```)[^\n]*\n)+")

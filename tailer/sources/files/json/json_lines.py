@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from tailer.sources.files.damage import broken_reason
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
-from tailer.sources.files.utf8 import utf8_blocks
+from tailer.sources.files.text_encoding import utf8_blocks
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits, oversize_reason
 
 _WHITESPACE: Final = (b" ", b"\t", b"\r", b"\x0b", b"\x0c")

@@ -14,7 +14,7 @@ from tailer.sources.files.logs.model import LogFormat
 from tailer.sources.files.logs.streams import group
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
-from tailer.sources.files.utf8 import utf8_blocks
+from tailer.sources.files.text_encoding import utf8_blocks
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits, empty_batch, oversize_reason
 
 _NO_LINES: Final = pa.array([], pa.binary())

@@ -2,205 +2,148 @@
 
 import re
 from collections.abc import Iterable
-from dataclasses import replace
-from functools import cache
 from typing import Final
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from tailer.sources.files.value_forms import (
-    COMMA,
-    FLOAT,
-    GROUPED_FLOATS,
-    GROUPED_INTEGERS,
-    INTEGER,
-    POINT,
-    Form,
-)
-from tailer.sources.files.value_spellings import Texts, bare, strip_decoration
+from tailer.sources.files.text.value_forms import FLOAT, INTEGER, NULLS, SYMBOLS, Form, trimmed
 
-_NO_VALUES: Final = (
-    "", "-", ".", "..", "NA", "N/A", "n/a", "NULL", "null", "None", "\\N", "NaN", "nan",
-)  # fmt: skip
-_SHEET_ERRORS: Final = (
-    "#N/A", "#DIV/0!", "#NAME?", "#NULL!", "#NUM!", "#REF!", "#VALUE!",
-    "#NV", "#WERT!", "#BEZUG!", "#ZAHL!",
-)  # fmt: skip
-NULLS: Final = pa.array([*_NO_VALUES, *_SHEET_ERRORS])
-"""The strings that mean NULL in columns that are not text."""
-SIGNS: Final = {POINT, COMMA}
 _SAMPLE_ROWS: Final = 256
-_FLOAT_DIGITS: Final = 17
-_INTEGER_END: Final = 10**18
+_FLOAT_DIGITS: Final = 15
+"""A float keeps every number with this many digits."""
+_PRINTED_FLOAT: Final = "|".join(
+    [r"-?0[.,]0*[0-9]{10,17}", *(f"-?[0-9]{{{n}}}[.,][0-9]{{10,{17 - n}}}" for n in range(1, 8))]
+)
+"""Up to 17 digits, of which at least ten are decimals, come from a float and not from an amount."""
+_CODE: Final = r"[\w.+/-]*[0-9][\w./-]*"
+_NUMBER_OR_TIME: Final = "-?[0-9][-+0-9.,:/'’ \u00a0\u202fTZeE]*"
+_DATE: Final = "[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}(?:[ T].*)?"
 _MOST: Final = 0.8
-_VALUE: Final = "^-?[0-9][-+0-9.,:/'’ \u00a0\u202fTZeE]*$"
-_DATE: Final = "^[0-9]{1,4}[-/.][0-9]{1,2}[-/.][0-9]{1,4}(?:[ T].*)?$"
 
 
 class ColumnForms:
-    """Tracks the formats (:class:`Form`) that all values of a column have matched so far."""
+    """Tracks which of the candidate ``forms`` all values of a column have matched so far."""
 
-    def __init__(self, forms: Iterable[Form]) -> None:
-        """Starts with ``forms`` as the candidate formats.
-
-        If no format matches, the values are matched again after spaces and units are removed.
-        """
-        self.has_values = False
+    def __init__(self, forms: Iterable[Form], nulls: pa.Array = NULLS) -> None:
         self.first = ""
-        self.example: str | None = None
-        """The first value that the remaining candidate formats would parse differently."""
-        self.doubtful = ""
-        """The first value from which a unit or an ambiguous sign was removed."""
+        """The first value that does not mean NULL."""
+        self.example = ""
+        """The first value that depends on the decimal sign, or on the order of day and month."""
         self.obstacle = ""
         """Why a column that looks numeric or temporal matches no format."""
+        self.has_codes = False
+        """True if it is text because of values such as ``08001`` or ``12A``."""
+        self.has_long_numbers = False
+        """True if a float would round one of its values."""
+        self._nulls = nulls
         self._forms = dict.fromkeys(forms, False)
-        self._is_stripped = False
-        self._units: frozenset[str] = frozenset()
-        self._is_sure = False
+        """The remaining formats, and whether a value has matched the proof of each."""
+        self._symbols: set[str] = set()
 
-    def add(self, column: pa.ChunkedArray) -> None:
-        """Eliminates the candidate formats that these values (a binary column) don't match."""
+    def add(self, cells: pa.Array) -> None:
+        """Eliminates the formats that these cells don't match."""
         # A small sample usually proves that a column is text, and then the rest is skipped.
-        for part in (column.slice(0, _SAMPLE_ROWS), column):
-            if self._forms or not self.has_values:
-                self._add(part)
-
-    def _add(self, column: pa.ChunkedArray) -> None:
-        values = self._filled(column.cast(pa.string()))
-        forms = self._remaining(values) if len(values) and not self._is_stripped else {}
-        if len(values) and not forms and self._forms:
-            values, forms = self._strip(values)
-        if not len(values):
-            return
-        if not forms and self._forms:
-            self.obstacle = _obstacle(values, self.has_values)
-        self.first = self.first or values[0].as_py()
-        self.has_values = True
-        self._forms = forms
-        if self.example is None and INTEGER not in self._forms:
-            self.example = _first_difference(self._forms, values)
+        for part in (cells.slice(0, _SAMPLE_ROWS), cells.slice(_SAMPLE_ROWS)):
+            if len(part) and (self._forms or not self.first):
+                texts = trimmed(part)
+                is_null = pc.is_in(texts, self._nulls)
+                values = (
+                    texts.filter(pc.invert(is_null)) if is_null.true_count else texts
+                ).drop_null()
+                if len(values):
+                    self._add(values)
 
     def readings(self) -> list[Form]:
         """The formats that match the column, in order of preference."""
-        forms = [form for form, is_proven in self._forms.items() if is_proven or not form.proof]
-        if not self._is_stripped:
-            return forms
-        return [_with_stripping(form) for form in forms] if self._is_sure else []
+        return [form for form, is_proven in self._forms.items() if is_proven]
 
-    def _filled(self, texts: Texts) -> pa.Array:
-        values = texts.filter(pc.invert(pc.is_in(texts, NULLS))).drop_null()
-        return values.combine_chunks() if isinstance(values, pa.ChunkedArray) else values
-
-    def _strip(self, decorated: pa.Array) -> tuple[pa.Array, dict[Form, bool]]:
-        """Strips spaces and units. Returns the stripped values and the formats that match."""
-        found = strip_decoration(decorated)
-        if self.has_values and not self._is_stripped:
-            # Earlier values matched a format without stripping.
-            self._is_sure, self._units = True, frozenset({""})
-        self._is_stripped = True
-        self._is_sure |= found.is_sure
-        self._units |= found.units
-        values = self._filled(found.bare)
-        if not len(values) or len(self._units) > 1:
-            return values, {}
-        if not self.doubtful and pc.any(found.doubtful).as_py():
-            self.doubtful = decorated[pc.index(found.doubtful, True).as_py()].as_py()
-        return values, self._remaining(values)
-
-    def _remaining(self, values: pa.Array) -> dict[Form, bool]:
-        """Returns the candidate formats that also match these values.
-
-        The result maps each format to True if the format is confirmed. Some formats have a second
-        pattern (``Form.proof``), and are confirmed only after at least one value has matched that
-        pattern.
-        """
-        known: set[Form] = set()
-        if INTEGER in self._forms and _are_integers(values):
-            known = {INTEGER, *GROUPED_INTEGERS.values()}
-            if pc.max(pc.binary_length(values)).as_py() <= _FLOAT_DIGITS:
-                known |= {FLOAT, *GROUPED_FLOATS.values()}
-        elif FLOAT in self._forms and _has_pattern(values, FLOAT.pattern):
-            known = {FLOAT}
-            known |= {form for (_, sign), form in GROUPED_FLOATS.items() if sign == POINT}
+    def _add(self, values: pa.Array) -> None:
         forms: dict[Form, bool] = {}
         for form, is_proven in self._forms.items():
-            is_known = form in known or form.widens in forms
-            if is_known or _has_form(values, form):
-                forms[form] = is_proven or is_known or _is_proven(values, form)
-        return forms
+            if form.widens in forms:
+                forms[form] = True
+            elif _all_match(values, form):
+                forms[form] = (
+                    is_proven or not form.proof or _matches(values, form.proof).true_count > 0
+                )
+        if numbers := [form for form in forms if form.kind == "number"]:
+            if numbers[0] in (INTEGER, FLOAT):
+                self._symbols.add("")
+            else:
+                symbols = pc.replace_substring_regex(values, f"[^{SYMBOLS}]+", "")
+                self._symbols.update(symbols.unique().to_pylist())
+            self.has_long_numbers = self.has_long_numbers or _float_rounds(values, numbers[0])
+            forms = forms if len(self._symbols) == 1 else {}
+        if self._forms and not forms:
+            self.obstacle = _obstacle(values, bool(self.first))
+            codes = pc.and_not(_matches(values, _CODE), _matches(values, FLOAT.pattern))
+            self.has_codes = codes.true_count > 0
+        self._forms = forms
+        self.first = self.first or values[0].as_py()
+        if not self.example and INTEGER not in forms:
+            self.example = _first_difference(forms, values)
 
 
-@cache
-def _with_stripping(form: Form) -> Form:
-    return replace(form, clean=bare)
+def _matches(values: pa.Array, pattern: str) -> pa.BooleanArray:
+    return pc.match_substring_regex(values, f"^(?:{pattern})$")
 
 
-def _are_integers(values: pa.Array) -> bool:
-    """Whether all values match :data:`INTEGER`. This is faster than its regular expression."""
-    if re.fullmatch(INTEGER.pattern, values[0].as_py()) is None:
+def _all_match(values: pa.Array, form: Form) -> bool:
+    # The first value alone rules out most formats.
+    if not re.fullmatch(form.pattern, values[0].as_py()):
         return False
     try:
-        numbers = values.cast(pa.int64())
+        if form is INTEGER:  # Casts are faster than the pattern.
+            numbers = form.read(values)
+            is_short = pc.max(pc.abs_checked(numbers)).as_py() < 10**18
+            return is_short and bool(numbers.cast(pa.string()).equals(values))
+        if _matches(values, form.pattern).false_count:
+            return False
+        if form.kind in ("date", "time"):
+            form.read(values)
     except pa.ArrowInvalid:
         return False
-    ends = pc.min_max(numbers).as_py()
-    in_range = ends["min"] > -_INTEGER_END and ends["max"] < _INTEGER_END
-    return in_range and bool(numbers.cast(pa.string()).equals(values))
+    return True
 
 
-def _has_form(values: pa.Array, form: Form) -> bool:
-    if not _has_pattern(values, form.pattern):
+def _float_rounds(values: pa.Array, form: Form) -> bool:
+    """True if one of these numbers has other digits as a float."""
+    values = values.filter(pc.greater(pc.binary_length(values), _FLOAT_DIGITS))
+    if len(values) and form is not INTEGER:
+        values = values.filter(pc.invert(_matches(values, f"{_PRINTED_FLOAT}|.*[eE].*")))
+    if not len(values):
         return False
-    return not form.is_checked or _read(values, form) is not None
+    numbers = form.read(values)
+    if pa.types.is_integer(numbers.type):
+        return bool(pc.max(pc.abs(numbers)).as_py() > 2**53)
+    written, kept = (
+        pc.ascii_trim(pc.replace_substring_regex(texts, "e.*|[^0-9]", ""), "0")
+        for texts in (values, numbers.cast(pa.string()))
+    )
+    return not written.equals(kept)
 
 
-def _has_pattern(values: pa.Array, pattern: str) -> bool:
-    """Whether all values match a regular expression.
-
-    The first value is tried alone, because that already rules out most patterns.
-    """
-    if re.fullmatch(pattern, values[0].as_py()) is None:
-        return False
-    return bool(pc.all(pc.match_substring_regex(values, f"^(?:{pattern})$")).as_py())
-
-
-def _is_proven(values: pa.Array, form: Form) -> bool:
-    matches = pc.match_substring_regex(values, f"^(?:{form.proof})$") if form.proof else None
-    return matches is None or bool(pc.any(matches).as_py())
-
-
-def _read(values: pa.Array, form: Form) -> Texts | None:
-    try:
-        return form.read(values)
-    except pa.ArrowInvalid:
-        return None
-
-
-def _first_difference(forms: Iterable[Form], values: pa.Array) -> str | None:
-    """The first value that parses differently depending on the decimal sign or date order."""
+def _first_difference(forms: Iterable[Form], values: pa.Array) -> str:
     by_assumption = {form.assumes: form for form in forms if form.assumes}
     if len(by_assumption) < 2:
-        return None
-    one, other = list(by_assumption.values())[:2]
-    common = pa.float64() if one.assumes in SIGNS else one.kind
-    differ = pc.not_equal(one.read(values).cast(common), other.read(values).cast(common))
-    index = pc.index(differ, True).as_py()
-    return str(values[index].as_py()) if index >= 0 else None
+        return ""
+    first, second = (form.read(values) for form in by_assumption.values())
+    if not pa.types.is_temporal(first.type):
+        first, second = first.cast(pa.float64(), safe=False), second.cast(pa.float64(), safe=False)
+    differing = values.filter(pc.not_equal(first, second))
+    return differing[0].as_py() if len(differing) else ""
 
 
-def _obstacle(values: pa.Array, are_most_known: bool) -> str:
+def _obstacle(values: pa.Array, follows_matches: bool) -> str:
     """Explains why values that look like numbers or times match no format; otherwise empty."""
-    is_value = pc.match_substring_regex(values, _VALUE)
-    if not pc.all(is_value).as_py():
-        if not are_most_known and pc.mean(is_value).as_py() < _MOST:
-            return ""
-        other = values[pc.index(is_value, False).as_py()].as_py()
-        return f"{other[:40]!r} is not a number or time like most others; correct or remove it"
-    if not pc.all(pc.match_substring_regex(values, _DATE)).as_py():
+    words = values.filter(pc.invert(_matches(values, _NUMBER_OR_TIME)))
+    if len(words) and (follows_matches or len(values) - len(words) >= _MOST * len(values)):
+        word = words[0].as_py()[:40]
+        return f"{word!r} is not a number or time like most others; correct or remove it"
+    if _matches(values, _DATE).false_count:
         return ""
     shapes = pc.replace_substring_regex(values, "[0-9]+", "0")
-    differ = pc.index(pc.equal(shapes, shapes[0]), False).as_py()
-    if differ < 0:
-        return ""
-    return f"{values[0]} and {values[differ]} are written differently; write all in one way"
+    other = values.filter(pc.not_equal(shapes, shapes[0]))
+    advice = "are written differently; write all in one way"
+    return f"{values[0]} and {other[0]} {advice}" if len(other) else ""

@@ -1,147 +1,123 @@
 """Reads text tables: CSV as written by programs, people and spreadsheets.
 
-The offset of a record is its row number below the header, from 0. A row goes to quarantine if its
-number of fields differs from the header's, or if its text can't be decoded.
+A row goes to quarantine if its number of fields differs from the header's, or if its text can't be
+decoded. Empty rows and totals are no records, but they keep their offsets.
 """
 
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field, replace
-from typing import Final
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
-from numpy.typing import NDArray
 
-from alder.catalog.read_options import ReadOptions
+from tailer.decode.typed.json_columns import with_json_columns
 from tailer.sources.files.damage import damaged_rest
 from tailer.sources.files.storage import StoredFile
-from tailer.sources.files.text.column_forms import NULLS
-from tailer.sources.files.text.csv_cells import RowNumbers, read_cells
-from tailer.sources.files.text.csv_survey import Survey, survey
-from tailer.sources.files.text_encoding import DAMAGE, Utf8Stream, original
-from tailer.sources.files.value_forms import Form
+from tailer.sources.files.streams import ByteStream
+from tailer.sources.files.text.column_readings import Rules
+from tailer.sources.files.text.csv_cells import BLOCK_BYTES, Block, RowParser, without_empty_rows
+from tailer.sources.files.text.csv_survey import Survey, Surveyor
+from tailer.sources.files.text.table_layout import Layout, read_layout
+from tailer.sources.files.text.value_forms import form_named, read_column
+from tailer.sources.files.text_encoding import WINDOWS_NOTE, utf8_blocks
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits
-
-_NOT_UTF_8: Final = (
-    "the row is not valid UTF-8; if the whole file has another encoding, use encoding=NAME"
-)
 
 
 @dataclass(eq=False)
 class CsvRows:
-    """Reads a CSV file in two passes.
-
-    The first pass infers the layout and column types (:mod:`csv_survey`), and the second returns
-    the rows. If the CSV was converted from a spreadsheet, ``texts`` has the names of the columns
-    with text cells. ``surveyed`` is the result of the first pass, if that is already known.
-    """
+    """Reads a CSV file in two passes, or in one if it has been ``surveyed`` before."""
 
     file: StoredFile
     log_time_us: int
     limits: ReadLimits
-    options: ReadOptions = field(default_factory=ReadOptions)
-    texts: Collection[str] | None = None
+    rules: Rules = field(default_factory=Rules)
     surveyed: Survey | None = None
+    notes: tuple[str, ...] = ()
+    """What the user should know about how the file is read; complete after the first pass."""
+    _rest: RawBatch | None = None
+    """The quarantine entry for the unreadable end of the file, once a pass has reached that."""
 
-    @property
-    def notes(self) -> tuple[str, ...]:
-        """Warnings about guesses that were made; available once reading has begun."""
-        return self.surveyed.notes if self.surveyed is not None else ()
+    def survey(self) -> Survey:
+        """The result of the first pass. Raises AlderError(INVALID_ARGUMENT) if it is ambiguous."""
+        if self.surveyed is None:
+            surveyor = Surveyor(self.file.name, self._layout, self.rules)
+            for block in self._blocks():
+                surveyor.add(block)
+            survey = surveyor.result(self._blocks)
+            self.surveyed = survey._replace(end=self._rest.end) if self._rest else survey
+            self.notes = (*self.notes, *self._layout.notes, *surveyor.notes)
+        return self.surveyed
+
+    def stated_count(self) -> int:
+        """The offset after the last record."""
+        return self.survey().end
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        """Yields consecutive batches for the whole file, including those before ``offset``."""
-        numbers = RowNumbers()
-        held: pa.Table | None = None
-        try:
-            if self.surveyed is None:
-                self.surveyed = survey(self.file, self.limits, self.options, self.texts)
-            found = self.surveyed
-            with Utf8Stream(self.file, found.encoding, found.layout.escapes_quotes) as stream:
-                blocks = read_cells(
-                    stream, found.layout, self.limits.record_size_bytes_max, numbers
+        """Yields consecutive batches to the file's end. The first may begin before ``offset``."""
+        survey = self.survey()
+        for block in self._blocks():
+            if block.cells.end > offset:
+                yield from typed_batches(
+                    block, survey, self.file.name, self.log_time_us, self.limits
                 )
-                for cells in self._pieces(blocks):
-                    if held is not None:
-                        yield self._batch(numbers, held, found)
-                    held = cells
-                broken = stream.broken
-        except pa.ArrowException as error:
-            if held is not None and self.surveyed is not None:
-                yield self._batch(numbers, held, self.surveyed)
-            yield damaged_rest(self.file.name, numbers.next_row, str(error))
-            return
-        yield from self._last(numbers, held, found, broken)
+        if self._rest:
+            yield self._rest
 
-    def _pieces(self, blocks: Iterator[pa.Table]) -> Iterator[pa.Table]:
-        """Splits the parsed blocks into pieces that fit the byte and row limits of one read."""
-        for block in blocks:
-            rows = self.limits.rows_per_read(block.nbytes, block.num_rows)
-            for first in range(0, block.num_rows, rows):
-                yield block.slice(first, rows)
+    @cached_property
+    def _layout(self) -> Layout:
+        return read_layout(self.file, self.rules.options)
 
-    def _last(
-        self, numbers: RowNumbers, cells: pa.Table | None, found: Survey, broken: str
-    ) -> Iterator[RawBatch]:
-        if broken and cells is not None and not numbers.ends_refused(cells.num_rows):
-            # The file is truncated inside this row, although the row may look complete.
-            cut_row = cells.slice(cells.num_rows - 1)
-            cells = cells.slice(0, cells.num_rows - 1)
-        else:
-            cut_row = None
-        batch = self._batch(numbers, pa.table({}) if cells is None else cells, found, last=True)
-        if batch.end > batch.begin:
-            yield batch
+    def _blocks(self) -> Iterator[Block]:
+        layout, end, value = self._layout, 0, b""
+        parser = RowParser(layout, self.limits)
+        with ByteStream(self.file) as stream:
+            try:
+                for block in parser.blocks(utf8_blocks(stream, BLOCK_BYTES, layout.encoding)):
+                    if stream.broken and parser.is_at_end:
+                        value = block.take_last_row()[: self.limits.prefix_bytes_max]
+                    block.cells, end = without_empty_rows(block.cells), block.cells.end
+                    yield block
+                broken = stream.broken or layout.problem
+            except pa.ArrowInvalid as error:
+                broken = str(error)
         if broken:
-            value = _raw_row(cut_row, 0) if cut_row is not None else b""
-            rest = damaged_rest(self.file.name, numbers.next_row, broken)
-            refused = replace(rest.quarantined[0], value=value, size_bytes=len(value))
-            yield replace(rest, quarantined=(refused,))
-
-    def _batch(
-        self, numbers: RowNumbers, cells: pa.Table, found: Survey, last: bool = False
-    ) -> RawBatch:
-        begin = numbers.next_row
-        rows = min(cells.num_rows, max(0, found.rows - numbers.good_rows))
-        offsets, refused = numbers.number(cells.num_rows, last, self.limits.prefix_bytes_max)
-        cells, offsets = cells.slice(0, rows), offsets[:rows]
-        if found.is_damaged and cells.num_rows:
-            bad = _damaged(cells)
-            refused += [
-                _refused_row(int(offsets[row]), cells, int(row)) for row in np.flatnonzero(bad)
-            ]
-            refused.sort(key=lambda record: record.offset)
-            cells, offsets = cells.filter(pa.array(~bad)), offsets[~bad]
-        forms = found.forms if cells.num_columns else {}
-        typed = {name: _typed(cells[name], form, NULLS) for name, form in forms.items()}
-        times = np.full(len(offsets), self.log_time_us, np.int64)
-        return RawBatch(
-            begin, numbers.next_row, pa.table(typed), offsets, times, quarantined=tuple(refused)
-        )
+            self._rest = damaged_rest(self.file.name, end, broken, value)
+        if parser.is_windows and WINDOWS_NOTE not in self.notes:
+            self.notes += (WINDOWS_NOTE,)
 
 
-def _damaged(cells: pa.Table) -> NDArray[np.bool_]:
-    """A mask of the rows that contain bytes that are invalid in the file's encoding."""
-    bad = np.zeros(cells.num_rows, np.bool_)
-    for column in cells.columns:
-        texts = column.cast(pa.string())
-        bad |= pc.match_substring_regex(texts, DAMAGE).fill_null(False).to_numpy()
-    return bad
-
-
-def _typed(cells: pa.ChunkedArray, form: Form | None, nulls: pa.Array) -> pa.ChunkedArray:
-    texts = cells.cast(pa.string())
-    if form is None:
-        return texts
-    if form.clean is not None:
-        texts = form.clean(texts)
-    return form.read(pc.if_else(pc.is_in(texts, nulls), pa.scalar(None, pa.string()), texts))
-
-
-def _refused_row(offset: int, cells: pa.Table, row: int) -> Quarantined:
-    value = _raw_row(cells, row)
-    return Quarantined(offset, _NOT_UTF_8, value, len(value))
-
-
-def _raw_row(cells: pa.Table, row: int) -> bytes:
-    return original(b",".join(column[row].as_py() or b"" for column in cells.columns))
+def typed_batches(
+    block: Block, survey: Survey, name: str, log_time_us: int, limits: ReadLimits
+) -> Iterator[RawBatch]:
+    """Converts the cells of a block, and splits it into batches that fit the limits of a read."""
+    cells, reasons, refused = block.cells, block.refused, []
+    if cells.begin <= survey.totals < cells.end:
+        cells = cells.where(cells.offsets != survey.totals)
+        if survey.is_doubtful:
+            advice = "use totals=yes to leave it out, or totals=no to keep it"
+            reasons[survey.totals] = f"the last row may have totals; {advice}"
+    for offset, reason in sorted(reasons.items()):
+        line, text = block.rows[offset]
+        if text.strip():
+            prefix = text[: limits.prefix_bytes_max]
+            refused.append(
+                Quarantined(offset, f"line {line} of {name}: {reason}", prefix, len(text))
+            )
+    columns = {
+        column: read_column(cells.records[column].combine_chunks(), form_named(form))
+        for column, form in zip(cells.records.column_names, survey.forms, strict=True)
+        if form
+    }
+    table = with_json_columns(pa.record_batch(columns))
+    rows, begin = limits.rows_per_read(len(block.text), len(cells.offsets)), cells.begin
+    for first in range(0, max(len(cells.offsets), 1), rows):
+        offsets = cells.offsets[first : first + rows]
+        end = int(offsets[-1]) + 1 if first + rows < len(cells.offsets) else cells.end
+        entries = tuple(entry for entry in refused if begin <= entry.offset < end)
+        times = np.full(len(offsets), log_time_us, np.int64)
+        if end > begin:
+            yield RawBatch(
+                begin, end, table.slice(first, rows), offsets, times, quarantined=entries
+            )
+        begin = end

@@ -1,174 +1,179 @@
-"""Splits a text table into fields, which are returned as bytes, and numbers its rows."""
+"""Splits the text of a table into blocks of whole rows, and has pyarrow parse them into strings.
 
-import threading
-import weakref
-from collections.abc import Callable, Iterator
+The offset of a record is its row number below the header, from 0. Blank lines don't count.
+"""
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Final
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.csv as pcsv
-from numpy.typing import NDArray
 
-from tailer.sources.files.text.table_layout import Layout
-from tailer.sources.files.text_encoding import Utf8Stream, original
-from tailer.sources.model import Quarantined
+from tailer.sources.files.text.table_layout import Layout, with_doubled_quotes
+from tailer.sources.files.text_encoding import WINDOWS, begins_as_windows
+from tailer.sources.model import RawBatch, ReadLimits
 
-_BLOCK_MARGIN_BYTES: Final = 1 << 20
-_RELEASE_S_MAX: Final = 10.0
-_FIRST_ROW_NUMBER: Final = 1
-"""The row number that pyarrow's CSV parser gives to the first row after the header."""
+BLOCK_BYTES: Final = 4 << 20
+_SEARCHED_BYTES: Final = 1 << 14
+_NOT_UTF_8: Final = (
+    "the row is not valid UTF-8; if the whole file has another encoding, use encoding=NAME"
+)
 
 
-class RowNumbers:
-    """Assigns offsets to the rows of a file, both parsed rows and rejected ones."""
+@dataclass
+class Block:
+    """Consecutive rows: their cells, and their ``text``, which begins on line number ``line``.
 
-    def __init__(self) -> None:
-        self.next_row = 0
-        self.good_rows = 0
-        self._refused: dict[int, pcsv.InvalidRow] = {}
+    ``refused`` has the reason for each offset whose row is not among the cells.
+    """
 
-    def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Stores a row that has the wrong number of fields, and makes the parser skip that row.
+    cells: RawBatch
+    text: bytes
+    line: int
+    row_pattern: re.Pattern[bytes]
+    refused: dict[int, str] = field(default_factory=dict)
 
-        The parser may call this before :meth:`number` has counted the preceding rows.
-        """
-        self._refused[row.number - _FIRST_ROW_NUMBER] = row
+    @cached_property
+    def rows(self) -> dict[int, tuple[int, bytes]]:
+        """The line number and the text of the row at each offset. Only errors need this."""
+        rows, line = dict[int, tuple[int, bytes]](), self.line
+        for text in self.row_pattern.findall(self.text):
+            if row := text.rstrip(b"\r\n"):
+                rows[self.cells.begin + len(rows)] = line, row
+            line += len(text.splitlines())
+        return rows
+
+    def take_last_row(self) -> bytes:
+        """Removes and returns a last row that has all its fields, but may be cut inside one."""
+        last = self.cells.end - 1
+        if last not in self.rows or self.refused.get(last, _NOT_UTF_8) != _NOT_UTF_8:
+            return b""
+        self.refused.pop(last, None)
+        self.cells = self.cells.before(last)
+        return self.rows[last][1]
+
+
+class RowParser:
+    """Parses the text of one table, from its first byte on."""
+
+    def __init__(self, layout: Layout, limits: ReadLimits) -> None:
+        self.is_windows = False
+        """True once a block was read as Windows-1252."""
+        self.is_at_end = False
+        """True once it has yielded the last block."""
+        self._layout = layout
+        self._row_bytes_max = limits.record_size_bytes_max + BLOCK_BYTES
+        self._offset = 0
+        self._line = 1
+        delimiter = re.escape(layout.delimiter)
+        quoted = r'[^"\\]++|\\.|""' if layout.escapes_quotes else '[^"]++|""'
+        # Only a quote that begins a field opens one.
+        row = rf'(?:[^"\r\n]++|(?<=[^{delimiter}\r\n])"|"(?:{quoted})*+")*+'
+        self._row = re.compile(rf"{row}(?:\r\n?|\n)|.+".encode(), re.DOTALL)
+        self._whole_rows = re.compile(rf"(?:{row}(?:\r?\n|\r(?!\Z)))*+".encode(), re.DOTALL)
+        self._field_end = re.compile(rf'[^"\\{delimiter}\r\n]"(?=[{delimiter}\r\n])'.encode())
+
+    def rows_end(self, text: bytes | memoryview, begin: int) -> int:
+        """The end of the last whole row. ``begin`` must not be inside quotes."""
+        rows = self._whole_rows.match(text, begin)
+        return rows.end() if rows else begin
+
+    def blocks(self, pieces: Iterable[bytes]) -> Iterator[Block]:
+        """Parses the next rows, whose text may be cut anywhere. Raises pa.ArrowInvalid."""
+        text = b""
+        for piece in pieces if self._layout.names else ():
+            if len(text) >= BLOCK_BYTES and (end := self._block_end(text)):
+                yield self._parse(text[:end])
+                text = text[end:]
+            elif len(text) > self._row_bytes_max:
+                raise pa.ArrowInvalid(f"the row on line {self._line} has no end; is a quote open?")
+            text += piece
+        self.is_at_end = True
+        if text:
+            yield self._parse(text)
+
+    def _block_end(self, text: bytes) -> int:
+        """Like :meth:`rows_end`, but skips to a late position that can't be inside quotes."""
+        if (last_quote := text.rfind(b'"')) < 0:
+            begin = max(text.rfind(b"\n"), 0)
+        else:
+            closing = self._field_end.search(text, max(last_quote - _SEARCHED_BYTES, 0))
+            begin = closing.end() if closing else 0
+        end = self.rows_end(text, begin)
+        return end if end > begin else self.rows_end(text, 0)
+
+    def _parse(self, text: bytes) -> Block:
+        layout, line = self._layout, self._line
+        self._line += text.count(b"\n") or text.count(b"\r")
+        if line <= layout.lines_above:
+            above = re.match(rb"(?:[^\r\n]*+(?:\r\n?|\n)?){%d}" % layout.lines_above, text)
+            text, line = text[above.end() if above else 0 :], layout.lines_above + 1
+        is_valid = _is_utf_8(text)
+        if not (is_valid or layout.encoding) and begins_as_windows(text, is_whole=True):
+            text, is_valid, self.is_windows = text.decode(WINDOWS).encode(), True, True
+        # pyarrow can't report a row that is not UTF-8.
+        table, ragged = _read_csv(
+            text if is_valid else text.decode(errors="replace").encode(), layout
+        )
+        begin, end = self._offset, self._offset + table.num_rows + len(ragged)
+        offsets = np.delete(np.arange(begin, end), list(ragged))
+        self._offset = end
+        block = Block(RawBatch(begin, end, table, offsets, offsets), text, line, self._row)
+        for row, count in ragged.items():
+            block.refused[begin + row] = f"{count} fields where the header has {len(layout.names)}"
+        if not is_valid:
+            damaged = [offset for offset, (_, row) in block.rows.items() if not _is_utf_8(row)]
+            block.refused = dict.fromkeys(damaged, _NOT_UTF_8) | block.refused
+            block.cells = block.cells.where(~np.isin(offsets, damaged))
+        return block
+
+
+def _is_utf_8(text: bytes) -> bool:
+    try:
+        return text.isascii() or bool(text.decode())
+    except UnicodeDecodeError:
+        return False
+
+
+def _read_csv(text: bytes, layout: Layout) -> tuple[pa.Table, dict[int, int]]:
+    """Returns the cells, and the number of fields of each row that has another than the header."""
+    ragged = {}
+
+    def skip_row(row: pcsv.InvalidRow) -> str:
+        ragged[row.number - 1] = row.actual_columns
         return "skip"
 
-    def ends_refused(self, rows: int) -> bool:
-        """Whether a rejected row comes after the next block of parsed rows.
-
-        ``rows`` is the number of successfully parsed rows in that block.
-        """
-        return any(row >= self._offsets(rows)[-1] for row in self._refused) if rows else False
-
-    def number(
-        self, rows: int, last: bool, prefix_bytes_max: int
-    ) -> tuple[NDArray[np.int64], list[Quarantined]]:
-        """Assigns offsets to the next block of parsed rows. ``rows`` is the number of these rows.
-
-        Returns the offsets, and quarantine entries for the rejected rows up to the end of the
-        block. If ``last`` is true, the entries also cover all later rejected rows. Blank lines are
-        not records.
-        """
-        offsets = self._offsets(rows)
-        self.good_rows += rows
-        if len(offsets):
-            self.next_row = int(offsets[-1]) + 1
-        if last:
-            self.next_row = max([self.next_row, *(row + 1 for row in self._refused)])
-        taken = sorted(row for row in self._refused if row < self.next_row)
-        refused = []
-        for row in taken:
-            entry = self._refused.pop(row)
-            reason = f"{entry.actual_columns} fields where the header has {entry.expected_columns}"
-            value = original(entry.text.encode())
-            if value.strip():
-                refused.append(Quarantined(row, reason, value[:prefix_bytes_max], len(value)))
-        return offsets, refused
-
-    def _offsets(self, rows: int) -> NDArray[np.int64]:
-        candidates = np.arange(self.next_row, self.next_row + rows + len(self._refused))
-        refused = np.fromiter(self._refused, np.int64, len(self._refused))
-        return candidates[~np.isin(candidates, refused)][:rows]
-
-
-def read_cells(
-    stream: Utf8Stream, layout: Layout, record_size_bytes_max: int, numbers: RowNumbers
-) -> Iterator[pa.Table]:
-    """Parses CSV into blocks of binary columns. An empty field is null if it is not quoted.
-
-    Raises pa.ArrowException at the point where the file can't be parsed further.
-    """
-    if not stream.skip(layout.begin):
-        return
-    callbacks = _Callbacks(stream.read, numbers.refuse)
-    is_released = threading.Event()
-    weakref.finalize(callbacks, is_released.set).atexit = False
-    reader = pcsv.open_csv(
-        callbacks,
-        read_options=pcsv.ReadOptions(
-            use_threads=False,
-            block_size=record_size_bytes_max + _BLOCK_MARGIN_BYTES,
-            column_names=layout.names,
+    table = pcsv.read_csv(
+        pa.BufferReader((with_doubled_quotes(text) if layout.escapes_quotes else text) or b"\n"),
+        pcsv.ReadOptions(
+            use_threads=False, block_size=2 * len(text) + 2, column_names=layout.names
         ),
-        parse_options=pcsv.ParseOptions(
-            delimiter=layout.delimiter,
-            newlines_in_values=True,
-            invalid_row_handler=callbacks.refuse,
+        pcsv.ParseOptions(
+            delimiter=layout.delimiter, newlines_in_values=True, invalid_row_handler=skip_row
         ),
-        convert_options=pcsv.ConvertOptions(
-            column_types={name: pa.binary() for name in layout.names},
+        pcsv.ConvertOptions(
+            check_utf8=False,
+            column_types=dict.fromkeys(layout.names, pa.string()),
             null_values=[""],
             strings_can_be_null=True,
             quoted_strings_can_be_null=layout.quotes_all,
         ),
     )
-    del callbacks
-    try:
-        for block in reader:
-            yield _without_padding(pa.Table.from_batches([block]), layout)
-    finally:
-        # A pyarrow thread reads ahead. If it is still running when Python exits, the process
-        # aborts.
-        del reader
-        is_released.wait(_RELEASE_S_MAX)
-
-
-class _Callbacks:
-    """Holds the callbacks that pyarrow's CSV reader calls.
-
-    This object is finalized only when pyarrow's threads no longer use it, so its finalizer signals
-    that those threads are done.
-    """
-
-    closed = False
-
-    def __init__(
-        self, read: Callable[[int], bytes], refuse: Callable[[pcsv.InvalidRow], str]
-    ) -> None:
-        self._read = read
-        self._refuse = refuse
-
-    def read(self, size: int) -> _Block:
-        """Returns the next bytes of the file. The returned buffer keeps this object alive."""
-        block = np.frombuffer(self._read(size), np.uint8).view(_Block)
-        block.owner = self
-        return block
-
-    def refuse(self, row: pcsv.InvalidRow) -> str:
-        """Passes a rejected CSV row to the callback.
-
-        This object stays alive as long as pyarrow holds a reference to this bound method.
-        """
-        return self._refuse(row)
-
-
-class _Block(np.ndarray):
-    owner: _Callbacks
-
-
-def _without_padding(cells: pa.Table, layout: Layout) -> pa.Table:
-    """The cells without the spaces that follow the delimiters."""
     for name in layout.padded:
-        bare = pc.replace_substring_regex(cells[name], "^ +", "")
-        column = pc.if_else(pc.equal(bare, b""), pa.scalar(None, pa.binary()), bare)
-        cells = cells.set_column(cells.column_names.index(name), name, column)
-    return cells
+        bare = pc.ascii_ltrim(table[name], " ")
+        cells = pc.if_else(pc.equal(bare, ""), None, bare)
+        table = table.set_column(layout.names.index(name), name, cells)
+    return table, ragged
 
 
-def filled_rows(cells: pa.Table) -> int:
-    """The number of rows in a block, not counting empty rows at its end."""
-    size = 1
-    while True:
-        tail = cells.slice(max(0, cells.num_rows - size))
-        filled = np.zeros(tail.num_rows, np.bool_)
-        for column in tail.columns:
-            filled |= pc.is_valid(column).to_numpy()
-        if filled.any():
-            return int(cells.num_rows - len(filled) + np.flatnonzero(filled)[-1] + 1)
-        if size >= cells.num_rows:
-            return 0
-        size *= 8
+def without_empty_rows(cells: RawBatch) -> RawBatch:
+    """Leaves out the rows that have only delimiters, as spreadsheets write them."""
+    columns = cells.records.columns
+    if not all(column.null_count for column in columns):
+        return cells
+    return cells.where(np.any([column.is_valid().to_numpy() for column in columns], axis=0))

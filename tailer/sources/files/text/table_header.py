@@ -10,13 +10,22 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from tailer.sources.files.value_spellings import NUMBER, UNIT
+from alder.catalog.read_options import ReadOptions
+from tailer.sources.files.text.value_forms import SPACES
 
 Row = Sequence[str]
 _YEAR: Final = re.compile(r"(1[89]|20)[0-9]{2}")
 _TIME: Final = re.compile(r"[0-9][-+0-9.,:/ \u00a0\u202fTZ]*")
-_NUMBER: Final = re.compile(NUMBER)
-_UNITS: Final = re.compile(rf"[\[(]?{UNIT}(?:/{UNIT})?[\])]?")
+_UNIT: Final = (
+    "(?:[€$£¥%]|EUR|USD|GBP|CHF|JPY|°C|°F|[kcmµ]?m|[kmµ]?g|[mµ]?s|min|h|[mc]?l|"
+    "[km]?V|m?A|[kM]?Wh?|[kMG]?Hz|[kMGT]B|h?Pa|m?bar)"
+)
+_NUMBER: Final = re.compile(
+    rf"[{SPACES}]*\(?[-−+]?{_UNIT}?[{SPACES}]?[-−]?[.,]?[0-9][0-9.,'’{SPACES}]*?"
+    rf"(?:[eE][+-]?[0-9]+)?-?[{SPACES}]?{_UNIT}?\)?[{SPACES}]*"
+)
+"""A quantity, which is no column name, even if its column stays text because of the unit."""
+_UNITS: Final = re.compile(rf"[\[(]?{_UNIT}(?:/{_UNIT})?[\])]?")
 _NO_VALUE: Final = {"", "-"}
 _COMMENTS: Final = ("#", "//", "```")
 """The prefixes of comment lines that programs and chat tools write above a table."""
@@ -40,15 +49,19 @@ class Header:
     notes: tuple[str, ...] = ()
 
 
-def find_header(rows: Sequence[Row]) -> Header:
-    """Locates the header among the first rows of a table. ``rows`` must not be empty."""
+def find_header(rows: Sequence[Row], options: ReadOptions) -> Header:
+    """Locates the header among the first rows of a table."""
+    if options.header is False or not rows:
+        return Header(None, 0)
+    if options.skip is not None:
+        return Header(0, 1)
     names = _names_row(rows)
     if names == 0 and (value := _value_in_names(rows[0], rows[1:])):
         note = (
             f"the first row was read as values, since {value!r} is not a column name; "
             "if it is one, use header=yes"
         )
-        return Header(None, 0, (note,))
+        return Header(0, 1) if options.header else Header(None, 0, (note,))
     notes = []
     if names:
         above = next(cell.strip() for row in rows for cell in row if cell.strip())

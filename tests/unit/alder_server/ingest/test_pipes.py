@@ -7,9 +7,9 @@ import sys
 
 import pytest
 
-from alder.catalog.read_options import ReadOptions
 from alder_server.ingest import piped_records
 from alder_server.ingest.document_input import DocumentInput
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv_parts import CsvParts
 from tailer.sources.model import ReadLimits
 
@@ -74,7 +74,7 @@ def test_csv_gives_the_same_rows_wherever_it_pauses(quote):
     values = ['a"b', *("x" + "".join(rng.choices('",\né', k=4)) for _ in range(20))]
     lines = [f'{n},"' + value.replace('"', quote) + '"\r\n' for n, value in enumerate(values)]
     held, rest = f"n,s\r\n{lines[0]}".encode(), "".join(lines[1:]).encode()
-    parts = CsvParts("stdin", held, ReadLimits(1_000, 100, 1_000, 10), ReadOptions())
+    parts = CsvParts("stdin", held, ReadLimits(1_000, 100, 1_000, 10), Rules())
     found = {}
     while rest:
         size = rng.randrange(1, 20)

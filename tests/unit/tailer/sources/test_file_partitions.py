@@ -212,16 +212,17 @@ def test_csv_types_hold_for_the_whole_file(
     path = compressed(tmp_path / f"a.csv{suffix}", CSV)
     rows, refused, end = read_all(source(path, executor))
     assert (refused, end) == ([], 5)
+    assert [offset for offset, _ in rows] == [0, 1, 2, 4]  # The empty row keeps its offset.
     columns = {name: [row[name] for _, row in rows] for name in rows[0][1]}
-    assert columns["n"] == [1, -2, None, None, 9]
-    assert columns["zip"] == ["00501", "10001", "NA", None, "00502"]
-    assert columns["ratio"] == [1.5, 2.0, None, None, 100_000.0]
+    assert columns["n"] == [1, -2, None, 9]
+    assert columns["zip"] == ["00501", "10001", "NA", "00502"]
+    assert columns["ratio"] == [1.5, 2.0, None, 100_000.0]
     assert columns["day"][1:3] == [datetime.date(2013, 12, 31), None]
     assert columns["at"][1] == datetime.datetime(2013, 1, 1, 5, 0, 0, 500_000)
     assert columns["utc"][1] == datetime.datetime(2013, 1, 1, 3, tzinfo=datetime.UTC)
-    assert columns["flag"] == [True, False, None, None, True]
-    assert columns["text"] == ["a", 'b, "c" ', "NA", None, "two\nlines"]
-    assert columns["empty"] == [None] * 5
+    assert columns["flag"] == [True, False, None, True]
+    assert columns["text"] == ["a", 'b, "c" ', "NA", "two\nlines"]
+    assert columns["empty"] == [None] * 4
 
 
 @pytest.mark.parametrize(
@@ -267,7 +268,7 @@ def test_bad_csv_rows_are_refused_at_their_number(
     path = compressed(tmp_path / "a.csv", data)
     for offset in range(8):
         rows, refused, end = read_all(source(path, executor), offset)
-        good = [(0, "1", 2), (2, "4", 5), (5, "10", 11)]
+        good = [(0, 1, 2), (2, 4, 5), (5, 10, 11)]
         assert rows == [(n, {"a": a, "b": b}) for n, a, b in good if n >= offset]
         bad = [(1, b"3"), (3, b"6,7,8"), (4, b"\xff,9"), (6, b"12")]
         assert [(e.offset, e.value) for e in refused] == [b for b in bad if b[0] >= offset]

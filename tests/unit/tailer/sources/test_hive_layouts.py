@@ -11,7 +11,9 @@ import pyarrow.parquet as pq
 import pytest
 from file_reading import LIMITS, rows_of
 
+from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
 from alder.states.source_state import WHOLE_SOURCE
@@ -100,7 +102,10 @@ def test_a_quiet_folder_is_scanned_again_only_when_it_changes(tmp_path, monkeypa
 @pytest.mark.parametrize(
     ("text", "declared", "value"),
     [
-        ("03", "", 3),
+        ("03", "", "03"),
+        ("007", "", "007"),
+        ("007", "number", 7),
+        ("1.0", "", "1.0"),
         ("-12", "", -12),
         ("08001", "", "08001"),
         ("08001", "number", 8001),
@@ -123,6 +128,23 @@ def test_the_type_of_a_partition_value(text, declared, value):
     options = ReadOptions(types={"k": declared} if declared else {})
     found = partition_values(f"/t/k={text}/f", "/t/", options).get("k")
     assert (type(found), found) == (type(value), value)
+
+
+def test_months_and_hours_are_numbers_with_any_padding():
+    found = partition_values("/t/month=03/event_hour=07/agent=07/f", "/t/", ReadOptions())
+    assert found == {"month": 3, "event_hour": 7, "agent": "07"}
+
+
+def test_the_fields_of_a_definition_are_found_in_another_letter_case(tmp_path):
+    def rows(name):
+        reader = FileReader(LIMITS, conventions=Conventions.of(Collection("c", 1, "userId")))
+        file = ListedFile(str(tmp_path / name), identity_of((tmp_path / name).stat()))
+        return [row for batch in reader.batches(file, 0) for _, row in rows_of(batch)]
+
+    touch(tmp_path, "a.jsonl", text='{"userid":1}\n{"userid":2,"userId":3}\n')
+    assert rows("a.jsonl") == ['{"userId":1}', '{"userid":2,"userId":3}']
+    touch(tmp_path, "a.csv", text="USERID,n\n1,2\n")
+    assert rows("a.csv") == [{"userId": 1, "n": 2}]
 
 
 def test_partitions_begin_at_the_root_of_the_table():

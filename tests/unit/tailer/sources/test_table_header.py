@@ -7,6 +7,7 @@ from file_reading import LIMITS
 
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.storage import LocalFile
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import CsvRows
 
 CITIES = "city,state,open\nFulda,Hessen,no\nSoest,NRW,yes\n"
@@ -17,7 +18,7 @@ NUMBERED = ("column0", "column1", "column2")
 def table(path: Path, text: str, **options: str) -> tuple[tuple[str, ...], list[object], str]:
     """The names, the rows and the notes."""
     path.write_text(text)
-    subject = CsvRows(LocalFile(str(path)), 0, LIMITS, ReadOptions.parse(options))
+    subject = CsvRows(LocalFile(str(path)), 0, LIMITS, Rules(ReadOptions.parse(options)))
     (batch,) = subject.batches(0)
     assert batch.quarantined == ()
     rows = [tuple(row.values()) for row in batch.records.to_pylist()]
@@ -85,9 +86,3 @@ def test_a_single_column_with_commas_gets_a_note(tmp_path: Path) -> None:
     names, rows, note = table(tmp_path / "a.csv", text)
     assert (names, rows) == (("name",), [("Meyer, Eva",), ("Wolf, Jan",)])
     assert note.endswith("if it separates columns, use delimiter=comma")
-
-
-def test_a_row_of_totals_gets_a_note(tmp_path: Path) -> None:
-    text = "city,n\nFulda,1\nSoest,2\nTotal,3\n"
-    assert "'Total' and was read like the others" in table(tmp_path / "a.csv", text)[2]
-    assert table(tmp_path / "a.csv", text.replace("Total", "Totnes"))[2] == ""

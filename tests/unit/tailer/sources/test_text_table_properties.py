@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.text.column_forms import ColumnForms
 from tailer.sources.files.text.csv import CsvRows
-from tailer.sources.files.text.table_layout import find_layout
-from tailer.sources.files.value_forms import FORMS
+from tailer.sources.files.text.table_layout import read_layout
+from tailer.sources.files.text.value_forms import FORMS
 from tailer.sources.model import ReadLimits
 
 TEXTS = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=9)
@@ -70,9 +70,9 @@ def test_texts_come_back_as_they_were_written(table: list[tuple[str, ...]]) -> N
     rows = [*table, ("one", "two", "three")]
     csv.writer(file, quoting=csv.QUOTE_ALL).writerows([("a", "b", "c"), *rows])
     found, refused, notes = rows_of(file.getvalue().encode(), ReadLimits(1_000, 100, 1_000, 20))
-    # Where all is quoted, an empty field is no value.
+    # Where all is quoted, an empty field is no value, and a row of them no record.
     assert [tuple(row.values()) for _, row in found] == [
-        tuple(cell or None for cell in row) for row in rows
+        tuple(cell or None for cell in row) for row in rows if any(row)
     ]
     assert refused == []
     assert all("is not a number or time like most others" in note for note in notes)
@@ -82,13 +82,13 @@ def test_texts_come_back_as_they_were_written(table: list[tuple[str, ...]]) -> N
 @EXAMPLES
 @given(st.lists(CELLS, min_size=1, max_size=12), st.integers(1, 11))
 def test_column_formats_do_not_depend_on_block_boundaries(values: list[str], cut: int) -> None:
-    column = pa.chunked_array([pa.array([value.encode() for value in values])])
+    column = pa.array(values)
     whole, parts = ColumnForms(FORMS), ColumnForms(FORMS)
     whole.add(column)
     for part in (column.slice(0, cut), column.slice(cut)):
         parts.add(part)
     assert parts.readings() == whole.readings()
-    assert parts.has_values == whole.has_values
+    assert parts.first == whole.first
     assert parts.example == whole.example or not whole.readings()
 
 
@@ -98,6 +98,6 @@ def test_a_table_begins_after_a_line(table: list[list[str]], delimiter: str) -> 
     file = io.StringIO()
     csv.writer(file, delimiter=delimiter).writerows(table)
     head = file.getvalue().encode()
-    layout = find_layout(head, True, False, ReadOptions())
+    layout = read_layout(MemoryFile(head), ReadOptions())
     assert len(set(layout.names)) == len(layout.names)
-    assert layout.begin == 0 or head[: layout.begin].endswith(b"\n")
+    assert layout.lines_above <= len(head.splitlines())

@@ -1,8 +1,6 @@
 """Text tables as people and spreadsheets save them, and notes on what is ambiguous in them."""
 
-import csv
 import datetime as dt
-import gc
 import itertools
 from dataclasses import replace
 from pathlib import Path
@@ -11,10 +9,10 @@ import pytest
 from file_reading import LIMITS
 
 from alder.catalog.read_options import ReadOptions
+from alder.errors import AlderError
 from tailer.sources.files.storage import LocalFile
+from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import CsvRows
-from tailer.sources.files.text.csv_cells import _Callbacks
-from tailer.sources.files.text_encoding import Utf8Stream
 
 DAY, TIME = dt.date(2026, 12, 31), dt.datetime(2026, 2, 1, 17, 5)
 NAMES = ["id", "name", "price", "day", "at", "zip"]
@@ -63,7 +61,7 @@ def written(delimiter: str, line_end: str, spelling: str) -> str:
 
 def read(path: Path, options: dict[str, str] | None = None) -> tuple[list[object], tuple[str, ...]]:
     """The rows, and the notes."""
-    subject = CsvRows(LocalFile(str(path)), 0, LIMITS, ReadOptions.parse(options or {}))
+    subject = CsvRows(LocalFile(str(path)), 0, LIMITS, Rules(ReadOptions.parse(options or {})))
     batches = list(subject.batches(0))
     assert not any(batch.quarantined for batch in batches)
     return [row for batch in batches for row in batch.records.to_pylist()], subject.notes
@@ -96,6 +94,7 @@ def table(tmp_path: Path, text: str, **options: str) -> tuple[list[object], tupl
         "id,v\n1,2\n3,4",
         "id,v\n1,2\r\n3,4\r\n\r\n\n",
         "id,v\n1,2\n3,4\n,\n,\n",
+        "id,v\n1,2\n,\n3,4\n",
         "id,v\n1,2\n   \n3,4\n",
         "id,v,\n1,2,\n3,4,\n",
         "id,v\n1,2,\n3,4,\n",
@@ -140,6 +139,9 @@ def column(tmp_path: Path, values: list[str], delimiter: str, **options: str) ->
         (["31.01.26", "01.02.26"], [dt.date(2026, 1, 31), dt.date(2026, 2, 1)]),
         (["2026-02-01 17:05", "2026-02-01T17:05:00,5"], [TIME, TIME.replace(microsecond=500_000)]),
         (["2026-02-01 17:05 UTC", "2026-02-01T18:05:00+0100"], [TIME.replace(tzinfo=dt.UTC)] * 2),
+        (["12 %", "7,5 %"], [12.0, 7.5]),
+        (["-$5", "$-1,5", "($2)"], [-5.0, -1.5, -2.0]),
+        (["(3)", "4"], [-3, 4]),
         (["WAHR", "FALSCH"], [True, False]),
         (['="08001"', '="1"'], ["08001", "1"]),
     ],
@@ -170,6 +172,12 @@ def test_localised_formats_are_parsed(
         ["+1", "49"],
         ["7", "9g", "12"],
         ["5 €", "7 $"],
+        ["5 €", "7"],
+        ["12 kg", "3.5 kg"],
+        ["5 EUR", "7 EUR"],
+        ["A-1001", "A-1002"],
+        ["12A", "14A"],
+        ["V1.10", "V1.2"],
         ["1.2.10", "1.11.12"],
     ],
 )
@@ -183,25 +191,23 @@ DAYS = [dt.date(2026, 1, 2), dt.date(2026, 2, 1)]
 
 
 @pytest.mark.parametrize(
-    ("text", "value", "said", "option", "other"),
+    ("text", "readings"),
     [
-        ("t;n\na;1.234\n", 1.234, "was read as 1.234, with a point", "decimal=comma", 1234),
-        ("t;n\na;1,234\n", 1.234, "with a comma as the decimal sign", "thousands=comma", 1234),
-        ('t,n\na,"1,234"\n', 1234, "with a point as the decimal sign", "decimal=comma", 1.234),
-        ("t,n\na,02/01/2026\n", DAYS[1], "the month first", "dates=day-first", DAYS[0]),
-        ("t;n\na;02/01/2026\n", DAYS[0], "the day first", "dates=month-first", DAYS[1]),
+        ("t;n\na;1.234\n", {"decimal=point": 1.234, "decimal=comma": 1234}),
+        ("t;n\na;1,234\n", {"decimal=comma": 1.234, "thousands=comma": 1234}),
+        ('t,n\na,"1,234"\n', {"decimal=point": 1234, "thousands=none": 1.234}),
+        ("t,n\na,02/01/2026\n", {"dates=day-first": DAYS[0], "dates=month-first": DAYS[1]}),
+        ("t;n\na;02/01/2026\n", {"dates=day-first": DAYS[0], "dates=%m/%d/%Y": DAYS[1]}),
     ],
 )
-def test_ambiguous_values_use_a_default_and_get_a_note(
-    tmp_path: Path, text: str, value: object, said: str, option: str, other: object
+def test_ambiguous_values_are_refused_with_the_option_that_settles_them(
+    tmp_path: Path, text: str, readings: dict[str, object]
 ) -> None:
-    rows, notes = table(tmp_path, text)
-    assert rows == [{"t": "a", "n": value}]
-    assert len(notes) == 1
-    assert "column 'n'" in notes[0]
-    assert said in notes[0]
-    name, _, told = option.partition("=")
-    assert table(tmp_path, text, **{name: told}) == ([{"t": "a", "n": other}], ())
+    with pytest.raises(AlderError, match=r"line 2 of .*a\.csv: \S+ in column 'n'") as refusal:
+        table(tmp_path, text)
+    assert next(iter(readings)) in refusal.value.message
+    for option, value in readings.items():
+        assert table(tmp_path, text, **dict([option.split("=")])) == ([{"t": "a", "n": value}], ())
 
 
 def test_other_columns_resolve_an_ambiguous_column(tmp_path: Path) -> None:
@@ -215,12 +221,6 @@ def test_other_columns_resolve_an_ambiguous_column(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("values", "expected", "said"),
     [
-        (
-            ["12 kg", "3.5 kg"],
-            [12.0, 3.5],
-            "12 kg was read as 12.0; if it is text, use types=c:text",
-        ),
-        (["(3)", "4"], [-3, 4], "(3) was read as -3; if it is text, use types=c:text"),
         ([*"1234", "about 5"], [*"1234", "about 5"], "since 'about 5' is not a number or time"),
         (["2026-01-31", "1.2.2026"], ["2026-01-31", "1.2.2026"], "write all in one way"),
     ],
@@ -244,17 +244,10 @@ def test_serial_dates_are_dates_if_an_option_says_so(tmp_path: Path) -> None:
 
 
 def test_quotes_in_fields_may_follow_a_backslash(tmp_path: Path) -> None:
-    """This holds at any block boundary, and next to literal backslashes."""
+    """This holds next to literal backslashes."""
     values = ['a "b" c', "C:\\", '\\"', "\\\\"] * 300
     escaped = [value.replace("\\", "\\\\").replace('"', '\\"') for value in values]
     text = "".join(f'"{value}",{n}\n' for n, value in enumerate(escaped))
-    (tmp_path / "a.csv").write_text(f"t,n\n{text}")
-    for size in (1, 2, 3, 1_000):
-        with Utf8Stream(LocalFile(str(tmp_path / "a.csv")), None, escapes_quotes=True) as stream:
-            found = b""
-            while data := stream.read(size):
-                found += data
-        assert [row[0] for row in csv.reader(found.decode().splitlines())] == ["t", *values]
     assert [row["t"] for row in table(tmp_path, f"t,n\n{text}")[0]] == values
 
 
@@ -277,15 +270,3 @@ def test_batches_respect_the_size_limits(tmp_path: Path) -> None:
     assert [len(batch.records) for batch in batches] == [100, 100, 50]
     assert [n for batch in batches for n in batch.records["n"].to_pylist()] == list(range(250))
     assert [entry.offset for entry in batches[-1].quarantined] == [250]
-
-
-@pytest.mark.slow
-def test_pyarrow_releases_a_table_that_was_not_read_to_the_end(tmp_path: Path) -> None:
-    """The threads of pyarrow would abort the process if they called Python during exit."""
-    path = tmp_path / "a.csv"
-    path.write_text("n,text\n" + f"1,{'x' * 100}\n" * 30_000)
-    for wanted in (1, 100):
-        batches = CsvRows(LocalFile(str(path)), 0, LIMITS).batches(0)
-        assert list(itertools.islice(batches, wanted))
-        batches.close()
-        assert not [one for one in gc.get_objects() if type(one) is _Callbacks]
