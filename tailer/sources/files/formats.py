@@ -32,6 +32,7 @@ from tailer.sources.files.text_encoding import (
     WINDOWS,
     WINDOWS_NOTE,
     begins_as_windows,
+    marked_encoding,
     read_head,
 )
 from tailer.sources.files.typed.arrow import arrow_runs
@@ -184,8 +185,8 @@ def detect_format(
             return detect_format(only_file(file), written_us, options, may_unpack).inside("zip")
         except UnreadableError:
             return Format("jsonl").inside("zip")  # The reader reports why it can't be opened.
-    if (is_log or not chosen) and (log := _found_log(head, options, written_us, file.name)):
-        return Format("log", (), options.encoding or "", _ends_lines_with_cr(head), log.state)
+    if (is_log or not chosen) and (log := _log_format(file, written_us, options, head)):
+        return log
     chosen = chosen or _found_format(head)
     if chosen not in {"json", "jsonl"}:
         return Format(chosen)
@@ -226,6 +227,19 @@ def open_format(
 def adds_origin(reader: object, options: ReadOptions) -> bool:
     """Whether the records of a reader are to say where they came from. Those of logs do."""
     return isinstance(reader, LogFile) if options.origin is None else options.origin
+
+
+def _log_format(
+    file: StoredFile, written_us: int, options: ReadOptions, head: bytes
+) -> Format | None:
+    encoding = options.encoding
+    if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
+        encoding = marked_encoding(head)
+        head = _head(file, encoding)
+    log = _found_log(head, options, written_us, file.name)
+    if log is None:
+        return None
+    return Format("log", (), encoding or "", _ends_lines_with_cr(head), log.state)
 
 
 def json_reader(

@@ -20,6 +20,8 @@ _MARKS: Final = {
     codecs.BOM_UTF32_LE: "utf-32-le",
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
+    # JSON starts with a bracket, so a zero byte beside it is as good as a byte-order mark.
+    **{bracket.encode(name): name for bracket in "{[" for name in ("utf-16-le", "utf-16-be")},
 }
 _SAMPLE_BYTES: Final = 1 << 14
 _PROVING_LETTERS: Final = 10
@@ -31,9 +33,8 @@ codecs.register_error("alder-invalid", lambda error: ("\udcff", getattr(error, "
 
 def marked_encoding(head: bytes) -> str | None:
     """The encoding that a text's first bytes reveal; None if it may be UTF-8 or Windows-1252."""
-    for mark, encoding in _MARKS.items():
-        if head.startswith(mark):
-            return encoding
+    if encoding := _encoding_by_mark(head):
+        return encoding
     # In UTF-16, one byte of many characters is zero, and the other almost never is.
     sample = head[:_SAMPLE_BYTES]
     first, second = sample[::2].count(0), sample[1::2].count(0)
@@ -42,15 +43,19 @@ def marked_encoding(head: bytes) -> str | None:
     return "utf-16-le" if second > first else "utf-16-be"
 
 
+def _encoding_by_mark(head: bytes) -> str | None:
+    return next((name for mark, name in _MARKS.items() if head.startswith(mark)), None)
+
+
 def utf8_blocks(stream: ByteStream, size: int, encoding: str | None = None) -> Iterator[bytes]:
     """Yields a file's text as UTF-8, in blocks of about ``size`` bytes, without a byte-order mark.
 
-    ``encoding`` applies unless the text itself shows that it is in another one.
+    ``encoding`` applies unless the text has the byte-order mark of another one.
     """
     block = stream.read_some(size)
     while len(block) < len(codecs.BOM_UTF32_LE) and (more := stream.read_some(size)):
         block += more
-    encoding = marked_encoding(block) or encoding or "utf-8"
+    encoding = _encoding_by_mark(block) or encoding or "utf-8"
     block = block.removeprefix("\ufeff".encode(encoding, "ignore"))
     errors = "alder-invalid" if encoding.startswith("utf-") else "surrogateescape"
     decoder = codecs.getincrementaldecoder(encoding)(errors)

@@ -127,7 +127,8 @@ class _Table:
         self, lines: list[str], skip: int, is_whole: bool, delimiter: str, options: ReadOptions
     ) -> None:
         self.delimiter = delimiter
-        rows, self.ends = [], [skip]
+        rows: list[list[str]] = []
+        self.ends = [skip]
         reader = csv.reader(lines[skip:], delimiter=delimiter)
         with suppress(csv.Error):  # A field is too long, for example after an unclosed quote.
             for row in filter(None, reader):
