@@ -136,7 +136,7 @@ class _StagedGather:
             and await self._gather_inputs(other)
         ):
             try:
-                return await self._finish(replace(other))
+                return await self._finish(other)
             except AlderError as error:
                 if error.reason is not Reason.LIMIT:
                     raise
