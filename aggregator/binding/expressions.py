@@ -229,7 +229,8 @@ class Expressions:
         if kind != "STRING":
             return Value(node, _LITERALS.get(kind) or self.context.engine_type(node))
         origins = frozenset({text_times.spellings_of_text(text)})
-        return Value(node, types.TEXT.with_origins(origins), literal=text)
+        value = Value(node, types.TEXT.with_origins(origins), literal=text)
+        return followed_limits.mark_infinity(value)
 
     def _cast(self, node: Cast, scope: Scope) -> Value:
         value, target = self.value(node.child, scope), casts.type_of(self.context, node.type)
@@ -251,7 +252,7 @@ class Expressions:
         )
         is_plain &= not (value.kind is Kind.TEXT and target.kind is Kind.TIME)
         if is_plain or value.literal is not None or not target.sql:
-            return Value(node.replace(child=value.node), target)
+            return followed_limits.mark_infinity(Value(node.replace(child=value.node), target))
         return Value(casts.cast(self.context, value, target, node.is_try), target)
 
     def _case(self, node: Case, scope: Scope) -> Value:

@@ -86,6 +86,8 @@ def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
     scope = argument_scope(node, scope)
     columns = [expressions.column(one, scope) for one in arguments]
     values = [column.value for column in columns]
+    for value in values if node.distinct else ():
+        followed.check_grouping(context, value.type)
     if macro := _macro(expressions, node, values, scope):
         return macro
     labels = [*node.labels] or [""] * len(arguments)

@@ -10,7 +10,16 @@ from typing import Final
 from aggregator.statement import templates
 from aggregator.statement.checked import without_checks
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, followed, nested, ordering, time_zones, types, wide_numbers
+from aggregator.values import (
+    coercions,
+    followed,
+    followed_limits,
+    nested,
+    ordering,
+    time_zones,
+    types,
+    wide_numbers,
+)
 from aggregator.values.coercions import spelled_number
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
@@ -72,6 +81,7 @@ def _as_reals(context: Context, left: Value, right: Value) -> tuple[Value, Value
 
 def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
     """The type in which values of two types are compared."""
+    followed_limits.check_keys(context, left, right)
     own = [one.typed if equality else one.ordered for one in (left, right)]
     if own[0].kind is own[1].kind:
         left, right = own

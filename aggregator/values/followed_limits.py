@@ -5,13 +5,14 @@ stored as the last or first time that clients can read.
 """
 
 from collections.abc import Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
 from aggregator.statement.scope import Bindings
 from aggregator.values import types
 from aggregator.values.context import Context
-from aggregator.values.types import Kind
+from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog import sql_types
 from alder.catalog.table_copy import DATE, INFINITE_TIMES, INSTANT, TableColumn
@@ -83,6 +84,25 @@ def with_stored_infinities(context: Context, values: Sequence[Value]) -> Sequenc
     """Like :func:`stored_infinity`, for values of which any may be the result, as in COALESCE."""
     time = next((one for one in values if one.kind is Kind.TIME and one.type.column), None)
     return [stored_infinity(context, time, one) for one in values] if time else values
+
+
+def mark_infinity(value: Value) -> Value:
+    """Notes in the type of a literal or its cast that it is an infinite time, if it is one."""
+    return (
+        replace(value, type=replace(value.type, has_infinity=True))
+        if _infinity_of(value)
+        else value
+    )
+
+
+def check_keys(context: Context, left: Type, right: Type) -> None:
+    """Refuses an infinity that meets a column through a list or a subquery, and is not replaced."""
+    for time, other in ((left, right), (right, left)):
+        if time.kind is Kind.TIME and time.column and other.has_infinity:
+            context.refuse(
+                f"{time.column.name} can be compared with infinity only directly; write a "
+                f"condition such as {time.column.name} = 'infinity' instead"
+            )
 
 
 def infinite_literals() -> list[Value]:

@@ -292,6 +292,8 @@ def unify_values(context: Context, values: Sequence[Value]) -> tuple[list[Expres
     if any(one.type.has_schema for one in values):
         values = [size_numbers(context, one) for one in values]
     common = types.common_type(one.type for one in values)
+    if any(one.type.has_infinity for one in values):
+        common = replace(common, has_infinity=True)
     if common.kind is Kind.TIME:
         return [coercions.time(context, one).node for one in values], common
     filled_types = {

@@ -84,6 +84,7 @@ class Type:
     ``column``: the column of a database table whose own rules compare these values.
     ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
     ``text_origins``: replaces ``origins`` for a table's text column, whose strings compare as text.
+    ``has_infinity``: the statement has put the literal for an infinite time among the values.
     """
 
     kind: Kind
@@ -108,6 +109,7 @@ class Type:
     column: TableColumn | None = None
     is_stated_text: bool = False
     text_origins: frozenset[Origin] = frozenset()
+    has_infinity: bool = False
 
     @property
     def is_dynamic(self) -> bool:

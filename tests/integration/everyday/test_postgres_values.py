@@ -61,6 +61,7 @@ REFUSED = {
         SELECT email FROM @ GROUP BY 1
         SELECT DISTINCT email FROM @
         SELECT count(DISTINCT email) FROM @
+        SELECT string_agg(DISTINCT email, ',') FROM @
         SELECT email FROM @ UNION SELECT other FROM @
         SELECT count(*) OVER (PARTITION BY email) FROM @
         SELECT id FROM @ WHERE email ~ 'ann'
@@ -80,6 +81,11 @@ REFUSED = {
         SELECT id FROM @ ORDER BY ip
     """,
     "to match both, write '9999-12-31'": "SELECT id FROM @ WHERE clash = 'infinity'",
+    "with infinity only directly": """
+        SELECT id FROM @ WHERE tz IN (SELECT 'infinity'::timestamptz)
+        SELECT id FROM @ WHERE ts = ANY (ARRAY['infinity'::timestamp, now()::timestamp])
+        SELECT id FROM @, (VALUES ('2026-01-01'::date), ('infinity')) v(last) WHERE day = last
+    """,
     "compare the table's column itself": """
         SELECT id FROM @ WHERE date_trunc('day', ts) = 'infinity'
         SELECT id FROM @ WHERE isfinite(day + 1)

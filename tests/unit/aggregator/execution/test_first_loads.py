@@ -1,5 +1,6 @@
 """A query waits for the first snapshot of a table only while that makes progress."""
 
+import asyncio
 import time
 from types import SimpleNamespace
 
@@ -16,7 +17,7 @@ from alder.v1 import tailer_pb2
 SOURCE = Source("file1", "file:///t?format=delta")
 
 
-async def wait(attempts, wait_s=0.0, end=None, is_concealed=False, **report):
+def wait(attempts, wait_s=0.0, end=None, is_concealed=False, **report):
     """Fails ``attempts`` times, while the tailer reports as given."""
     left = iter(range(attempts))
 
@@ -31,11 +32,12 @@ async def wait(attempts, wait_s=0.0, end=None, is_concealed=False, **report):
 
     directory = SimpleNamespace(tailer=lambda _: SimpleNamespace(describe=describe))
     nodes = LagSources(None, directory, ["tailer"])
-    return await when_loaded(attempt, lambda: nodes, wait_s, time.monotonic() + 3_600, is_concealed)
+    deadline_s = time.monotonic() + 3_600
+    return asyncio.run(when_loaded(attempt, lambda: nodes, wait_s, deadline_s, is_concealed))
 
 
-async def test_a_query_is_repeated_until_the_table_is_loaded():
-    assert await wait(3, 1_000, activity="reading file 1 of 2") == "rows"
+def test_a_query_is_repeated_until_the_table_is_loaded():
+    assert wait(3, 1_000, activity="reading file 1 of 2") == "rows"
 
 
 @pytest.mark.parametrize(
@@ -45,16 +47,16 @@ async def test_a_query_is_repeated_until_the_table_is_loaded():
         ({"end": 2_000}, "indexed 1,500 of 2,000 records"),
     ],
 )
-async def test_the_error_has_the_progress_unless_a_view_hides_the_table(state, progress):
+def test_the_error_has_the_progress_unless_a_view_hides_the_table(state, progress):
     with pytest.raises(AlderError, match=rf"orders has not loaded .*\({progress}\)") as caught:
-        await wait(1, **state)
+        wait(1, **state)
     assert (caught.value.reason, LOADING_KEY in caught.value.metadata) == (Reason.UNAVAILABLE, True)
     with pytest.raises(AlderError) as caught:
-        await wait(1, is_concealed=True, **state)
+        wait(1, is_concealed=True, **state)
     assert not [part for part in ("orders", progress) if part in caught.value.message]
 
 
-async def test_a_failing_source_ends_the_wait():
+def test_a_failing_source_ends_the_wait():
     with pytest.raises(AlderError, match="no such folder") as caught:
-        await wait(100, 1_000, error="no such folder")
+        wait(100, 1_000, error="no such folder")
     assert LOADING_KEY not in caught.value.metadata
