@@ -1,6 +1,7 @@
 """Refuses to read only one of two fields whose names differ in letter case, if rows have the other.
 
-Hive writes column names in lower case, so `userid` beside `userId` is probably the same field.
+Such fields are one column if no document has both. Otherwise `userid` beside `userId` may still be
+the same field in some rows, because Hive writes column names in lower case.
 """
 
 from collections.abc import Mapping, Sequence

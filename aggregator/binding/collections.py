@@ -8,6 +8,7 @@ from typing import Final
 from aggregator.binding import declared
 from aggregator.binding.case_twins import check_case
 from aggregator.binding.column_types import column_type, list_types
+from aggregator.binding.dotted_keys import first_of
 from aggregator.binding.lists import StoredLists
 from aggregator.binding.scope import Column, Found, Table
 from aggregator.statement.member_schema import MemberSchema
@@ -23,6 +24,7 @@ from aggregator.statement.names import (
 from aggregator.statement.scope import Bindings, Reference
 from aggregator.statement.templates import fill_template
 from aggregator.values import coercions, exact_numbers, followed, followed_limits, time_zones, types
+from aggregator.values.context import Context
 from aggregator.values.subtrees import Extent, Subtree
 from aggregator.values.types import Kind, Type, named_type
 from aggregator.values.value import Exact, Value
@@ -35,7 +37,7 @@ from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
 from alder_common.sql.engine_errors import OMITS_FIELD
-from alder_common.sql.inner_strings import JSON_SCALARS, maps_key, presence_key
+from alder_common.sql.inner_strings import JSON_SCALARS, maps_key, overlap_key, presence_key
 from alder_common.sql.integer_widths import bits_key, bits_max, numbers_key
 from alder_common.sql.spellings import (
     Spellings,
@@ -78,15 +80,15 @@ class CollectionTable(Table):
         names: Names,
         reference: Reference,
         bindings: Bindings,
-        zoned: bool,
-        is_write: bool,
+        context: Context,
     ) -> None:
-        """``zoned``: the statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
         super().__init__(alias, log_order=cache(partial(_log_order, reference, bindings)))
         if names.overflow:
             self.omitted = self._find_omitted
-        self._zoned = zoned
-        self._is_write = is_write
+        self._context = context
+        self._zoned = bool(context.zone)
+        """The statement has a time zone, so timestamps are read as TIMESTAMPTZ."""
+        self._is_write = context.is_write
         self._names = names
         self._reference = reference
         self._bindings = bindings
@@ -95,7 +97,12 @@ class CollectionTable(Table):
     def columns(self) -> Sequence[Column]:
         self._bindings.omits_fields |= self._names.overflow
         fields = self._names.top_level() or [("_doc", Field("_doc", "JSON"))]
-        columns = [Column(name, self._value(entry), True) for name, entry in fields]
+        columns = []
+        for name, entry in fields:
+            if not (twins := self._merged_twins(name)):
+                columns.append(Column(name, self._value(entry), True))
+            elif name == twins[0]:
+                columns.append(self._twins_column(twins))
         if self._names.overflow and not self._names.hides_fields:
             omission = self._omission()
             return [replace(one, value=replace(one.value, omission=omission)) for one in columns]
@@ -128,6 +135,8 @@ class CollectionTable(Table):
         return self._subtree(None, tree.NULL)
 
     def find(self, parts: Sequence[str]) -> Found | None:
+        if twins := self._merged_twins(parts[0]):
+            return self._twins_column(twins), parts[1:]
         entry = self._names.resolve(parts)
         name = parts[0].lower()
         # ERASE takes `_id` for the key, so it must not mean a field beside another key.
@@ -148,10 +157,29 @@ class CollectionTable(Table):
                 if name != "_doc" and (outer := self._names.resolve(parts[:end])):
                     self._refuse_member_of_list(outer, parts[end:], entry)
         found = self._found(parts, entry)
-        if found and parts[0] in (twins := self._names.case_twins(parts[0])):
+        twins = self._names.case_twins(name)
+        if found and parts[0] in twins and name in twins:
             values = {one: self._value(self._names.at([one])) for one in twins}
             return check_case(self._bindings, found[0], parts[0], values), found[1]
         return found
+
+    def _merged_twins(self, name: str) -> list[str]:
+        """The keys that are this name in any letter case, if no document has two of them.
+
+        Then they are one field, which Hive's archive and a stream write differently.
+        """
+        twins = self._names.case_twins(name)
+        if not twins or not self._names.may_be_one_field(twins):
+            return []
+        key = overlap_key([self._names.at([twin]).path for twin in twins])
+        flags = self._bindings.assumptions.widths(self._reference.collection, key)
+        return twins if flags == frozenset() else []
+
+    def _twins_column(self, twins: Sequence[str]) -> Column:
+        """Its name prefers mixed case to the uniform case that archives write."""
+        name = min(twins, key=lambda twin: (twin.islower() or twin.isupper(), twin))
+        values = [self._value(self._names.at([twin])) for twin in twins]
+        return Column(name, first_of(self._context, values), True)
 
     def _find_id(self, keys: Sequence[str]) -> Found:
         """A document's own field `_id` if it has one, and else the system column."""

@@ -121,9 +121,7 @@ class FromClause:
         if node.column_aliases:
             names = names.renamed(alias, node.column_aliases)
         context = self.expressions.context
-        scope.tables.append(
-            CollectionTable(alias, names, reference, bindings, bool(context.zone), context.is_write)
-        )
+        scope.tables.append(CollectionTable(alias, names, reference, bindings, context))
         return BaseTable(reference.table, alias=reference.alias, sample=node.sample)
 
     def _subquery(

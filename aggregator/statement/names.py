@@ -323,12 +323,16 @@ class Names:
         return self.at(found[:1])
 
     def case_twins(self, name: str) -> list[str]:
-        """The top-level keys that are this name in any case, if one is it in lower case.
-
-        Hive writes column names in lower case, so such keys are probably meant to be one field.
-        """
+        """The top-level keys that are this name in any letter case, if there are several."""
         alike = self._root.folded.get(name.lower(), [])
-        return alike if len(alike) > 1 and name.lower() in alike else []
+        return alike if len(alike) > 1 else []
+
+    def may_be_one_field(self, twins: Sequence[str]) -> bool:
+        """True unless these keys have members, or a declaration or an alias tells them apart."""
+        return twins[0].lower() not in _RESERVED and not any(
+            self._root.inside[key].inside or key in self._aliases or _path([key]) in self.followed
+            for key in twins
+        )
 
     def paths_named(self, words: Sequence[str]) -> Iterator[Keys]:
         """The keys of each path that has these words between its dots, unless it is renamed."""

@@ -6,7 +6,7 @@ spellings, under another such key.
 """
 
 import json
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from functools import reduce
 from typing import Final
 
@@ -26,6 +26,8 @@ MAPS: Final[Spellings] = frozenset({"maps"})
 _MAPS: Final = "\\%"
 PRESENT: Final[Spellings] = frozenset({"present"})
 _PRESENCE: Final = "\\@"
+OVERLAP: Final[Spellings] = frozenset({"overlap"})
+_OVERLAP: Final = "\\&"
 _STRUCTURE: Final = "\\{"
 _TAGS: Final = ("list<string>", "json")
 _MAY_BE_ESCAPED_TIME: Final = r"^(?:[^\\]|\\[/tnr]|\\u0[01][[:xdigit:]]{2})*$"
@@ -61,9 +63,11 @@ def merged_for(key: str, a: Spellings, b: Spellings) -> Spellings:
 
 
 def is_about_values(key: str) -> bool:
-    """True for a key whose flags are about types, integers' sizes, lookalikes or maps."""
+    """True for a key whose flags are about types, sizes, lookalikes, maps or overlaps."""
     modules = common_types, declared_types, integer_widths, lookalikes
-    return any(module.is_key(key) for module in modules) or bool(maps_path(key))
+    return any(module.is_key(key) for module in modules) or bool(
+        maps_path(key) or overlap_paths(key)
+    )
 
 
 def maps_key(path: str) -> str:
@@ -74,6 +78,16 @@ def maps_key(path: str) -> str:
 def maps_path(key: str) -> str:
     """The inverse of :func:`maps_key`; "" for any other key."""
     return key.removeprefix(_MAPS) if key.startswith(_MAPS) else ""
+
+
+def overlap_key(field_paths: Sequence[str]) -> str:
+    """The key that has the flag OVERLAP if some document has values at two of these paths."""
+    return _OVERLAP + json.dumps(sorted(field_paths))
+
+
+def overlap_paths(key: str) -> list[str]:
+    """The inverse of :func:`overlap_key`; empty for any other key."""
+    return json.loads(key.removeprefix(_OVERLAP)) if key.startswith(_OVERLAP) else []
 
 
 def presence_key(path: str) -> str:

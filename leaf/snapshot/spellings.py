@@ -24,6 +24,7 @@ from alder_common.lru import LruCache
 from alder_common.sql import common_types, declared_types, integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
     MAPS,
+    OVERLAP,
     PRESENT,
     columns_of,
     is_about_values,
@@ -31,6 +32,7 @@ from alder_common.sql.inner_strings import (
     key_path,
     maps_path,
     merged_for,
+    overlap_paths,
     presence_path,
     spellings_inside,
     structure_key,
@@ -110,6 +112,9 @@ class StoredSpellings:
                 continue
             if view.schema.overflow:
                 return ANY  # Some strings may be only in the documents.
+            if twins := overlap_paths(key):
+                found.update(_overlaps(view, key, twins))
+                continue
             if lookalikes.is_key(key):
                 found.update(self._lookalikes(view, key))
                 continue
@@ -293,6 +298,24 @@ def _of_members(view: ShardView, key: str) -> Iterator[Spellings]:
         yield other_values(view.schema, path)
     else:
         yield from _of_parts(view, key, columns, lambda part: part.members(path).spellings(key))
+
+
+def _overlaps(view: ShardView, key: str, twins: Sequence[str]) -> Iterator[Spellings]:
+    """For each part of a shard, whether one of its rows has values at two of these paths."""
+    fields = view.schema.fields
+    columns = [column_name(tag, path) for path in twins for tag in sorted(fields.get(path, ()))]
+
+    def examine(part: Segment | MemtableChunk) -> Spellings:
+        if isinstance(part, MemtableChunk):
+            stored = list(filter(part.has, columns))
+        else:
+            stored = [column for column in columns if not part.summary(column).empty]
+        if len({split_column_name(column)[1] for column in stored}) < 2:
+            return NONE
+        counts = (part.column(column, None).is_valid().cast(pa.int32()) for column in stored)
+        return OVERLAP if pc.max(reduce(pc.add, counts)).as_py() > 1 else NONE
+
+    return _of_parts(view, key, columns, examine)
 
 
 def _structure(path: str) -> Callable[[Segment | MemtableChunk], Spellings]:

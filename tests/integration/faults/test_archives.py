@@ -90,22 +90,55 @@ def test_history_neither_overrides_nor_revives_what_the_stream_wrote(server, tmp
         await_rows(server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
 
 
-def test_columns_in_lower_case_are_refused_or_get_their_spelling(server, tmp_path):
+@pytest.mark.parametrize("is_archive_first", [True, False])
+def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_archive_first):
+    name, noon = f"twins_{int(is_archive_first)}", datetime(2026, 3, 1, 12)
+    with server.connect() as connection:
+
+        def rows(sql):
+            return connection.execute(sql.format(name)).fetchall()
+
+        connection.create_collection(name, source_urls=[f"file://{tmp_path}"])
+        steps = [
+            lambda: write(tmp_path / "a", userid=[1, 2], PRICE=[1.5, 2.5], seenat=[noon, noon]),
+            lambda: connection.append(name, [{"userId": 3, "Price": 4, "seenAt": "2026-03-02"}]),
+        ]
+        for step, count in zip(
+            steps[:: 1 if is_archive_first else -1], (1 + is_archive_first, 3), strict=True
+        ):
+            step()
+            await_rows(server, f"SELECT count(userId) FROM {name}", [(count,)])
+        for table in ("{}", "(SELECT * FROM {})"):
+            assert rows(f"SELECT sum(userid), sum(USERID), sum(price) FROM {table}") == [(6, 6, 8)]
+        assert rows("SELECT userId FROM {} WHERE userid > 1 ORDER BY 1") == [(2,), (3,)]
+        assert rows("SELECT userId FROM {} WHERE seenAt > '2026-03-01 13:00:00'") == [(3,)]
+        assert rows("SELECT count(_doc.userid) FROM {}") == [(2,)]
+        columns = connection.execute(f"SELECT * FROM {name}").description
+        assert sorted(column[0] for column in columns) == ["Price", "seenAt", "userId"]
+
+        # A document that has both shows that they are two fields.
+        connection.append(name, [{"userId": 4, "userid": 5}])
+        await_rows(server, f"SELECT count(*) FROM {name}", [(4,)])
+        for table in ("{}", "(SELECT * FROM {})"):
+            with pytest.raises(Error, match="differ only in letter case"):
+                rows(f"SELECT count(userId) FROM {table}")
+
+
+def test_columns_in_lower_case_get_their_spelling(server, tmp_path):
     write(tmp_path / "a", userid=[1, 2])
     with server.connect() as connection:
-        for name, options in (("halves", ""), ("spelled", "?spelling=userId")):
-            connection.create_collection(name, source_urls=[f"file://{tmp_path}{options}"])
-            connection.append(name, [{"userId": 3}])
-            await_rows(server, f"SELECT count(*) FROM {name}", [(3,)])
+        connection.create_collection("spelled", source_urls=[f"file://{tmp_path}?spelling=userId"])
+    await_rows(server, "SELECT count(_doc.userId) FROM spelled", [(2,)])
 
-        def counted(value, name):
-            return connection.execute(f"SELECT count({value}) FROM {name}").fetchall()
 
-        for table in ("halves", "(SELECT * FROM halves)"):
-            with pytest.raises(Error, match="differ only in letter case"):
-                counted("userId", table)
-            assert counted("coalesce(userId, userid)", table) == [(3,)]
-        assert counted("userId", "spelled") == [(3,)]
+def test_a_source_reads_an_ambiguous_file_once_another_settles_it(server, tmp_path):
+    (tmp_path / "march.csv").write_text("id;day\n1.10;02/03/2026\n")
+    with server.connect() as connection:
+        connection.create_collection("days", key_path="id", source_urls=[f"file://{tmp_path}"])
+        eventually(lambda: "use the option dates=" in str(connection.status()), "the refusal")
+    (tmp_path / "may.csv").write_text("id;day\n1.1;25/05/2026\n")
+    days = [("1.1", date(2026, 5, 25)), ("1.10", date(2026, 3, 2))]
+    await_rows(server, "SELECT id, day FROM days ORDER BY month(day) DESC", days)
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "jsonl"])

@@ -56,9 +56,11 @@ from alder_common.interfaces.tiers import LeafClient, TailerClient
 from alder_common.lru import LruCache
 from alder_common.sql import integer_widths, lookalikes
 from alder_common.sql.inner_strings import (
+    OVERLAP,
     PRESENT,
     columns_of,
     is_inner,
+    overlap_paths,
     presence_path,
     spellings_inside,
     structure_path,
@@ -228,6 +230,11 @@ class LeafModel(Streaming):
             return PRESENT if any(one.startswith(f"{path}.") for one in known) else frozenset()
         if self.overflow:
             return ANY
+        if twins := overlap_paths(key):
+            present = [{path for _, path in row}.intersection(twins) for row in rows]
+            # The rows of a field that was appended only to the schema may have any other field.
+            is_known = set().union(*present) == set(twins)
+            return frozenset() if is_known and max(map(len, present)) == 1 else OVERLAP
         if lookalikes.is_key(key):
             path = lookalikes.split_key(key)[1]
             strings = [row.get(("string", path)) for row in rows]

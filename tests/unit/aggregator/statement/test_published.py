@@ -264,13 +264,13 @@ def test_diff_reads_a_view_with_its_binding(cluster: Cluster) -> None:
 def test_publishing_again_binds_to_the_new_field(cluster: Cluster) -> None:
     sql = "SELECT deletedat AS d FROM ev WHERE deletedat IS NOT NULL"
     cluster.rows(f"CREATE VIEW v AS {sql}")
-    cluster.append("ev", {"deletedat": "x"})
+    cluster.append("ev", {"deletedat": "x", "deletedAt": "y"})
     cluster.rows(f"CREATE OR REPLACE VIEW v AS {sql}")
     for statement in ("FROM v", sql):
         with pytest.raises(AlderError, match="deletedAt and deletedat differ only in letter case"):
             cluster.rows(statement)
     assert cluster.rows("SELECT _doc.deletedat AS d FROM ev WHERE d IS NOT NULL") == [("x",)]
-    assert cluster.rows("FROM v@1") == [("mon",)]
+    assert sorted(cluster.rows("FROM v@1")) == [("mon",), ("y",)]
 
 
 def test_a_view_whose_field_is_gone_says_to_publish_it_again(cluster: Cluster) -> None:
