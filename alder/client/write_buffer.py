@@ -28,7 +28,7 @@ from alder.conversion.documents import (
     TruncatedDocument,
     TypedDocument,
 )
-from alder.conversion.json_values import encode, is_record
+from alder.conversion.json_values import encode_document, is_record
 from alder.conversion.rejections import Rejection, Rejections
 from alder.dbapi_errors import (
     Error,
@@ -56,18 +56,23 @@ _IDLE_S: Final = 1.0
 def serialize(document: Document) -> Serialized:
     """Returns an immutable form of a document. Raises DataError or ProgrammingError."""
     if type(document) is dict:
-        return encode(document)
+        return _encode(document)
     if isinstance(document, str):
         # A lone surrogate becomes invalid UTF-8, so the server quarantines the document.
         return document.encode(errors="surrogatepass")
     if isinstance(document, bytes | TruncatedDocument | TypedDocument):
         return document
     if isinstance(document, Mapping) or is_record(document):
-        return encode(document)
+        return _encode(document)
     raise invalid_argument(
         f"the document is a {type(document).__name__}; a document must be a dict, a dataclass "
         "instance, or JSON as str or bytes"
     )
+
+
+def _encode(document: object) -> Serialized:
+    text, types = encode_document(document)
+    return TypedDocument(text.decode(), types) if types else text
 
 
 def size_of(document: Serialized) -> int:

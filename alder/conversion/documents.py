@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.conversion import log_records, tables
-from alder.conversion.json_values import Record, encode, is_record
+from alder.conversion.json_values import Record, encode_document, is_record
 from alder.conversion.tables import Table
 from alder.dbapi_errors import DataError, invalid_argument
 from alder.v1 import log_pb2
@@ -207,7 +207,7 @@ def _record(document: Document, index: int) -> tuple[bytes, int, str | None]:
         return document.prefix, document.size_bytes, None
     elif isinstance(document, Mapping) or is_record(document):
         try:
-            value = encode(document)
+            value, types = encode_document(document)
         except DataError as error:
             raise DataError(error.reason, f"document {index}: {error.message}") from error
     elif isinstance(document, TypedDocument):

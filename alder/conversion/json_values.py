@@ -14,18 +14,20 @@ import enum
 import json
 import math
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import Any, ClassVar, Final, Protocol, TypeGuard
 
 import numpy as np
 import orjson
 
+from alder.catalog import paths
 from alder.conversion.missing import is_missing
 from alder.dbapi_errors import DataError
 from alder.errors import Reason
 
 _HARMLESS: Final = frozenset({str, int, bool, type(None), datetime.datetime, datetime.date})
+_DIGITS_MAX: Final = 38
 _NUMBERS: Final = "biuf"
 """The dtype kinds of numpy booleans and numbers, which orjson serializes correctly.
 
@@ -53,6 +55,54 @@ def encode(value: object) -> bytes:
     if b"null" in text and not _is_finite(value):
         return _encoded_exactly(value)
     return text
+
+
+def encode_document(document: object) -> tuple[bytes, str | None]:
+    """Like :func:`encode`, but also declares the types of Decimals that a float would round."""
+    try:
+        text = orjson.dumps(document, default=_plain_unless_long)
+    except TypeError:
+        text = encode(document)
+        types = dict(_long_decimals("", document))
+        return text, orjson.dumps(types).decode() if types else None
+    if b"null" in text and not _is_finite(document):
+        text = _encoded_exactly(document)
+    return text, None
+
+
+def _plain_unless_long(value: object) -> object:
+    if _is_long_decimal(value):
+        raise TypeError
+    return _plain(value)
+
+
+def _is_long_decimal(value: object) -> TypeGuard[Decimal]:
+    if not isinstance(value, Decimal) or not value.is_finite():
+        return False
+    is_fraction = 0 < _scale(value) <= _DIGITS_MAX and len(value.as_tuple().digits) <= _DIGITS_MAX
+    return is_fraction and Decimal(repr(float(value))) != value
+
+
+def _scale(value: Decimal) -> int:
+    return -int(value.as_tuple().exponent)
+
+
+def _long_decimals(path: str, value: object) -> Iterator[tuple[str, str]]:
+    """Yields paths with their tags, as in :mod:`alder.conversion.sent_types`."""
+    if is_record(value):
+        value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    if _is_long_decimal(value):
+        yield path, f"decimal({_DIGITS_MAX},{_scale(value)})"
+    elif isinstance(value, Mapping):
+        for key, member in value.items():
+            yield from _long_decimals(paths.child(path, key), member)
+    elif isinstance(value, list | tuple) and any(any(_long_decimals(path, one)) for one in value):
+        scales = [_scale(one) for one in value if isinstance(one, Decimal) and one.is_finite()]
+        is_flat = len(scales) == sum(one is not None for one in value)
+        yield (
+            path,
+            f"list<decimal({_DIGITS_MAX},{min(max(scales), _DIGITS_MAX)})>" if is_flat else "json",
+        )
 
 
 def is_record(value: object) -> TypeGuard[Record]:

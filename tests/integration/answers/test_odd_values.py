@@ -287,6 +287,18 @@ def test_an_integer_times_a_decimal_is_compared_and_rounded_exactly(db, odd):
 @pytest.mark.parametrize(
     "text", ["1234567890123456789.123456789", "0.1234567890123456789012345678901"]
 )
+def test_a_python_decimal_keeps_the_digits_that_a_float_would_round(db, text):
+    long = Decimal(text)
+    name = create(
+        db, [{"n": 1, "w": long, "in": {"w": long}, "all": [long]}, {"w": Decimal("0.5")}]
+    )
+    found = rows(db, f'SELECT w::VARCHAR, "in".w::VARCHAR, "all"::VARCHAR FROM {name} WHERE n = 1')
+    assert found == [(text, text, f"[{text}]")]
+
+
+@pytest.mark.parametrize(
+    "text", ["1234567890123456789.123456789", "0.1234567890123456789012345678901"]
+)
 def test_a_word_does_not_round_the_long_decimals_beside_it(db, text):
     name = create(db, [{"w": "n/a"}])
     db.execute(f"INSERT INTO {name} (w) VALUES ({text})")

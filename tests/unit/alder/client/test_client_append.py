@@ -20,6 +20,7 @@ import alder.client as dbapi
 from alder.catalog.positions import PositionVector
 from alder.client import Connection, Token, TruncatedDocument, connect
 from alder.conversion import documents as wire
+from alder.conversion.json_values import encode_document
 from alder.conversion.log_records import as_arrow
 from alder.errors import Reason
 from alder.v1 import catalog_pb2, common_pb2, quarantine_pb2
@@ -222,10 +223,10 @@ _VALUES = st.recursive(
 def test_encoding_is_exact_or_refused(document: dict[str, object]) -> None:
     text = json.dumps(document)
     if "NaN" not in _numbers(document):
-        assert json.loads(wire.encode(document)) == json.loads(text)
+        assert json.loads(encode_document(document)[0]) == json.loads(text)
     else:
         with pytest.raises(dbapi.DataError):
-            wire.encode(document)
+            encode_document(document)[0]
 
 
 def _numbers(value: object) -> str:
