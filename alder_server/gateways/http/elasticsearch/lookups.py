@@ -59,6 +59,15 @@ async def read_rows(
     return rows
 
 
+async def has_integer_keys(backend: Backend, collection: Collection) -> bool:
+    """True if all keys that a collection has stored are integers. Raises AlderError."""
+    key = ".".join(map(quote, paths.split(collection.key_path)))
+    sql = f"SELECT typeof({key}) FROM {quote(collection.name)} LIMIT 1"
+    service, request = backend.unguarded_query or backend.query, query_pb2.ExecuteRequest(sql=sql)
+    pieces = [one.arrow async for one in service.execute(request, LOOKUP_TIMEOUT_S)]
+    return bool(arrow_ipc.join_chunks(pieces).column(0).to_pylist() == ["BIGINT"])
+
+
 async def read_quarantined(
     backend: Backend, name: str, offsets: range, partition: int = 0
 ) -> set[int]:

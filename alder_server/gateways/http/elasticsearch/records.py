@@ -2,9 +2,10 @@
 
 import hashlib
 import json
+import re
 import secrets
 from base64 import urlsafe_b64encode
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import compress, islice
 from typing import Final
 
@@ -52,10 +53,17 @@ class Records:
         has_key = collection.keyed and not collection.settings.converts_records
         self._key = paths.split(collection.key_path) if has_key else []
         self._around_id = _around_id(self._key)
+        self.has_integer_keys = False
+        """Set to store an id such as "7" as a number, like the keys that the collection has."""
         self.values: list[bytes] = []
         self.keys: list[str | None] = []
         self.items: list[int] = []
         self.conditional: set[int] = set()
+
+    def may_change_key_type(self, actions: Iterable[Action]) -> bool:
+        """True if the id of an update is a string, but the key that it patches may be a number."""
+        has_own_key = bool(self._key) and self._key != ["_id"] and self._collection.settings.merge
+        return has_own_key and any(one.kind == "update" and _is_digits(one.id) for one in actions)
 
     def add(
         self, items: Sequence[int], actions: list[Action], sources: Sequence[bytes]
@@ -186,12 +194,17 @@ class Records:
             raise ValueError(f"the field {patch_modes.MEMBER} is reserved; rename it")
         if id_ is not None and self._key[0] not in document:
             comma = b"," if is_plain or document else b""
+            id_ = int(id_) if self.has_integer_keys and _is_digits(id_) else id_
             head += orjson.dumps(id_).join(self._around_id) + comma
         elif id_ is not None:
             own = value_at(document, self._key)
             if type(own) not in (str, int) or str(own) != str(id_):
                 raise ValueError(f"the document's key, {self._collection.key_path}, must equal _id")
         return head + source[1:]
+
+
+def _is_digits(id_: str | int | None) -> bool:
+    return isinstance(id_, str) and re.fullmatch("0|-?[1-9][0-9]{0,17}", id_) is not None
 
 
 def _field(document: dict[str, object], path: str) -> object:

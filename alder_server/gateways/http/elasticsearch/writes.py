@@ -22,7 +22,11 @@ from alder_server.gateways.http.elasticsearch.actions import (
     action_of,
     split,
 )
-from alder_server.gateways.http.elasticsearch.lookups import read_quarantined, read_rows
+from alder_server.gateways.http.elasticsearch.lookups import (
+    has_integer_keys,
+    read_quarantined,
+    read_rows,
+)
 from alder_server.gateways.http.elasticsearch.outcomes import replay
 from alder_server.gateways.http.elasticsearch.records import Records
 from alder_server.gateways.http.elasticsearch.responses import item_of, reply
@@ -145,6 +149,8 @@ class _Write:
             )
             items = await self._without_other_indexes(collection, items)
             records, size_bytes = Records(collection, self._producer), self._size_bytes
+            if records.may_change_key_type(actions[item] for item in items):
+                records.has_integer_keys = await has_integer_keys(backend, collection)
             self.errors |= await sized_work(size_bytes, records.add, items, actions, self._sources)
             unstored = records.items
             messages = await sized_work(

@@ -117,6 +117,17 @@ def test_headers_and_parameters_that_would_be_ignored_are_refused(http, path, he
     assert http("HEAD", "/no").status == 404
 
 
+@pytest.mark.parametrize("key", [7, "7"])
+def test_an_update_keeps_the_type_of_its_key(http, admin, rows, key):
+    name = f"own_key_{type(key).__name__}"
+    admin.execute(f"CREATE COLLECTION {name} WITH (key = 'id', merge = true)")
+    update = f"/{name}/_update/7?refresh=wait_for"
+    assert http("POST", update, {"doc": {"v": 0}}).status == 404
+    admin.execute(f"INSERT INTO {name} (id, v) VALUES ({key!r}, 1)")
+    assert http("POST", update, {"doc": {"v": 2}}).status == 200
+    assert rows(name, "id, v") == [(key, 2)]
+
+
 def test_two_indexes_share_a_collection_only_by_a_rule(http, rows):
     names = ["shop-eu", "shop.eu", "shop_eu", "shop-eu", "joint.a", "joint-a"]
     actions = [{"index": {"_index": name, "_id": number}} for number, name in enumerate(names)]
