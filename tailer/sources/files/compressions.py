@@ -2,27 +2,27 @@
 
 Hadoop, Spark and Hive write ``.snappy`` and ``.lz4`` files in Hadoop's own block framing
 (``BlockCompressorStream``), and ``.deflate`` files as zlib streams. Every format may have several
-concatenated streams. Corrupt data raises an OSError without an errno.
+concatenated streams.
 """
 
 import bz2
-import io
 import lzma
 import re
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
 from pathlib import PurePath
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 import cramjam
 import pyarrow as pa
 
 from tailer.sources.files.storage import StoredFile, is_damage
 
+ERRORS: Final = (OSError, zlib.error, lzma.LZMAError, cramjam.DecompressionError)
+"""What a codec raises for corrupt data, and for a file that can't be reached."""
 _MAGIC_BYTES: Final = 10
 _INPUT_BYTES: Final = 1 << 18
 _BLOCK_BYTES_MAX: Final = 64 << 20
@@ -40,91 +40,37 @@ _HADOOP: Final = re.compile(rb"[\x00-\x08]...[\x00-\x03]|\x00{4}\Z", re.DOTALL)
 _ZLIB_OR_TEXT: Final = b"x^"
 
 
-class Opened(Protocol):
-    """A stream of bytes."""
-
-    def read(self, size: int) -> bytes:
-        """Returns up to ``size`` bytes; empty only at the end."""
-        ...
-
-    def close(self) -> None:
-        """Closes the file."""
-        ...
+type Codec = Callable[[pa.NativeFile, Callable[[], int]], Iterator[bytes]]
+"""Yields a file's content. Unless its format has blocks, each piece has at most the given size."""
 
 
-Decompress = Callable[[pa.NativeFile], Opened]
-
-
-class _Streams:
+def _streams(
+    new_engine: Callable[[], Any], opened: pa.NativeFile, size: Callable[[], int]
+) -> Iterator[bytes]:
     """Decompresses concatenated streams with zlib, bz2 or lzma.
 
-    Unlike pyarrow, it accepts zero padding between and after the streams.
+    pyarrow refuses zeros between streams, and ``bz2.open`` and ``lzma.open`` silently end at one
+    whose start is damaged.
     """
-
-    def __init__(self, new_engine: Callable[[], Any], opened: pa.NativeFile) -> None:
-        self._new_engine = new_engine
-        self._opened = opened
-        self._engine = new_engine()
-        self._waiting = b""
-
-    def read(self, size: int) -> bytes:
-        """Returns up to ``size`` bytes; empty only at the end."""
-        while True:
-            # zlib returns the input that it has not used, whereas the others keep it.
-            has_input = not (self._engine.eof or getattr(self._engine, "needs_input", True))
-            waiting = b"" if has_input else self._waiting or self._opened.read(_INPUT_BYTES)
-            is_end = not (waiting or has_input)
-            if self._engine.eof:
-                waiting = waiting.lstrip(b"\0")
-                if is_end:
-                    return b""
-                if waiting:
-                    self._engine = self._new_engine()
-            self._waiting = waiting
-            data = self._decompress(size) if not self._engine.eof else b""
-            if data:
-                return data
-            if is_end and not self._engine.eof:
-                raise OSError(_CUT_OFF)
-
-    def close(self) -> None:
-        """Closes the file."""
-        self._opened.close()
-
-    def _decompress(self, size: int) -> bytes:
-        try:
-            data: bytes = self._engine.decompress(self._waiting, size)
-        except (zlib.error, lzma.LZMAError) as error:
-            raise OSError(str(error)) from error
-        self._waiting = self._engine.unused_data or getattr(self._engine, "unconsumed_tail", b"")
-        return data
+    engine, waiting = new_engine(), b""
+    while True:
+        if engine.eof:
+            while not (waiting := waiting.lstrip(b"\0")):
+                if not (waiting := opened.read(_INPUT_BYTES)):
+                    return
+            engine = new_engine()
+        piece = engine.decompress(waiting, size())
+        # zlib returns the input that it has not used, whereas the others keep it.
+        waiting = engine.unused_data or getattr(engine, "unconsumed_tail", b"")
+        if piece:
+            yield piece
+        elif not (engine.eof or (waiting := waiting or opened.read(_INPUT_BYTES))):
+            raise OSError(_CUT_OFF)
 
 
-class _Blocks:
-    """Reads a format whose blocks are decompressed one at a time."""
-
-    def __init__(
-        self, blocks: Callable[[pa.NativeFile], Iterator[bytes]], opened: pa.NativeFile
-    ) -> None:
-        self._opened = opened
-        self._blocks = blocks(opened)
-        self._block = io.BytesIO()
-
-    def read(self, size: int) -> bytes:
-        # The caller makes a batch of each read, and a block is too small for that.
-        parts = [self._block.read(size)]
-        size -= len(parts[0])
-        try:
-            while size and (block := next(self._blocks, None)) is not None:
-                self._block = io.BytesIO(block)
-                parts.append(self._block.read(size))
-                size -= len(parts[-1])
-        except cramjam.DecompressionError as error:
-            raise OSError(str(error)) from error
-        return b"".join(parts)
-
-    def close(self) -> None:
-        self._opened.close()
+def _with_pyarrow(name: str, opened: pa.NativeFile, size: Callable[[], int]) -> Iterator[bytes]:
+    stream = pa.CompressedInputStream(opened, name)
+    return iter(lambda: stream.read(size()), b"")
 
 
 def _read_exactly(opened: pa.NativeFile, size: int) -> bytes:
@@ -146,7 +92,7 @@ def _headers(opened: pa.NativeFile) -> Iterator[bytes]:
 
 
 def _hadoop_blocks(
-    decompress: Callable[[bytes, int], bytes], opened: pa.NativeFile
+    decompress: Callable[[bytes, int], bytes], opened: pa.NativeFile, _: object
 ) -> Iterator[bytes]:
     """A block has its uncompressed length, and then chunks that begin with their own length."""
     empty = 0
@@ -175,38 +121,42 @@ def lz4_block(chunk: bytes, size_max: int = _BLOCK_BYTES_MAX) -> bytes:
     return bytes(memoryview(output)[:size])
 
 
-def _snappy_frames(opened: pa.NativeFile) -> Iterator[bytes]:
+def _snappy_frames(opened: pa.NativeFile, _: object) -> Iterator[bytes]:
     """Each chunk has a type, a length of three bytes and a checksum, and depends on no other."""
     for header in _headers(opened):
         chunk = _read_exactly(opened, int.from_bytes(header[1:], "little"))
         yield bytes(cramjam.snappy.decompress(_SNAPPY + header + chunk))
 
 
-def _bzip2_blocks(opened: pa.NativeFile) -> Iterator[bytes]:
+def _bzip2_blocks(opened: pa.NativeFile, _: object) -> Iterator[bytes]:
     """Holds a block back until its checksum is verified, because damage garbles all of it."""
-    streams, held = _Streams(bz2.BZ2Decompressor, opened), deque[bytes]()
-    while piece := streams.read(_BZIP2_PIECE_BYTES):
+    held = deque[bytes]()
+    for piece in _streams(bz2.BZ2Decompressor, opened, lambda: _BZIP2_PIECE_BYTES):
         held.append(piece)
         # A short piece means that the decompressor has finished its blocks and waits for input.
-        while len(held) > _BZIP2_PIECES_MAX * (len(piece) == _BZIP2_PIECE_BYTES):
+        while len(held) > (_BZIP2_PIECES_MAX if len(piece) == _BZIP2_PIECE_BYTES else 0):
             yield held.popleft()
     yield from held
 
 
-gunzip: Final[Decompress] = partial(_Streams, partial(zlib.decompressobj, wbits=31))
-_inflate: Final[Decompress] = partial(_Streams, zlib.decompressobj)
-_BY_MAGIC: Final[dict[bytes, Decompress]] = {
-    rb"BZh[1-9](?:1AY&SY|\x17rE8P\x90)": partial(_Blocks, _bzip2_blocks),
+ALWAYS_DETECTED: Final[dict[bytes, Codec]] = {
+    b"\x1f\x8b": partial(_streams, partial(zlib.decompressobj, wbits=31)),
+    b"\x28\xb5\x2f\xfd": partial(_with_pyarrow, "zstd"),
+}
+"""gzip and zstd, by their first bytes. A file in any other format is a :class:`CompressedFile`."""
+_inflate: Final[Codec] = partial(_streams, zlib.decompressobj)
+_BY_MAGIC: Final[dict[bytes, Codec]] = {
+    rb"BZh[1-9](?:1AY&SY|\x17rE8P\x90)": _bzip2_blocks,
     rb"\xfd7zXZ\x00": partial(
-        _Streams, partial(lzma.LZMADecompressor, lzma.FORMAT_XZ, _XZ_MEMORY_BYTES_MAX)
+        _streams, partial(lzma.LZMADecompressor, lzma.FORMAT_XZ, _XZ_MEMORY_BYTES_MAX)
     ),
     rb"x[\x01\x9c\xda]": _inflate,
-    rb'\x04"M\x18': partial(pa.CompressedInputStream, compression="lz4"),
-    re.escape(_SNAPPY): partial(_Blocks, _snappy_frames),
+    rb'\x04"M\x18': partial(_with_pyarrow, "lz4"),
+    re.escape(_SNAPPY): _snappy_frames,
 }
-_WITHOUT_MAGIC: Final[dict[str, Decompress]] = {
-    ".snappy": partial(_Blocks, partial(_hadoop_blocks, _snappy_block)),
-    ".lz4": partial(_Blocks, partial(_hadoop_blocks, lz4_block)),
+_WITHOUT_MAGIC: Final[dict[str, Codec]] = {
+    ".snappy": partial(_hadoop_blocks, _snappy_block),
+    ".lz4": partial(_hadoop_blocks, lz4_block),
     ".deflate": _inflate,
 }
 _SUFFIXES: Final = {*_WITHOUT_MAGIC, ".bz2", ".xz", ".sz", ".zz"}
@@ -217,7 +167,7 @@ class CompressedFile:
     """A file that is not gzip or zstd, and how to decompress it. Implements StoredFile."""
 
     file: StoredFile
-    decompress: Decompress
+    codec: Codec
 
     @property
     def name(self) -> str:
@@ -246,32 +196,23 @@ def compressed_file(file: StoredFile) -> CompressedFile | None:
 
     The name alone decides nothing, because Parquet files also have names such as ``a.snappy``.
     """
-    with file.open() as opened:
-        start = b""
-        with _ignoring_damage():
-            start = opened.read(_MAGIC_BYTES)
-    for magic, decompress in _BY_MAGIC.items():
-        if re.match(magic, start):
-            return CompressedFile(file, decompress)
-    if not _lacks_magic(start):
-        return None
-    if named := _WITHOUT_MAGIC.get(PurePath(file.name).suffix.lower()):
-        return CompressedFile(file, named)
-    for decompress in _WITHOUT_MAGIC.values():
-        with file.open() as opened, _ignoring_damage():
-            if decompress(opened).read(_INPUT_BYTES):
-                return CompressedFile(file, decompress)
-    return None
+    start = _first_piece(file, lambda opened, _: iter([opened.read(_MAGIC_BYTES)]))
+    codecs = [codec for magic, codec in _BY_MAGIC.items() if re.match(magic, start)]
+    if not codecs and _lacks_magic(start):
+        named = _WITHOUT_MAGIC.get(PurePath(file.name).suffix.lower())
+        codecs = [named] if named else [c for c in _WITHOUT_MAGIC.values() if _first_piece(file, c)]
+    return CompressedFile(file, codecs[0]) if codecs else None
 
 
 def _lacks_magic(start: bytes) -> bool:
     return start.startswith(_ZLIB_OR_TEXT) or _HADOOP.match(start) is not None
 
 
-@contextmanager
-def _ignoring_damage() -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        if not is_damage(error):
-            raise
+def _first_piece(file: StoredFile, codec: Codec) -> bytes:
+    with file.open() as opened:
+        try:
+            return next(codec(opened, lambda: _INPUT_BYTES), b"")
+        except ERRORS as error:
+            if isinstance(error, OSError) and not is_damage(error):
+                raise
+    return b""

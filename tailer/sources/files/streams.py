@@ -1,29 +1,28 @@
-"""Reads files as byte streams, and decompresses gzip and zstd, detected by their first bytes.
+"""Reads files as byte streams, and decompresses them.
 
 If a compressed file is damaged or truncated, the stream returns every byte that can be decompressed
 and then ends; ``broken`` says why. The bytes returned don't depend on the read sizes.
 """
 
 import io
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from pathlib import PurePath
 from typing import Final
 
 import pyarrow as pa
 
-from tailer.sources.files.compressions import CompressedFile, Opened, gunzip
+from tailer.sources.files.compressions import ALWAYS_DETECTED, ERRORS, CompressedFile
 from tailer.sources.files.storage import StoredFile, is_damage
 
-_GZIP: Final = b"\x1f\x8b"
-_ZSTD: Final = b"\x28\xb5\x2f\xfd"
 _SUFFIXES: Final = {".gz", ".zst"}
-_SKIP_BYTES: Final = 1 << 20
-_READ_BYTES_MAX: Final = 16 << 20
-_SMALLER: Final = 64
+_PIECE_BYTES: Final = (16 << 20, 1 << 18, 1 << 12, 1 << 6, 1)
+"""The limit on one read. A read that meets damage returns nothing, so smaller ones repeat it."""
 
 
 def is_compressed(head: bytes) -> bool:
-    """Whether a file that begins with these bytes is decompressed when it is read."""
-    return head.startswith((_GZIP, _ZSTD))
+    """Whether a file that begins with these bytes is gzip or zstd."""
+    return head.startswith(tuple(ALWAYS_DETECTED))
 
 
 def format_suffix(path: str) -> str:
@@ -33,21 +32,14 @@ def format_suffix(path: str) -> str:
 
 
 class ByteStream(io.RawIOBase):
-    """Reads a file sequentially, and decompresses gzip, zstd and any CompressedFile.
-
-    Raises OSError if the file can't be accessed. Damaged content ends the stream and sets
-    ``broken``.
-    """
+    """Reads a file sequentially. Raises OSError if the file can't be accessed."""
 
     def __init__(self, file: StoredFile) -> None:
-        super().__init__()
         self.broken = ""
-        self._file = file
-        self._position = 0
-        self._step = 0
-        # Python calls close() even if the file fails to open, and prints any error of that call.
-        self._stream: Opened = io.BytesIO()
-        self._stream = self._open()
+        self._position = self._wanted = self._size_max = self._passed = 0
+        self._has_blocks = isinstance(file, CompressedFile)
+        self._piece = io.BytesIO()
+        self._pieces = self._read_pieces(file)
 
     def read(self, size: int = -1) -> bytes:
         """Reads ``size`` bytes, or fewer at the end; -1 reads all.
@@ -57,23 +49,23 @@ class ByteStream(io.RawIOBase):
         """
         if size < -1:
             raise ValueError(f"a size of {size} bytes")
-        parts: list[bytes] = []
-        missing = size
-        while missing and not self.broken:
-            data = self._read_part(missing)
-            if data is not None and not data:
-                break
-            if data:
-                parts.append(data)
-                missing -= len(data) if size >= 0 else 0
-        return parts[0] if len(parts) == 1 else b"".join(parts)
+        parts = []
+        while size and (data := self._read_piece(size if size > 0 else _PIECE_BYTES[0])):
+            parts.append(data)
+            size -= len(data) if size > 0 else 0
+        return b"".join(parts)
 
     def read_some(self, size: int) -> bytes:
         """Returns up to ``size`` bytes without waiting for more; empty only at the end."""
-        data = None
-        while data is None and not self.broken:
-            data = self._read_part(size)
-        return data or b""
+        # The caller makes a batch of each read, and a block of Hadoop is too small for that.
+        return self.read(size) if self._has_blocks else self._read_piece(size)
+
+    def _read_piece(self, size: int) -> bytes:
+        self._wanted = size
+        while not (data := self._piece.read(size)) and (piece := next(self._pieces, None)):
+            self._piece = io.BytesIO(piece)
+        self._position += len(data)
+        return data
 
     def tell(self) -> int:
         """The number of decompressed bytes read so far."""
@@ -84,51 +76,36 @@ class ByteStream(io.RawIOBase):
 
     def close(self) -> None:
         """Closes the file."""
-        if not self.closed:
-            self._stream.close()
+        self._pieces.close()
         super().close()
 
-    def _read_part(self, size: int) -> bytes | None:
-        """Reads up to ``size`` bytes; the result is empty at the end of the file.
+    def _read_pieces(self, file: StoredFile) -> Generator[bytes]:
+        for self._size_max in _PIECE_BYTES:
+            self._passed = 0
+            try:
+                with closing(file.open()) as opened:
+                    for piece in self._decompress(file, opened):
+                        self._passed += len(piece)
+                        if (new := self._passed - self._position) > 0:
+                            yield piece[-new:]
+                return
+            except ERRORS as error:
+                if isinstance(error, OSError) and not is_damage(error):
+                    raise
+                reason = str(error)
+        self.broken = reason
 
-        Returns None if the read hit damaged data. The caller then retries, and reads get smaller.
-        """
-        most = self._step or _READ_BYTES_MAX
-        wanted = min(size, most) if size >= 0 else most
-        try:
-            data = self._stream.read(wanted)
-        except OSError as error:
-            if not is_damage(error):
-                raise
-            self._narrow(wanted, str(error))
-            return None
-        self._position += len(data)
-        return data
-
-    def _open(self) -> Opened:
-        opened = self._file.open()
-        if isinstance(self._file, CompressedFile):
-            return self._file.decompress(opened)
-        head = opened.read(len(_ZSTD))
+    def _decompress(self, file: StoredFile, opened: pa.NativeFile) -> Iterator[bytes]:
+        if isinstance(file, CompressedFile):
+            return file.codec(opened, self._next_size)
+        head = opened.read(4)
         opened.seek(0)
-        if head.startswith(_GZIP):
-            return gunzip(opened)
-        if is_compressed(head):
-            opened = pa.CompressedInputStream(opened, "zstd")
-        stream: Opened = opened
-        return stream
+        for magic, codec in ALWAYS_DETECTED.items():
+            if head.startswith(magic):
+                return codec(opened, self._next_size)
+        return iter(lambda: opened.read(self._next_size()), b"")
 
-    def _narrow(self, failed_size: int, reason: str) -> None:
-        """After a read hit damaged data, reopens the file and reduces the read size.
-
-        Repeating this finds the last readable byte. If a one-byte read failed, sets ``broken``.
-        """
-        if failed_size == 1:
-            self.broken = reason
-            return
-        self._step = max(1, failed_size // _SMALLER)
-        self._stream.close()
-        self._stream = self._open()
-        left = self._position
-        while left:
-            left -= len(self._stream.read(min(left, _SKIP_BYTES)))
+    def _next_size(self) -> int:
+        """After damage, the bytes that were already returned are passed in large pieces."""
+        behind = min(self._position - self._passed, _PIECE_BYTES[0])
+        return behind or min(self._wanted, self._size_max)
