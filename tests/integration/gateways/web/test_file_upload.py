@@ -274,6 +274,23 @@ def test_uploads_count_against_the_quotas_of_queries(server, tokens):
     eventually(lambda: not workers(), "the end of the worker")
 
 
+def test_an_upload_follows_the_key_and_the_earlier_files(server, http):
+    march = b"id;day;a;b\n1.10;02/03/2026;1;2\n1.1;04/03/2026;1\n"
+    types = "/v1/collections/days/files?filename=march.csv&option=types=a:text&option=types=b:text"
+    with server.connect() as connection:
+        connection.create_collection("days", key_path="id")
+        refused = http("POST", types, march)
+        assert refused.status == 400
+        assert b"line 2 of march.csv: 02/03/2026 in column 'day' is ambiguous" in refused.body
+        assert load(http, "days", b"id;day\n1.1;25/02/2026\n", filename="a.csv").status == 200
+        assert http("POST", types, march)["quarantined"] == 1
+        sql, end = "SELECT id, month(day), a, b FROM days ORDER BY 2", connection.log_end("days")
+        rows = connection.execute(sql, min_positions=end).fetchall()
+        assert rows == [("1.1", 2, None, None), ("1.10", 3, "1", "2")]
+        (entry,) = connection.quarantine("days")
+        assert entry.reason == "line 3 of march.csv: 3 fields where the header has 4"
+
+
 def test_a_drop_on_the_editor_loads_the_file_and_markup_stays_text(sign_in, http, tmp_path):
     page, path = sign_in(), tmp_path / f"{MARKUP}.csv"
     rows = f"{MARKUP},01/02/2026\n" * 3

@@ -360,6 +360,19 @@ def test_a_dry_run_says_what_would_be_refused(tmp_path: Path) -> None:
     assert result.stderr.startswith(f"alder: {path} can't be read: it is no whole spreadsheet")
 
 
+def test_an_ambiguous_file_is_refused_until_an_earlier_one_settles_it(
+    server: tuple[str, Model], model: Model, tmp_path: Path
+) -> None:
+    march, february = tmp_path / "march.csv", tmp_path / "february.csv"
+    march.write_text("n,day\n3,02/03/2026\n")
+    february.write_text("n,day\n2,25/02/2026\n")
+    refused = run(server, "gh", str(march), str(february))
+    assert refused.exit_code == 1
+    assert "use the option dates=day-first or dates=month-first" in refused.stderr
+    assert run(server, "gh", str(march)).exit_code == 0
+    assert [row["day"] for row in documents_of(model, "gh")] == ["2026-02-25", "2026-03-02"]
+
+
 def test_flags_say_how_a_file_is_read(
     server: tuple[str, Model], model: Model, tmp_path: Path
 ) -> None:
