@@ -12,7 +12,7 @@ from typing import Final
 from alder.catalog.model import RULES_NEWEST
 from alder.common_errors import unsupported
 from alder.v1 import catalog_pb2
-from upgrade import faults, key_types, keys, quarantine, sources, versions
+from upgrade import faults, file_ranks, key_types, keys, quarantine, sources, versions
 from upgrade.faults import Fault
 from upgrade.stored_replica import StoredReplica
 
@@ -35,6 +35,11 @@ class Step:
 
     Otherwise they get one only if the step changes the entry.
     """
+
+
+def _migrate_keys_and_ranks(replica: StoredReplica) -> None:
+    file_ranks.keep_current_rows(replica)
+    key_types.migrate_keys(replica)
 
 
 STEPS: Final = (
@@ -68,14 +73,16 @@ STEPS: Final = (
     ),
     Step(
         10,  # Keys have their declared types. Unreadable event times are null. Numbers stay exact.
+        # Files rank below the log and topics.
         migrate_entry=key_types.keep_untyped_keys,
-        migrate_replica=key_types.migrate_keys,
+        migrate_replica=_migrate_keys_and_ranks,
         entry_faults=key_types.untyped_key_faults,
         faults=(
             faults.INVENTED_TIMES,
             faults.ROUNDED_DECIMALS,
             key_types.SPLIT_PATCHES,
             key_types.IGNORED_DEFAULT_FLAG,
+            file_ranks.OUTRANKED_ROWS,
         ),
     ),
 )

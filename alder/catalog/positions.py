@@ -17,11 +17,13 @@ from alder.common_errors import invalid
 from alder.v1 import common_pb2
 
 PartitionKey = tuple[str, int]
-HISTORY: Final = "history"
-"""Only the names of history sources begin with this. With a key, their rows lose to all others.
+FILES: Final = "file"
+"""Only the names of sources of files begin with this, or with :data:`HISTORY`.
 
-Rows carry their source's name, so a leaf needs no catalog to order them.
+Rows carry their source's name, so a leaf needs no catalog to rank them below the log and topics.
 """
+HISTORY: Final = "history"
+"""Begins the name of a source with ``history=true``, whose rows rank below other files too."""
 EVERY_COLLECTION: Final = ""
 """The placeholder for the collection name when positions are written without one."""
 _POSITION: Final = re.compile(r"\s*(\w+)/(\d{1,9}):(\d{1,18})\s*")

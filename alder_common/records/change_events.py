@@ -24,6 +24,11 @@ CHANGE: Final = "_change"
 - ``{"update": DESCRIPTION}``: MongoDB's description of an update. The document has only ``_id``.
 - :data:`SNAPSHOT`: the row's version is the position of a snapshot, not that of its last change.
 """
+FILE_RANK: Final = "_rank"
+"""A pushed column (int64) that is not stored. It is null unless the row comes from a file or table.
+
+It then takes the place of the log time in the order of the key's rows, so that no date decides.
+"""
 DECLARED_TYPES: Final = "_types"
 """A pushed column (string) that is not stored: the declared types of a patch or a change event.
 

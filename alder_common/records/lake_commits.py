@@ -13,10 +13,10 @@ from alder.common_errors import unsupported
 
 NOTE: Final = b"\xffalder connector note 1\n"
 """It starts a record that only its connector reads, and that gives no row."""
+TABLE_KEY: Final = b"\xffalder table"
+"""The key of a record that is a row of a table, and so ranks below appended rows and topics."""
 HISTORY_KEY: Final = b"\xffalder history"
-"""The key of a record whose row must lose to all rows of its key that lack this mark."""
-HISTORY_CHANGE: Final = '{"history":true}'
-"""Such a row is pushed with this in :data:`alder_common.records.change_events.CHANGE`."""
+"""The same for a table with ``history=true``, which ranks below other tables too."""
 STATE_FORMAT: Final = 1
 _SPANS_MAX: Final = 64
 

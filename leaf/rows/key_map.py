@@ -24,10 +24,12 @@ ROW_ID, NUMBER, TIME_US = range(3)
 """The column indexes in an array of versions."""
 UNNUMBERED: Final = -(1 << 63)
 """The version number of a deletion or a snapshot row that arrived without one."""
-HISTORY_SHIFT_US: Final = 1 << 62
-"""This is subtracted from the time of a row that came through the log as history."""
-LIVE_US_MIN: Final = -HISTORY_SHIFT_US // 2
-"""The times of all other versions are later."""
+TABLE_SHIFT_US: Final = 1 << 62
+"""This is subtracted from the rank of a table's row, to tell it from other rows of the log."""
+FINAL_SHIFT_US: Final = 1 << 61
+"""This is added to the time of a version that arrived without a number, and of all later ones."""
+TABLE_US_MAX: Final = -TABLE_SHIFT_US // 2
+FINAL_US_MIN: Final = FINAL_SHIFT_US * 3 // 4
 Versions = NDArray[np.int64]
 Mask = NDArray[np.bool_]
 
@@ -36,8 +38,9 @@ class Version(NamedTuple):
     """One version of a key: a row or a deletion.
 
     ``number`` is the value of the collection's version field, or 0 if the collection has no such
-    field. ``time_us`` is the highest log time in the version's source partition up to and including
-    this version.
+    field. ``time_us`` is the rank of a row from a file or table. Otherwise it is the highest log
+    time in the version's source partition up to and including this version. It may be shifted by
+    :data:`TABLE_SHIFT_US` or :data:`FINAL_SHIFT_US`.
     """
 
     row_id: int
@@ -45,14 +48,19 @@ class Version(NamedTuple):
     time_us: int
 
     @property
-    def is_live(self) -> bool:
-        """False if it came through the log as history."""
-        return self.time_us >= LIVE_US_MIN
+    def is_of_table(self) -> bool:
+        """True if the connector of a table has appended it to the log."""
+        return self.time_us < TABLE_US_MAX
 
     @property
-    def log_time_us(self) -> int:
-        """``time_us`` without the mark of history."""
-        return self.time_us + (0 if self.is_live else HISTORY_SHIFT_US)
+    def is_final(self) -> bool:
+        """True if it, or an earlier version of its partition, arrived without a number."""
+        return self.time_us >= FINAL_US_MIN or self.number == UNNUMBERED
+
+    @property
+    def unmarked_us(self) -> int:
+        """``time_us`` without :data:`FINAL_SHIFT_US`."""
+        return self.time_us - (FINAL_SHIFT_US if self.time_us >= FINAL_US_MIN else 0)
 
     @property
     def stream(self) -> int:

@@ -24,7 +24,7 @@ from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.key_map import UNNUMBERED, Version, Versions, decode, parsed
 from leaf.rows.row_ids import RowIds
 from leaf.rows.tombstones import Mask, TombstoneBlock, Tombstones, is_member
-from leaf.rows.upserts import Resolution, deleted_by, resolve
+from leaf.rows.upserts import Resolution, deleted_by, is_of_files, resolve
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,8 @@ def insert(
     for key, entry, fields in zip(keys, entries, versions.tolist(), strict=True):
         late = Version(*fields)
         history = KeyHistory.of(decode(entry), tombstones)
-        if not history.takes(late, are_rows, generations):
+        is_ranked = late.is_of_table or is_of_files(streams[late.stream])
+        if not history.takes(late, is_ranked, are_rows, generations):
             refused.add(late.row_id)
             continue
         before = history.tombstones(tombstones)
@@ -122,20 +123,25 @@ class KeyHistory:
         return KeyHistory({stream: mine for stream, mine in kept if mine})
 
     def takes(
-        self, late: Version, are_rows: Callable[[RowIds], Mask], generations: Generations
+        self,
+        late: Version,
+        is_ranked: bool,
+        are_rows: Callable[[RowIds], Mask],
+        generations: Generations,
     ) -> bool:
         """Inserts a redriven row or deletion into the key's history, in log order.
 
         Returns False, and inserts nothing, if the insertion could change the time or the version
-        number of a later entry in the history.
+        number of a later entry in the history. ``is_ranked``: it has a file's rank, not a log time.
         """
         mine = self._streams.setdefault(late.stream, [])
         place = bisect([version.row_id for version in mine], late.row_id)
         before, after = mine[:place], mine[place:]
-        latest_us = max(one.log_time_us for one in (late, *before))
-        late = late._replace(time_us=late.time_us + latest_us - late.log_time_us)
-        if after and latest_us > after[0].log_time_us:
-            return False
+        if not is_ranked:
+            late = late._replace(time_us=max(one.unmarked_us for one in (late, *before)))
+            timed = (one for one in after if not one.is_of_table)
+            if late.time_us > next(timed, late).unmarked_us:
+                return False
         generation = generations.of_row(late.row_id)
         numbers = (one.number for one in before if generations.of_row(one.row_id) == generation)
         top = max(numbers, default=UNNUMBERED)

@@ -16,14 +16,14 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.catalog.field_types import arrow_type, split_column_name
+from alder.catalog.model import LOG_SOURCE
 from alder.common_errors import invalid, over_limit
 from alder.conversion.arrow_ipc import from_bytes
 from alder.conversion.sent_types import declared_types
 from alder.errors import AlderError
 from alder.v1.common_pb2 import QUARANTINE_CODE_INVALID
 from alder_common.catalog.schema import FirstSeen, Schema
-from alder_common.records.change_events import CHANGE, DECLARED_TYPES, TRUNCATE
-from alder_common.records.lake_commits import HISTORY_CHANGE
+from alder_common.records.change_events import CHANGE, DECLARED_TYPES, FILE_RANK, TRUNCATE
 from alder_common.records.row_layout import LAYOUTS, LAYOUTS_TYPE, decode_layout
 from alder_common.records.sparse_columns import (
     TableColumns,
@@ -33,7 +33,7 @@ from alder_common.records.sparse_columns import (
     packed_type,
 )
 from alder_common.records.template_hashes import TEMPLATE_HASHES
-from leaf.rows.key_map import HISTORY_SHIFT_US, UNNUMBERED
+from leaf.rows.key_map import TABLE_SHIFT_US, UNNUMBERED
 from leaf.rows.push_acceptance import PushHeader
 
 SYSTEM_COLUMNS: Final = {
@@ -81,7 +81,8 @@ class PushedRows:
     document's number within the record. ``numbers`` has each row's version number, or
     ``UNNUMBERED`` for a row without a version. ``changes`` and ``types`` are the pushed columns
     ``CHANGE`` and ``DECLARED_TYPES`` of :mod:`alder_common.records.change_events`, if present.
-    ``templates`` is the column of :mod:`alder_common.records.template_hashes`.
+    ``templates`` is the column of :mod:`alder_common.records.template_hashes`. ``ranks`` has
+    the column ``FILE_RANK``, as the key map stores it.
     """
 
     places: NDArray[np.int64]
@@ -91,6 +92,7 @@ class PushedRows:
     changes: pa.Array | None = None
     types: pa.Array | None = None
     templates: pa.ChunkedArray | None = None
+    ranks: pa.Array | None = None
 
     @property
     def offsets(self) -> NDArray[np.int64]:
@@ -112,18 +114,16 @@ class PushedRows:
     def taken(self, rows: NDArray[np.int64]) -> PushedRows:
         """Returns only the rows with the given row numbers, which must be ascending."""
         table = self.table.take(pa.array(rows))
-        changes, types = (
-            None if one is None else one.take(pa.array(rows)) for one in (self.changes, self.types)
+        changes, types, ranks = (
+            None if one is None else one.take(pa.array(rows))
+            for one in (self.changes, self.types, self.ranks)
         )
-        numbers = self.numbers[rows]
-        return PushedRows(self.places[rows], table, numbers, self.ordinal_bits, changes, types)
+        places, numbers = self.places[rows], self.numbers[rows]
+        return PushedRows(places, table, numbers, self.ordinal_bits, changes, types, ranks=ranks)
 
     def version_times(self, times_us: NDArray[np.int64]) -> NDArray[np.int64]:
-        """Marks the ordering times of the rows that are history."""
-        if self.changes is None:
-            return times_us
-        is_history = np.asarray(pc.equal(self.changes, HISTORY_CHANGE).fill_null(False))
-        return np.where(is_history, times_us - HISTORY_SHIFT_US, times_us)
+        """Replaces the times of the rows that have a rank with that."""
+        return times_us if self.ranks is None else np.asarray(pc.coalesce(self.ranks, times_us))
 
     def declarations(self) -> pa.Array:
         """The declared types of each row; empty for a row without any."""
@@ -219,7 +219,8 @@ def parse_rows(
     templates = table[TEMPLATE_HASHES] if TEMPLATE_HASHES in names else None
     if templates is not None and (keyed or templates.type != pa.int64()):
         raise _refused(f"{TEMPLATE_HASHES} must be int64, in a collection without a key")
-    others = {*required, NUMBERS, CHANGE, DECLARED_TYPES, TEMPLATE_HASHES}
+    ranks = _checked_ranks(table, push, keyed) if FILE_RANK in names else None
+    others = {*required, NUMBERS, CHANGE, DECLARED_TYPES, TEMPLATE_HASHES, FILE_RANK}
     stored = (name for name in names if name not in others)
     kept = [*(name for name in required[1:] if name != ORDINALS), *stored]
     table = _as_stored(table, tuple(kept))
@@ -233,7 +234,7 @@ def parse_rows(
     for layouts in table.column(LAYOUTS).chunks if LAYOUTS in names else ():
         for layout in layouts.dictionary.to_pylist():
             _check_layout(layout)
-    return PushedRows(places, table, numbers, ordinal_bits, changes, types, templates)
+    return PushedRows(places, table, numbers, ordinal_bits, changes, types, templates, ranks)
 
 
 def parse_quarantine(data: bytes | memoryview, push: PushHeader) -> pa.Table:
@@ -294,6 +295,13 @@ def _texts_of(table: pa.Table, name: str, keyed: bool) -> pa.Array:
     if not keyed or table.column(name).type != pa.string():
         raise _refused(f"{name} must be a string, and is allowed only in a keyed collection")
     return table.column(name).combine_chunks()
+
+
+def _checked_ranks(table: pa.Table, push: PushHeader, keyed: bool) -> pa.Array:
+    ranks = table.column(FILE_RANK).combine_chunks()
+    if not keyed or ranks.type != pa.int64():
+        raise _refused(f"{FILE_RANK} must be int64, and is allowed only in a keyed collection")
+    return pc.subtract(ranks, TABLE_SHIFT_US) if push.source == LOG_SOURCE else ranks
 
 
 def _checked_numbers(table: pa.Table, keyed: bool) -> NDArray[np.int64]:

@@ -1,13 +1,18 @@
 """Upserts: decides which rows with the same key replace each other, in any arrival order.
 
-Each row or deletion with a given key is called a version of that key. The versions are totally
-ordered by (version number, running maximum of the log time within the partition, source, partition,
-offset). If the collection has no version field, all version numbers are equal, so the versions
-within a partition are ordered by offset. A deletion without a version number inherits the key's
-highest number so far in its partition, so it deletes all earlier versions from that partition. So
-does a row of a database snapshot that has no number. History comes before all other versions,
-whatever their numbers: the rows of history sources, and the log's rows that are marked as history.
-So do the versions from before a TRUNCATE (:mod:`leaf.rows.generations`).
+Each row or deletion with a given key is called a version of that key. Of two versions, the higher
+one is decided by the first of these that differs:
+
+1. The generation (:mod:`leaf.rows.generations`).
+2. The version number. If the collection has no version field, all numbers are equal.
+3. The kind of source: files and tables rank below the log and topics.
+4. The rank of the file, or else the running maximum of the log time within the partition.
+5. The source, partition and offset.
+
+A deletion without a version number inherits the key's highest number so far in its partition, so it
+deletes all earlier versions from that partition. So does a row of a database snapshot that has no
+number. An archive may have higher numbers than a topic that has expired its old records. So such a
+version, and all later ones of its partition, are *final*: they beat files whatever the numbers.
 
 A version is invisible at a cut if the cut includes a higher version of the key. Tombstones store
 this fact. They depend only on the log, not on the order in which partitions arrive. This keeps
@@ -26,17 +31,20 @@ then found by following tombstones backwards.
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Final
 
 import numpy as np
 import pyarrow as pa
 from numpy.typing import NDArray
 
-from alder.catalog.positions import HISTORY, PartitionKey
+from alder.catalog.positions import FILES, HISTORY, PartitionKey
 from leaf.rows.generations import NEVER_TRUNCATED, Generations
 from leaf.rows.key_map import (
-    LIVE_US_MIN,
+    FINAL_SHIFT_US,
+    FINAL_US_MIN,
     NUMBER,
     ROW_ID,
+    TABLE_US_MAX,
     TIME_US,
     UNNUMBERED,
     KnownKeys,
@@ -50,6 +58,10 @@ from leaf.rows.key_map import (
 )
 from leaf.rows.row_ids import PLACE_BITS, streams_of
 from leaf.rows.tombstones import TombstoneBlock, Tombstones
+
+_TABLES_AND_HISTORY: Final = 0
+_FILES: Final = 1
+_STREAMS: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +82,11 @@ def running_maximum(times_us: NDArray[np.int64], before_us: int) -> NDArray[np.i
     return result
 
 
+def is_of_files(partition: PartitionKey) -> bool:
+    """True if the rows of a partition are read from files, and not from the log or a topic."""
+    return partition[0].startswith((FILES, HISTORY))
+
+
 def resolve(
     keys: pa.Array,
     versions: Versions,
@@ -87,9 +104,12 @@ def resolve(
     """
     distinct, owners = distinct_keys(keys)
     names: list[bytes] = distinct.to_pylist()
-    known = parsed(lookup(names), int(streams_of(versions[:1, ROW_ID])[0]))
+    stream = int(streams_of(versions[:1, ROW_ID])[0])
+    known = parsed(lookup(names), stream)
     is_spread = known.spread[owners]
-    block, lasts, of = _of_one_stream(versions[~is_spread], owners[~is_spread], known, generations)
+    block, lasts, of = _of_one_stream(
+        versions[~is_spread], owners[~is_spread], known, generations, is_of_files(streams[stream])
+    )
     changed = dict(zip([names[key] for key in of.tolist()], encoded(lasts), strict=True))
     if not is_spread.any():
         return Resolution(block, changed)
@@ -102,7 +122,11 @@ def resolve(
 
 
 def _of_one_stream(
-    versions: Versions, owners: NDArray[np.int64], known: KnownKeys, generations: Generations
+    versions: Versions,
+    owners: NDArray[np.int64],
+    known: KnownKeys,
+    generations: Generations,
+    are_files: bool,
 ) -> tuple[TombstoneBlock, Versions, NDArray[np.int64]]:
     """Resolves the upserts of keys that occur only in the pushed source partition.
 
@@ -114,7 +138,7 @@ def _of_one_stream(
     order = np.argsort(owners, kind="stable")
     rows, owners = rows[order], owners[order]
     is_first = np.diff(owners, prepend=-1) != 0
-    wins = is_first | _is_highest(rows, owners, generations)
+    wins = is_first | _is_highest(rows, owners, generations, are_files)
     places = np.arange(len(rows))
     lasts = np.maximum.accumulate(np.where(wins, places, 0))
     later = places[~is_first]
@@ -129,26 +153,75 @@ def _of_one_stream(
 
 
 def _is_highest(
-    rows: Versions, owners: NDArray[np.int64], generations: Generations
+    rows: Versions, owners: NDArray[np.int64], generations: Generations, are_files: bool
 ) -> NDArray[np.bool_]:
-    """Returns a mask of the rows whose version number is the highest so far for their key.
+    """Returns a mask of the rows that are the highest version so far of their key.
 
-    A tie counts as highest. If a row has no version number, this function modifies the row: it gets
-    its key's highest number so far. ``owners`` has each row's key index and must be sorted; the
-    rows of a key must be in arrival order.
+    A tie counts as highest. This function modifies the rows: one without a version number gets its
+    key's highest number so far, and final ones are marked. ``owners`` has each row's key index and
+    must be sorted; the rows of a key must be in arrival order.
     """
+    times, unnumbered = rows[:, TIME_US], rows[:, NUMBER] == UNNUMBERED
     numbers, levels = np.unique(rows[:, NUMBER], return_inverse=True)
-    eras = (rows[:, TIME_US] >= LIVE_US_MIN).astype(np.int64)
+    is_ranked = (times < TABLE_US_MAX) | are_files
+    if is_ranked.any():
+        # Log times never decrease within a partition, so only ranks need to be compared.
+        ranks, ties = np.unique(np.where(is_ranked, times, FINAL_US_MIN), return_inverse=True)
+        pairs, levels = np.unique(levels * len(ranks) + ties, return_inverse=True)
+        numbers = numbers[pairs // len(ranks)]
+    groups = owners
     if generations:
-        eras += 2 * np.unique(generations.of_rows(rows[:, ROW_ID]), return_inverse=True)[1]
-    levels += len(numbers) * eras
-    # Shift the ranks of each key above those of all earlier keys, so one pass handles all keys.
-    base = owners * (eras.max(initial=0) + 1) * len(numbers)
-    tops = np.maximum.accumulate(base + levels)
-    unnumbered = rows[:, NUMBER] == UNNUMBERED
+        eras = np.unique(generations.of_rows(rows[:, ROW_ID]), return_inverse=True)[1]
+        groups = owners * (eras.max(initial=0) + 1) + eras
+    is_marked, is_void = times >= FINAL_US_MIN, np.zeros(len(rows), np.bool_)
+    if not are_files and (unnumbered.any() or is_marked.any()):
+        is_final = np.maximum.accumulate(2 * groups + (unnumbered | is_marked)) % 2 == 1
+        is_void = is_final & is_ranked
+        times[is_final & ~is_void & ~is_marked] += FINAL_SHIFT_US
+    # Shift the levels of each key above those of all earlier keys, so one pass handles all keys.
+    levels = groups * len(numbers) + np.where(is_void, 0, levels)
+    tops = np.maximum.accumulate(levels)
     rows[unnumbered, NUMBER] = numbers[tops[unnumbered] % len(numbers)]
-    mask: NDArray[np.bool_] = (base + levels == tops) | unnumbered
+    mask: NDArray[np.bool_] = ((levels == tops) | unnumbered) & ~is_void
     return mask
+
+
+class VersionOrder:
+    """Compares the versions of a key."""
+
+    def __init__(self, streams: Sequence[PartitionKey], generations: Generations) -> None:
+        self._streams = streams
+        self._generation_of = generations.of_row
+
+    def beats(self, version: Version, other: Version) -> bool:
+        """True if ``version`` is higher than ``other``."""
+        return self._level(version, other) > self._level(other, version)
+
+    def after(self, previous: Version, version: Version) -> Version:
+        """A version with what it inherits from the highest earlier one of its partition."""
+        if self._generation_of(previous.row_id) != self._generation_of(version.row_id):
+            return self.first(version)
+        version = self.first(version, is_final=previous.is_final)
+        return version._replace(number=previous.number) if version.number == UNNUMBERED else version
+
+    def first(self, version: Version, is_final: bool = False) -> Version:
+        """Marks a version if it is final."""
+        if (is_final or version.is_final) and self._tier(version) == _STREAMS:
+            return version._replace(time_us=version.unmarked_us + FINAL_SHIFT_US)
+        return version
+
+    def _level(self, version: Version, other: Version) -> tuple[object, ...]:
+        tier, row_id = self._tier(version), version.row_id
+        overrides = version.is_final and tier == _STREAMS > self._tier(other)
+        position = self._streams[row_id >> PLACE_BITS], row_id
+        era = self._generation_of(row_id)
+        return era, overrides, version.number, tier, version.unmarked_us, position
+
+    def _tier(self, version: Version) -> int:
+        source = self._streams[version.row_id >> PLACE_BITS][0]
+        if version.is_of_table or source.startswith(HISTORY):
+            return _TABLES_AND_HISTORY
+        return _FILES if source.startswith(FILES) else _STREAMS
 
 
 class _Resolver:
@@ -157,8 +230,8 @@ class _Resolver:
     def __init__(
         self, streams: Sequence[PartitionKey], tombstones: Tombstones, generations: Generations
     ) -> None:
-        self._generation_of = generations.of_row
-        self._streams = streams
+        self._order = VersionOrder(streams, generations)
+        self._beats = self._order.beats
         self._tombstones = tombstones
         self._found: list[tuple[int, int, int, int]] = []
 
@@ -169,14 +242,8 @@ class _Resolver:
         in place.
         """
         previous = lasts.get(version.stream)
-        if (
-            previous is not None
-            and version.number == UNNUMBERED
-            and previous.is_live
-            and self._generation_of(previous.row_id) == self._generation_of(version.row_id)
-        ):
-            version = version._replace(number=previous.number)
-        if previous is not None and self._order(previous) > self._order(version):
+        version = self._order.after(previous, version) if previous else self._order.first(version)
+        if previous is not None and self._beats(previous, version):
             self._delete(version, previous)
             return
         self._place(lasts, previous, version)
@@ -197,9 +264,7 @@ class _Resolver:
         if previous is not None:
             self._delete(previous, version)
         for stream, last in lasts.items():
-            if stream != version.stream and (
-                previous is None or self._order(last) > self._order(previous)
-            ):
+            if stream != version.stream and (previous is None or self._beats(last, previous)):
                 self._meet(last, previous, version)
 
     def _meet(self, last: Version, previous: Version | None, version: Version) -> None:
@@ -213,10 +278,8 @@ class _Resolver:
         """
         successor: Version | None = None
         other: Version | None = last
-        while other is not None and (
-            previous is None or self._order(other) > self._order(previous)
-        ):
-            if self._order(other) > self._order(version):
+        while other is not None and (previous is None or self._beats(other, previous)):
+            if self._beats(other, version):
                 successor = other
             else:
                 self._delete(other, version)
@@ -226,12 +289,6 @@ class _Resolver:
 
     def _delete(self, version: Version, by: Version) -> None:
         self._found.append((version.row_id, by.row_id, version.time_us, version.number))
-
-    def _order(self, version: Version) -> tuple[int, bool, int, int, PartitionKey, int]:
-        row_id, number, time_us = version
-        key = self._streams[row_id >> PLACE_BITS]
-        is_live = time_us >= LIVE_US_MIN and not key[0].startswith(HISTORY)
-        return self._generation_of(row_id), is_live, number, time_us, key, row_id
 
     def _predecessor(self, version: Version) -> Version | None:
         """Finds the row or deletion that ``version`` replaced in its source partition, or None.

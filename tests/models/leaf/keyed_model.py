@@ -6,6 +6,7 @@ the latest one at a cut.
 
 import json
 import random
+from collections import defaultdict
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -105,6 +106,7 @@ def _fields(chance: random.Random, merge: bool) -> Document:
 class _Made:
     number: int | None = None
     document: Document | None = None
+    is_final: bool = False
 
 
 @dataclass(slots=True)
@@ -129,11 +131,12 @@ class Model:
     def _take(
         self, made: _Made, stream: PartitionKey, offset: int, record: Record, time_us: int
     ) -> None:
-        document = record.document
+        document, is_file = record.document, stream[0].startswith("file")
         number = 0 if not self.settings.version_path else None
         if document is not None and number is None:
             number = document["v"]
         if number is None:
+            made.is_final = not is_file
             number = made.number if made.number is not None else -1
         if document is not None and document.get("gone") is True:
             document = None
@@ -152,15 +155,29 @@ class Model:
                 return
         if made.number is None or number >= made.number:
             made.number, made.document = number, document
-        self.rows.append((record.key, (number, time_us, stream, offset), stream, offset, document))
+        order = number, not is_file, time_us, stream, offset, made.is_final
+        self.rows.append((record.key, order, stream, offset, document))
 
     def at(self, cut: PositionVector) -> dict[str, tuple[PartitionKey, int, Document]]:
         """For each key at a cut, the log position and content of its document."""
-        last: dict[str, tuple[tuple[Any, ...], PartitionKey, int, Document | None]] = {}
+        versions = defaultdict(list)
         for key, order, stream, offset, document in self.rows:
-            if offset < cut[stream] and (key not in last or last[key][0] < order):
-                last[key] = (order, stream, offset, document)
-        return {k: (s, o, d) for k, (_, s, o, d) in last.items() if d is not None}
+            if offset < cut[stream]:
+                versions[key].append((order, stream, offset, document))
+        return {
+            key: (stream, offset, document)
+            for key, own in versions.items()
+            for order, stream, offset, document in own
+            if document is not None and not any(_beats(other[0], order) for other in own)
+        }
+
+
+def _beats(order, other) -> bool:
+    """After a deletion without a version, its partition beats files whatever the numbers."""
+    (_, is_stream, *_, is_final), (_, other_is_stream, *_, other_is_final) = order, other
+    if is_stream != other_is_stream and (is_final or other_is_final):
+        return is_final
+    return order > other
 
 
 def applied(mode: str, current: Document | None, sent: Document) -> Document | None:

@@ -17,7 +17,7 @@ from leaf.rows.upserts import resolve, running_maximum
 
 Row = tuple[PartitionKey, int, str, int, int]
 """Partition, offset, key, log time, number of the version or UNNUMBERED."""
-PARTITIONS: list[PartitionKey] = [("log", 0), ("log", 1), ("file", 0)]
+PARTITIONS: list[PartitionKey] = [("log", 0), ("log", 1), ("kafka1", 0)]
 
 
 class Replica:
