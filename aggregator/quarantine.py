@@ -57,7 +57,7 @@ class Quarantine:
                 "documents again"
             )
         # List the records of all replicas, so that an interrupted redrive can be repeated.
-        positions = list(map(_position, await self._page(self.collection, request)))
+        positions = list(map(position_of, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.RedriveResponse()
         tailers = self.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)
@@ -83,12 +83,18 @@ class Quarantine:
         """
         if request.dropped:
             return quarantine_pb2.DropQuarantinedResponse()
-        by_leaf = self._fed()
-        await self._check_ready(by_leaf, [])
+        await self._check_ready(self._fed(), [])
         # List the records of all replicas, so that an interrupted drop can be repeated.
-        positions = list(map(_position, await self._page(self.collection, request)))
+        positions = list(map(position_of, await self._page(self.collection, request)))
         if not positions:
             return quarantine_pb2.DropQuarantinedResponse()
+        return await self.drop_at(positions)
+
+    async def drop_at(
+        self, positions: list[quarantine_pb2.RecordPosition]
+    ) -> quarantine_pb2.DropQuarantinedResponse:
+        """Like :meth:`drop`, for some records."""
+        by_leaf = self._fed()
         await self._check_ready(by_leaf, positions)
         asked = quarantine_pb2.LeafDropRequest(
             collection_id=self.collection.collection_id, records=positions
@@ -182,7 +188,8 @@ def _in_order[T: (Record, quarantine_pb2.RecordPosition)](records: Iterable[T]) 
     return [by_position[key] for key in sorted(by_position)]
 
 
-def _position(record: Record) -> quarantine_pb2.RecordPosition:
+def position_of(record: Record) -> quarantine_pb2.RecordPosition:
+    """Where a quarantined record is in its source."""
     return quarantine_pb2.RecordPosition(
         source=record.source, partition=record.partition, offset=record.offset
     )

@@ -33,6 +33,7 @@ from aggregator.execution.queries import Queries
 from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.shared_served import ServedJournal, SharedServed
+from aggregator.gone_files.settler import Settler
 from aggregator.parts.opaque_cuts import encrypt_cut, resolve_tokens
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
@@ -92,8 +93,8 @@ class Aggregator:
         ``siblings``: the aggregators in the other query processes of the same server. ``cluster``:
         the service that places replicas; without it, SET REPLICAS is refused. ``guarded_log``:
         the log behind the checks of the caller's privileges and quota, for statements that write.
-        Without ``node``, this aggregator evaluates no alerts. ``served`` keeps reads monotonic
-        across siblings that read remote leaves.
+        Without ``node``, this aggregator runs no alerts and settles no files. ``served`` keeps
+        reads monotonic across siblings that read remote leaves.
         """
         self._follower = follower
         self._directory = directory
@@ -138,6 +139,7 @@ class Aggregator:
         # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
         own_catalog = node.catalog if node else catalog
         self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
+        self._settler = node and Settler(replace(self._server, catalog=own_catalog))
         self._failing_views = FailingViews(self._server, siblings)
         self._loops = Supervisor()
 
@@ -147,6 +149,8 @@ class Aggregator:
         await self._queries.inserts.recover(self._log)
         self._loops.supervise("view acceleration", self._accelerator.run_forever)
         self._loops.supervise("view binding", self._late_binder.run_forever)
+        if self._settler:
+            self._loops.supervise("gone files", self._settler.run_forever)
         if self._alerts:
             self._loops.supervise("alert assignment", self._alerts.run_forever)
         await self._late_binder.wait_for_first_pass()

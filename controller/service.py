@@ -104,7 +104,7 @@ class Controller(CollectionRequests, AlertRequests):
 
     def _problems(self) -> list[common_pb2.Problem]:
         of_nodes = *self._refused_nodes.problems(), *self._duplicates.problems()
-        of_work = *self.alert_problems(), *self.erasure_problems()
+        of_work = *self.alert_problems(), *self.collection_problems()
         return [*of_nodes, *self._liveness.problems(), *of_work]
 
     def erasure_jobs(self, cluster: Cluster, erase_log: EraseLog | None) -> ErasureJobs:

@@ -20,6 +20,7 @@ from alder.v1 import catalog_pb2, common_pb2, tailer_pb2
 from alder_common.cluster.connectors import ConnectorId, connector_id, connector_owner, target_id
 from alder_common.interfaces.tiers import CatalogClient, LogClient
 from alder_common.tasks.supervisor import Backoff, Supervisor, report_failure
+from tailer.rows.erased_documents import ErasedDocuments
 from tailer.sources.connector import Connector, ConnectorLog, Target
 from tailer.sources.driver import CRASH_MESSAGE, Drivers
 
@@ -175,7 +176,7 @@ class Connectors:
         log = ConnectorLog(self._log, collection.name, topic_id, producer)
         declare = partial(self._declare, collection.name, topic_id, name)
         request = catalog_pb2.AllowDeletionsRequest(collection=collection.name)
-        return Target(
+        target = Target(
             collection,
             source,
             log,
@@ -183,6 +184,13 @@ class Connectors:
             lambda: self._catalog.allow_deletions(request, _CATALOG_S_MAX),
             lambda unsaved: self._catalog.add_conventions(unsaved, _CATALOG_S_MAX),
         )
+        target.find_erased = ErasedDocuments(lambda: target.collection, self._drivers.settings).find
+        target.other_tables = lambda: [
+            self._target(target.collection, one)
+            for one in target.collection.sources
+            if one.kind.is_lake and one.name != name
+        ]
+        return target
 
     async def _declare(self, name: str, topic_id: str, source: str, table: TableCopy) -> Collection:
         request = catalog_pb2.DeclareTableRequest(

@@ -10,7 +10,6 @@ RANGES_MAX: Final = 2
 """How many batches a partition reader holds at once: one being pushed, and one read ahead."""
 LOG_READ_BYTES_MIN: Final = 64 << 10
 """The minimum read size. Below it, the fixed cost of decoding outweighs the memory saved."""
-CHANGED_FILES: Final = ("refuse", "reread")
 LOST_RECORDS: Final = ("stop", "quarantine")
 
 
@@ -79,8 +78,6 @@ class TailerSettings:
     """How long a new file's size and modification time must stay the same before it is read."""
     discovery_interval_s_max: float = 60.0
     """The longest delay after failed listings. The delay doubles with each failure."""
-    changed_files: str = "refuse"
-    """The action when a file changed: ``refuse`` it, or ``reread`` it as a new partition."""
     files_listed_max: int = 1_000_000
     """The most names that one listing examines, whether they match the glob or not."""
     files_per_source_max: int = 250_000
@@ -96,10 +93,6 @@ class TailerSettings:
         if self.transform_replay_factor < 1:
             raise invalid(
                 f"transform_replay_factor must be at least 1, not {self.transform_replay_factor}"
-            )
-        if self.changed_files not in CHANGED_FILES:
-            raise invalid(
-                f"changed_files must be {' or '.join(CHANGED_FILES)}, not {self.changed_files!r}"
             )
 
     def log_read_bytes(self, partitions: int) -> int:

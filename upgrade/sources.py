@@ -19,8 +19,10 @@ from typing import Final, NamedTuple
 import zstandard
 
 from alder.catalog.file_blocks import CSV_WITH_HEADER, EARLIER_FORMAT
+from alder.catalog.file_changes import NO_END, Gone, GoneRange, overlay, ranges_to_proto
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import LOG_FORMATS
+from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2
 
 _LAST_VERSION: Final = 6
@@ -58,6 +60,24 @@ def migrate_sources(message: catalog_pb2.Collection) -> None:
             if entry.name and not entry.blocks:
                 entry.format = entry.format or _format_of(entry.name, entry.rules)
         source.has_old_offsets = any(file.format == EARLIER_FORMAT for file in _files(source))
+
+
+def keep_earlier_versions(message: catalog_pb2.Collection) -> None:
+    """Marks the versions of files as gone that ``changed_files = "reread"`` had replaced.
+
+    Their rows had stayed. Repeating this changes nothing.
+    """
+    for stored in message.sources:
+        source = Source.from_proto(stored)
+        newest = {one.name: one.partition for one in source.partitions if not one.blocks}
+        replaced = [
+            GoneRange(one.partition, file.begin, file.end or NO_END, Gone.KEPT)
+            for one in source.partitions
+            for file in one.files()
+            if newest.get(file.name, one.partition) != one.partition
+        ]
+        if replaced and not stored.HasField("changes"):
+            stored.changes.gone.extend(ranges_to_proto(overlay((), replaced)))
 
 
 def source_faults(message: catalog_pb2.Collection) -> list[str]:

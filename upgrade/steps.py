@@ -37,6 +37,11 @@ class Step:
     """
 
 
+def _migrate_keys_and_files(message: catalog_pb2.Collection) -> None:
+    key_types.keep_untyped_keys(message)
+    sources.keep_earlier_versions(message)
+
+
 def _migrate_keys_and_ranks(replica: StoredReplica) -> None:
     file_ranks.keep_current_rows(replica)
     key_types.migrate_keys(replica)
@@ -74,7 +79,7 @@ STEPS: Final = (
     Step(
         10,  # Keys have their declared types. Unreadable event times are null. Numbers stay exact.
         # Files rank below the log and topics.
-        migrate_entry=key_types.keep_untyped_keys,
+        migrate_entry=_migrate_keys_and_files,
         migrate_replica=_migrate_keys_and_ranks,
         entry_faults=key_types.untyped_key_faults,
         faults=(

@@ -16,7 +16,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Final
 
 from aggregator.statement.table_name import POSITION, AsOf
-from alder.catalog.file_blocks import end_at, time_us_of
+from alder.catalog.file_blocks import end_at
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import EVERY_COLLECTION, PartitionKey, PositionVector, vectors_of_text
 from alder.common_errors import invalid, unsupported
@@ -78,12 +78,14 @@ async def as_of_cut(
             "known; use AS OF POSITION, or a condition on _log_time"
         )
     moment_us = microseconds(as_of.text)
+    for source in collection.sources:
+        moment_us = source.changes.last_settled_us(moment_us)
     files = frozenset(
         (source.name, entry.partition)
         for source in collection.sources
         if source.name != LOG_SOURCE
         for entry in source.partitions
-        if time_us_of(entry.identity) <= moment_us
+        if entry.first_file.time_us <= moment_us
     )
     ends = {
         (source.name, entry.partition): end_at(entry.blocks, moment_us)

@@ -10,11 +10,13 @@ import math
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import cached_property, partial, reduce
 from typing import Final
 
 from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
+from aggregator.execution.changing_files import settled_cut, slow_change_warnings
 from aggregator.execution.database_cut import database_cut
 from aggregator.execution.first_loads import NotLoaded
 from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
@@ -230,6 +232,15 @@ class CutSelector:
                 newest[key], is_final = whole.positions, is_final and whole.is_final
                 warnings += whole.warnings
         for key, one in by_id.items():
+            if one.changing_sources and key in newest_of:
+                is_final = False
+                if run.settles_files or not needs_rows:
+                    continue  # No reader sees this cut, so later ones may be before it.
+                newest[key] = settled_cut(run, one, newest[key])
+                warnings += slow_change_warnings(one, self.wall_clock_us())
+                if is_latest:  # The newest rows of a leaf include those that are held back.
+                    run.request = deepcopy(run.request)
+                    run.request.ClearField("consistency")
             served[key] = served[key].with_cut(one, newest[key], not states[key].missing)
         own_end = None
         for key, end in ends.items():

@@ -114,6 +114,8 @@ class EarlyPlans:
             for name, one in needed.items()
         ):
             return None
+        if any(one.changing_sources for one in needed.values()):
+            return None
         if any(one.table and one.table.end is None for one in needed.values()):
             return None  # Its first snapshot is still being read.
         routes = self.scatter.router.routes(needed.values(), coverage)

@@ -89,6 +89,8 @@ async def _progress(load: NotLoaded, nodes: LagSources, timeout_s: float) -> tup
         return f"indexed {load.offset:,} of {load.end:,} records", False
     if load.source.paused:
         return "the source is paused", True
+    if load.source.changes.opened_us:
+        return "files that have changed are being compared with their earlier rows", False
     reports = await tailer_reports(nodes, load.collection, timeout_s)
     for report in reports.get((load.source.name, WHOLE_SOURCE), ()):
         if report.error:

@@ -105,7 +105,9 @@ class Run:
     saved_query: Sequence[tuple[str, Version]] = ()
     """The saved query that the statement executes, if any."""
     may_read_stored: bool = False
-    """The statement is an ERASE, which alone may read rows beyond retention and history."""
+    """Only ERASE and the comparison of gone files may read rows beyond retention and history."""
+    settles_files: bool = False
+    """The query compares the rows of gone files, so it reads past what holds back others."""
     writes_to: str = ""
     """The collection that the statement changes. It then reads all acknowledged appends."""
     depends_on_reader: bool = False

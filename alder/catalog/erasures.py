@@ -19,6 +19,7 @@ class Erasure:
     log_ends: tuple[int, ...] = ()
     waits_for: str = ""
     remaining: tuple[str, ...] = ()
+    key_hashes: bytes = field(default=b"", repr=False)
 
     @classmethod
     def from_proto(cls, message: erasure_pb2.Erasure) -> "Erasure":

@@ -2,17 +2,16 @@
 
 Every partition costs time in each push, query and status report. So the files of a large source
 share a few partitions. A file is counted before it is registered, and takes the next offsets of its
-partition. Modification times never decrease within a partition, so the newest file wins a key, as
-it does with a partition for each file.
+partition. Log times never decrease within a partition, so that a time stands for one offset.
 
 The list is stored in compressed blocks. Only code that needs the names decodes them.
 """
 
 from bisect import bisect_right
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
-from itertools import accumulate, islice
+from itertools import accumulate, islice, repeat
 from typing import Final, NamedTuple
 
 from alder.v1 import catalog_pb2
@@ -30,6 +29,7 @@ class ListedFile(NamedTuple):
     """A registered file, with its offsets ``[begin, end)`` if it has been counted.
 
     ``format`` is what the tailer detected when it registered the file; empty if that is unknown.
+    ``FileList`` in ``catalog.proto`` describes the fields after ``end``.
     """
 
     name: str
@@ -37,6 +37,11 @@ class ListedFile(NamedTuple):
     format: str = ""
     begin: int = 0
     end: int = UNCOUNTED
+    content: str = ""
+    found_us: int = 0
+    logged_us: int = 0
+    stored_rank: int = 0
+    first_record: int = 0
 
     @property
     def size_bytes(self) -> int:
@@ -44,9 +49,19 @@ class ListedFile(NamedTuple):
         return int(self.identity.partition(":")[0])
 
     @property
+    def is_whole(self) -> bool:
+        """False if the file's last record was unfinished, and is left out."""
+        return not self.content or self.content.startswith(f"{self.size_bytes}:")
+
+    @property
     def time_us(self) -> int:
         """The log time of the file's records."""
-        return time_us_of(self.identity)
+        return self.logged_us or time_us_of(self.identity)
+
+    @property
+    def rank(self) -> int:
+        """Among rows with the same key and version, that of the file with the highest rank wins."""
+        return self.stored_rank or time_us_of(self.identity)
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +87,22 @@ def list_of(files: Sequence[ListedFile]) -> catalog_pb2.FileList:
         identities=[file.identity for file in files],
         formats=[file.format for file in files],
         offsets=[file.end - file.begin for file in files],
+        contents=[file.content for file in files],
+        found_us=[file.found_us for file in files],
+        logged_us=[file.logged_us for file in files],
+        ranks=[file.stored_rank for file in files],
+        first_records=[file.first_record for file in files],
     )
+
+
+def files_in(
+    listed: catalog_pb2.FileList, begins: Iterable[int], ends: Iterable[int]
+) -> tuple[ListedFile, ...]:
+    """The inverse of :func:`list_of`, given each file's offsets."""
+    numbers = listed.found_us, listed.logged_us, listed.ranks, listed.first_records
+    formats, contents = (texts or repeat("") for texts in (listed.formats, listed.contents))
+    columns = formats, begins, ends, contents, *(one or repeat(0) for one in numbers)
+    return tuple(map(ListedFile, listed.names, listed.identities, *columns))
 
 
 def files_from(blocks: Sequence[FileBlock], offset: int) -> Iterator[ListedFile]:
@@ -89,8 +119,7 @@ def decoded(block: FileBlock) -> tuple[ListedFile, ...]:
 
     listed = catalog_pb2.FileList.FromString(zstandard.decompress(block.data))
     bounds = list(accumulate(listed.offsets, initial=block.begin))
-    formats = listed.formats or [""] * block.count
-    return tuple(map(ListedFile, listed.names, listed.identities, formats, bounds, bounds[1:]))
+    return files_in(listed, bounds, bounds[1:])
 
 
 def appended(blocks: Sequence[FileBlock], files: Sequence[ListedFile]) -> tuple[FileBlock, ...]:

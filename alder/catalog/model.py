@@ -331,6 +331,16 @@ class Collection:
         return {(one.name, entry.partition) for one in self.sources for entry in one.partitions}
 
     @property
+    def has_erased_keys(self) -> bool:
+        """True if the rows of its files and tables must be checked for erased keys."""
+        return any(one.key_hashes for one in self.erasures)
+
+    @property
+    def changing_sources(self) -> list[Source]:
+        """The sources with gone files whose rows are not settled yet."""
+        return [one for one in self.sources if one.changes.opened_us]
+
+    @property
     def has_lake_sources(self) -> bool:
         """True if it follows a Delta or Iceberg table."""
         return any(one.kind.is_lake for one in self.sources)

@@ -52,6 +52,11 @@ class SourceKind:
     """It is a table whose commits queries see whole. Its connector reads the log's old records."""
 
     @property
+    def is_in_place(self) -> bool:
+        """True for files whose records are read where they are, and not through the log."""
+        return self.is_external and not self.is_stream
+
+    @property
     def is_external_stream(self) -> bool:
         """True if only tailers know the first offsets, end offsets and lag of its partitions."""
         return self.is_stream and self.is_external

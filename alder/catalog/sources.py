@@ -4,6 +4,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from alder.catalog.file_blocks import FileBlock, ListedFile, files_from
+from alder.catalog.file_changes import UNCHANGED, FileChanges, range_at
+from alder.catalog.file_url import FileUrl
 from alder.catalog.kafka_url import KAFKA_SCHEME, is_pattern
 from alder.catalog.positions import HISTORY
 from alder.catalog.proto_fields import from_message, to_message
@@ -23,9 +25,9 @@ class SkippedRange:
 class SourcePartition:
     """A partition of a log, or a file. Only files have a ``name`` and an ``identity``.
 
-    Offsets before ``begin_offset`` and in ``skipped`` are not read. ``format`` is that of
-    :class:`ListedFile`. A partition with ``blocks`` is a sequence of files; see
-    :mod:`alder.catalog.file_blocks`.
+    Offsets before ``begin_offset`` and in ``skipped`` are not read. A partition with ``blocks`` is
+    a sequence of files; see :mod:`alder.catalog.file_blocks`. The other fields are those of
+    :attr:`first_file`.
     """
 
     partition: int
@@ -35,37 +37,58 @@ class SourcePartition:
     skipped: tuple[SkippedRange, ...] = ()
     format: str = ""
     blocks: tuple[FileBlock, ...] = ()
+    content: str = ""
+    found_us: int = 0
+    logged_us: int = 0
+    rank: int = 0
+
+    @classmethod
+    def of_file(cls, number: int, file: ListedFile) -> "SourcePartition":
+        """A partition that begins with a file."""
+        return cls(
+            number,
+            file.name,
+            file.identity,
+            format=file.format,
+            content=file.content,
+            found_us=file.found_us,
+            logged_us=file.logged_us,
+            rank=file.stored_rank,
+        )
+
+    @property
+    def first_file(self) -> ListedFile:
+        """The first or only file, without its offsets."""
+        return ListedFile(
+            self.name,
+            self.identity,
+            self.format,
+            content=self.content,
+            found_us=self.found_us,
+            logged_us=self.logged_us,
+            stored_rank=self.rank,
+        )
 
     def files(self, offset: int = 0) -> Iterator[ListedFile]:
         """The partition's files, beginning with the one that has this offset."""
         if self.blocks:
             yield from files_from(self.blocks, offset)
         elif self.name:
-            yield ListedFile(self.name, self.identity, self.format)
+            yield self.first_file
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.SourcePartition) -> "SourcePartition":
         """Converts a protobuf message to a source partition."""
         skipped = tuple(SkippedRange(entry.begin, entry.end) for entry in message.skipped)
-        return cls(
-            message.partition,
-            message.name,
-            message.identity,
-            message.begin_offset,
-            skipped,
-            message.format,
-            tuple(from_message(FileBlock, block) for block in message.blocks),
-        )
+        blocks = tuple(from_message(FileBlock, block) for block in message.blocks)
+        return from_message(cls, message, skipped=skipped, blocks=blocks)
 
     def to_proto(self) -> catalog_pb2.SourcePartition:
         """Converts the partition to its message."""
-        return catalog_pb2.SourcePartition(
-            partition=self.partition,
-            name=self.name,
-            identity=self.identity,
-            begin_offset=self.begin_offset,
+        return to_message(
+            catalog_pb2.SourcePartition,
+            self,
             skipped=[catalog_pb2.SkippedRange(begin=s.begin, end=s.end) for s in self.skipped],
-            format=self.format,
             blocks=[to_message(catalog_pb2.FileBlock, block) for block in self.blocks],
         )
 
@@ -85,6 +108,7 @@ class Source:
     - ``copies_requested``: how often users have asked for a new copy of a table.
     - ``within``: the folders that its local files must stay in; empty for no such limit.
     - ``has_old_offsets``: an earlier release may have grouped its logs' lines into other records.
+    - ``changes``: which of its files have gone, and what that means for their rows.
 
     A source whose URL is a topic pattern has no partitions. Instead, each matching topic becomes a
     separate source. Its ``found_by`` field is the name of the source with the pattern.
@@ -102,6 +126,7 @@ class Source:
     copies_requested: int = 0
     within: tuple[str, ...] = ()
     has_old_offsets: bool = False
+    changes: FileChanges = UNCHANGED
 
     @property
     def kind(self) -> SourceKind:
@@ -115,8 +140,13 @@ class Source:
 
     @property
     def is_history(self) -> bool:
-        """True if its rows never override those of other sources."""
+        """True if it has the option ``history=true``."""
         return self.name.startswith(HISTORY)
+
+    @property
+    def removed(self) -> str:
+        """What happens to rows that leave its files: ``keep``, ``delete``, or empty."""
+        return self.changes.removed or FileUrl.parse(self.url).options.get("removed", "").lower()
 
     @property
     def is_topic(self) -> bool:
@@ -137,15 +167,11 @@ class Source:
 
     @property
     def current_partitions(self) -> tuple[SourcePartition, ...]:
-        """The partitions that tailers should read.
-
-        A file that has changed has one partition per version. Only the newest version is included.
-        """
-        newest = {entry.name: entry for entry in self.partitions if entry.name}
+        """The partitions that tailers should read: all but the single files that are gone."""
+        if not (gone := self.changes.gone):
+            return self.partitions
         return tuple(
-            entry
-            for entry in self.partitions
-            if entry.blocks or newest.get(entry.name, entry) is entry
+            one for one in self.partitions if one.blocks or not range_at(gone, one.partition, 0)
         )
 
     @property
@@ -157,10 +183,17 @@ class Source:
     def from_proto(cls, message: catalog_pb2.Source) -> "Source":
         """Converts a protobuf message to a source."""
         partitions = tuple(map(SourcePartition.from_proto, message.partitions))
-        return from_message(cls, message, partitions=partitions, within=tuple(message.within))
+        has_changes = message.HasField("changes")
+        changes = FileChanges.from_proto(message.changes) if has_changes else UNCHANGED
+        return from_message(
+            cls, message, partitions=partitions, within=tuple(message.within), changes=changes
+        )
 
     def to_proto(self) -> catalog_pb2.Source:
         """The source as a protobuf message."""
         return to_message(
-            catalog_pb2.Source, self, partitions=[one.to_proto() for one in self.partitions]
+            catalog_pb2.Source,
+            self,
+            partitions=[one.to_proto() for one in self.partitions],
+            changes=None if self.changes == UNCHANGED else self.changes.to_proto(),
         )

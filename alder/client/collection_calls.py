@@ -132,6 +132,7 @@ class CollectionCalls(Calls):
         remove_sources: Sequence[str] = (),
         copy_again: bool = False,
         log_partitions: int | None = None,
+        removed: str = "",
         timeout_s: float = CATALOG_TIMEOUT_S,
     ) -> Collection:
         """Adds, removes, pauses, resumes or seeks sources, and returns the collection.
@@ -142,6 +143,7 @@ class CollectionCalls(Calls):
         yet; :meth:`rebuild` removes the others. With ``keep_slots``, a PostgreSQL source is removed
         without dropping its replication slot. With ``copy_again``, its table gets a new snapshot.
         ``log_partitions`` gives the collection's log that many partitions, if it has fewer.
+        ``removed`` is ``"keep"`` or ``"delete"``, for the rows that leave the files of a source.
 
         ``seeks`` moves the read positions of a single paused source. A seek also needs the argument
         ``epoch``. Pass the collection's epoch from the time when the shards reported their current
@@ -156,6 +158,7 @@ class CollectionCalls(Calls):
             add_urls=add_urls,
             keep_slots=keep_slots,
             copy_again=copy_again,
+            removed=removed,
             log_partitions=checked_count("log_partitions", log_partitions),
             remove_sources=remove_sources,
         )

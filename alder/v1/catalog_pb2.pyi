@@ -1,5 +1,6 @@
 from alder.v1 import access_pb2 as _access_pb2
 from alder.v1 import alert_pb2 as _alert_pb2
+from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import erasure_pb2 as _erasure_pb2
 from alder.v1 import upgrade_pb2 as _upgrade_pb2
 from google.protobuf.internal import containers as _containers
@@ -87,7 +88,7 @@ class Node(_message.Message):
     def __init__(self, node_id: _Optional[str] = ..., role: _Optional[_Union[NodeRole, str]] = ..., address: _Optional[str] = ..., live: _Optional[bool] = ..., generation: _Optional[int] = ..., zone: _Optional[str] = ..., drained: _Optional[bool] = ..., protocol: _Optional[int] = ..., unprotected: _Optional[bool] = ...) -> None: ...
 
 class SourcePartition(_message.Message):
-    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules", "blocks", "format")
+    __slots__ = ("partition", "name", "identity", "begin_offset", "skipped", "rules", "blocks", "format", "content", "found_us", "logged_us", "rank")
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     IDENTITY_FIELD_NUMBER: _ClassVar[int]
@@ -96,6 +97,10 @@ class SourcePartition(_message.Message):
     RULES_FIELD_NUMBER: _ClassVar[int]
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
     FORMAT_FIELD_NUMBER: _ClassVar[int]
+    CONTENT_FIELD_NUMBER: _ClassVar[int]
+    FOUND_US_FIELD_NUMBER: _ClassVar[int]
+    LOGGED_US_FIELD_NUMBER: _ClassVar[int]
+    RANK_FIELD_NUMBER: _ClassVar[int]
     partition: int
     name: str
     identity: str
@@ -104,7 +109,11 @@ class SourcePartition(_message.Message):
     rules: int
     blocks: _containers.RepeatedCompositeFieldContainer[FileBlock]
     format: str
-    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[FileBlock, _Mapping]]] = ..., format: _Optional[str] = ...) -> None: ...
+    content: str
+    found_us: int
+    logged_us: int
+    rank: int
+    def __init__(self, partition: _Optional[int] = ..., name: _Optional[str] = ..., identity: _Optional[str] = ..., begin_offset: _Optional[int] = ..., skipped: _Optional[_Iterable[_Union[SkippedRange, _Mapping]]] = ..., rules: _Optional[int] = ..., blocks: _Optional[_Iterable[_Union[FileBlock, _Mapping]]] = ..., format: _Optional[str] = ..., content: _Optional[str] = ..., found_us: _Optional[int] = ..., logged_us: _Optional[int] = ..., rank: _Optional[int] = ...) -> None: ...
 
 class FileBlock(_message.Message):
     __slots__ = ("data", "count", "begin", "end", "time_us")
@@ -121,18 +130,82 @@ class FileBlock(_message.Message):
     def __init__(self, data: _Optional[bytes] = ..., count: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class FileList(_message.Message):
-    __slots__ = ("names", "identities", "rules", "offsets", "formats")
+    __slots__ = ("names", "identities", "rules", "offsets", "formats", "contents", "found_us", "logged_us", "ranks", "first_records")
     NAMES_FIELD_NUMBER: _ClassVar[int]
     IDENTITIES_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
     FORMATS_FIELD_NUMBER: _ClassVar[int]
+    CONTENTS_FIELD_NUMBER: _ClassVar[int]
+    FOUND_US_FIELD_NUMBER: _ClassVar[int]
+    LOGGED_US_FIELD_NUMBER: _ClassVar[int]
+    RANKS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_RECORDS_FIELD_NUMBER: _ClassVar[int]
     names: _containers.RepeatedScalarFieldContainer[str]
     identities: _containers.RepeatedScalarFieldContainer[str]
     rules: _containers.RepeatedScalarFieldContainer[int]
     offsets: _containers.RepeatedScalarFieldContainer[int]
     formats: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, names: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[str]] = ..., rules: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., formats: _Optional[_Iterable[str]] = ...) -> None: ...
+    contents: _containers.RepeatedScalarFieldContainer[str]
+    found_us: _containers.RepeatedScalarFieldContainer[int]
+    logged_us: _containers.RepeatedScalarFieldContainer[int]
+    ranks: _containers.RepeatedScalarFieldContainer[int]
+    first_records: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, names: _Optional[_Iterable[str]] = ..., identities: _Optional[_Iterable[str]] = ..., rules: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., formats: _Optional[_Iterable[str]] = ..., contents: _Optional[_Iterable[str]] = ..., found_us: _Optional[_Iterable[int]] = ..., logged_us: _Optional[_Iterable[int]] = ..., ranks: _Optional[_Iterable[int]] = ..., first_records: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class GoneRange(_message.Message):
+    __slots__ = ("partition", "begin", "end", "state", "since_us", "settled_us")
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    SINCE_US_FIELD_NUMBER: _ClassVar[int]
+    SETTLED_US_FIELD_NUMBER: _ClassVar[int]
+    partition: int
+    begin: int
+    end: int
+    state: int
+    since_us: int
+    settled_us: int
+    def __init__(self, partition: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., state: _Optional[int] = ..., since_us: _Optional[int] = ..., settled_us: _Optional[int] = ...) -> None: ...
+
+class FileSettlement(_message.Message):
+    __slots__ = ("at", "ranges", "found_us")
+    AT_FIELD_NUMBER: _ClassVar[int]
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    FOUND_US_FIELD_NUMBER: _ClassVar[int]
+    at: _common_pb2.PositionVector
+    ranges: _containers.RepeatedCompositeFieldContainer[GoneRange]
+    found_us: int
+    def __init__(self, at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ...) -> None: ...
+
+class FileChanges(_message.Message):
+    __slots__ = ("removed", "gone", "unread", "found_us", "is_partial", "round", "held", "refusal", "is_awaited", "settlement", "opened_us", "spans_us")
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
+    GONE_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_FIELD_NUMBER: _ClassVar[int]
+    FOUND_US_FIELD_NUMBER: _ClassVar[int]
+    IS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    HELD_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    IS_AWAITED_FIELD_NUMBER: _ClassVar[int]
+    SETTLEMENT_FIELD_NUMBER: _ClassVar[int]
+    OPENED_US_FIELD_NUMBER: _ClassVar[int]
+    SPANS_US_FIELD_NUMBER: _ClassVar[int]
+    removed: str
+    gone: _containers.RepeatedCompositeFieldContainer[GoneRange]
+    unread: _containers.RepeatedCompositeFieldContainer[GoneRange]
+    found_us: int
+    is_partial: bool
+    round: int
+    held: _common_pb2.PositionVector
+    refusal: str
+    is_awaited: bool
+    settlement: FileSettlement
+    opened_us: int
+    spans_us: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, removed: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., unread: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., held: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., refusal: _Optional[str] = ..., is_awaited: _Optional[bool] = ..., settlement: _Optional[_Union[FileSettlement, _Mapping]] = ..., opened_us: _Optional[int] = ..., spans_us: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SkippedRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -143,7 +216,7 @@ class SkippedRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class Source(_message.Message):
-    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "copies_requested", "within", "has_old_offsets")
+    __slots__ = ("name", "url", "topic_id", "partitions", "paused", "added_us", "listed", "found_by", "first_partitions", "copies_requested", "within", "has_old_offsets", "changes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     URL_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
@@ -156,6 +229,7 @@ class Source(_message.Message):
     COPIES_REQUESTED_FIELD_NUMBER: _ClassVar[int]
     WITHIN_FIELD_NUMBER: _ClassVar[int]
     HAS_OLD_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    CHANGES_FIELD_NUMBER: _ClassVar[int]
     name: str
     url: str
     topic_id: str
@@ -168,7 +242,8 @@ class Source(_message.Message):
     copies_requested: int
     within: _containers.RepeatedScalarFieldContainer[str]
     has_old_offsets: bool
-    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., copies_requested: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ..., has_old_offsets: _Optional[bool] = ...) -> None: ...
+    changes: FileChanges
+    def __init__(self, name: _Optional[str] = ..., url: _Optional[str] = ..., topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., paused: _Optional[bool] = ..., added_us: _Optional[int] = ..., listed: _Optional[bool] = ..., found_by: _Optional[str] = ..., first_partitions: _Optional[int] = ..., copies_requested: _Optional[int] = ..., within: _Optional[_Iterable[str]] = ..., has_old_offsets: _Optional[bool] = ..., changes: _Optional[_Union[FileChanges, _Mapping]] = ...) -> None: ...
 
 class Shard(_message.Message):
     __slots__ = ("shard", "slot_begin", "slot_end", "leaf", "other_leaves")
@@ -816,26 +891,60 @@ class AccelerateResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RegisterPartitionsRequest(_message.Message):
-    __slots__ = ("collection", "source", "found", "topic_id", "reread", "files", "known_files", "table_format", "table_folder")
+    __slots__ = ("collection", "source", "found", "topic_id", "files", "known_files", "table_format", "table_folder", "gone", "is_partial", "round", "searched_us")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     FOUND_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
-    REREAD_FIELD_NUMBER: _ClassVar[int]
     FILES_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FILES_FIELD_NUMBER: _ClassVar[int]
     TABLE_FORMAT_FIELD_NUMBER: _ClassVar[int]
     TABLE_FOLDER_FIELD_NUMBER: _ClassVar[int]
+    GONE_FIELD_NUMBER: _ClassVar[int]
+    IS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_US_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     found: _containers.RepeatedCompositeFieldContainer[SourcePartition]
     topic_id: str
-    reread: bool
     files: FileList
     known_files: int
     table_format: str
     table_folder: str
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., reread: _Optional[bool] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ...) -> None: ...
+    gone: _containers.RepeatedCompositeFieldContainer[GoneRange]
+    is_partial: bool
+    round: int
+    searched_us: int
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., searched_us: _Optional[int] = ...) -> None: ...
+
+class SettleFilesRequest(_message.Message):
+    __slots__ = ("collection", "collection_id", "source", "worker", "round", "refusal", "begin", "finish")
+    COLLECTION_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    WORKER_FIELD_NUMBER: _ClassVar[int]
+    ROUND_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    FINISH_FIELD_NUMBER: _ClassVar[int]
+    collection: str
+    collection_id: int
+    source: str
+    worker: str
+    round: int
+    refusal: str
+    begin: FileSettlement
+    finish: SettledFiles
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., source: _Optional[str] = ..., worker: _Optional[str] = ..., round: _Optional[int] = ..., refusal: _Optional[str] = ..., begin: _Optional[_Union[FileSettlement, _Mapping]] = ..., finish: _Optional[_Union[SettledFiles, _Mapping]] = ...) -> None: ...
+
+class SettledFiles(_message.Message):
+    __slots__ = ("ranges", "log_end")
+    RANGES_FIELD_NUMBER: _ClassVar[int]
+    LOG_END_FIELD_NUMBER: _ClassVar[int]
+    ranges: _containers.RepeatedCompositeFieldContainer[GoneRange]
+    log_end: int
+    def __init__(self, ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., log_end: _Optional[int] = ...) -> None: ...
 
 class RegisterPartitionsResponse(_message.Message):
     __slots__ = ("source",)
@@ -854,7 +963,7 @@ class PartitionSeek(_message.Message):
     def __init__(self, partition: _Optional[int] = ..., position: _Optional[int] = ..., offset: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesRequest(_message.Message):
-    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots", "copy_again", "log_partitions", "owner_proof", "within")
+    __slots__ = ("collection", "sources", "paused", "seeks", "epoch", "add_urls", "listed", "remove_sources", "keep_slots", "copy_again", "log_partitions", "owner_proof", "within", "removed")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCES_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
@@ -868,6 +977,7 @@ class ChangeSourcesRequest(_message.Message):
     LOG_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
     WITHIN_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     sources: _containers.RepeatedScalarFieldContainer[str]
     paused: bool
@@ -881,7 +991,8 @@ class ChangeSourcesRequest(_message.Message):
     log_partitions: int
     owner_proof: str
     within: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ..., log_partitions: _Optional[int] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
+    removed: str
+    def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ..., log_partitions: _Optional[int] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., removed: _Optional[str] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
     __slots__ = ("source", "topics")

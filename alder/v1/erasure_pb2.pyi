@@ -24,7 +24,7 @@ class PartitionRecords(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., steps: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Erasure(_message.Message):
-    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining")
+    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining", "key_hashes")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     STARTED_US_FIELD_NUMBER: _ClassVar[int]
@@ -34,6 +34,7 @@ class Erasure(_message.Message):
     LOG_ENDS_FIELD_NUMBER: _ClassVar[int]
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     REMAINING_FIELD_NUMBER: _ClassVar[int]
+    KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
     number: int
     user: str
     started_us: int
@@ -43,10 +44,11 @@ class Erasure(_message.Message):
     log_ends: _containers.RepeatedScalarFieldContainer[int]
     waits_for: str
     remaining: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ...) -> None: ...
+    key_hashes: bytes
+    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[bytes] = ...) -> None: ...
 
 class EraseRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members")
+    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members", "key_hashes")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +60,7 @@ class EraseRequest(_message.Message):
     HAS_UNTESTED_TOMBSTONES_FIELD_NUMBER: _ClassVar[int]
     REPEATED_MEMBER_MATCHES_FIELD_NUMBER: _ClassVar[int]
     HAS_UNTESTED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
+    KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     records: RecordSet
@@ -69,7 +72,8 @@ class EraseRequest(_message.Message):
     has_untested_tombstones: bool
     repeated_member_matches: RecordSet
     has_untested_members: bool
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ..., repeated_member_matches: _Optional[_Union[RecordSet, _Mapping]] = ..., has_untested_members: _Optional[bool] = ...) -> None: ...
+    key_hashes: bytes
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ..., repeated_member_matches: _Optional[_Union[RecordSet, _Mapping]] = ..., has_untested_members: _Optional[bool] = ..., key_hashes: _Optional[bytes] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
     __slots__ = ("number", "revision")
@@ -90,7 +94,7 @@ class TextCondition(_message.Message):
     def __init__(self, pattern: _Optional[str] = ..., all_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ..., any_of: _Optional[_Iterable[_Union[TextCondition, _Mapping]]] = ...) -> None: ...
 
 class FindRecordsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards", "key_search")
+    __slots__ = ("collection", "collection_id", "at", "keys", "quarantined", "shards", "key_search", "newest", "withdrawn")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     AT_FIELD_NUMBER: _ClassVar[int]
@@ -98,6 +102,8 @@ class FindRecordsRequest(_message.Message):
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     KEY_SEARCH_FIELD_NUMBER: _ClassVar[int]
+    NEWEST_FIELD_NUMBER: _ClassVar[int]
+    WITHDRAWN_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     at: _common_pb2.PositionVector
@@ -105,7 +111,9 @@ class FindRecordsRequest(_message.Message):
     quarantined: TextCondition
     shards: _containers.RepeatedScalarFieldContainer[int]
     key_search: KeySearch
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ..., key_search: _Optional[_Union[KeySearch, _Mapping]] = ...) -> None: ...
+    newest: RecordSet
+    withdrawn: _containers.RepeatedCompositeFieldContainer[WithdrawnRange]
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., quarantined: _Optional[_Union[TextCondition, _Mapping]] = ..., shards: _Optional[_Iterable[int]] = ..., key_search: _Optional[_Union[KeySearch, _Mapping]] = ..., newest: _Optional[_Union[RecordSet, _Mapping]] = ..., withdrawn: _Optional[_Iterable[_Union[WithdrawnRange, _Mapping]]] = ...) -> None: ...
 
 class KeySearch(_message.Message):
     __slots__ = ("records", "only_deleted")
@@ -116,7 +124,7 @@ class KeySearch(_message.Message):
     def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., only_deleted: _Optional[bool] = ...) -> None: ...
 
 class FindRecordsResponse(_message.Message):
-    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten", "keys", "has_keys_without_rows")
+    __slots__ = ("records", "current", "quarantined", "has_removed_rows", "forgotten", "keys", "has_keys_without_rows", "hides_rows")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     CURRENT_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
@@ -124,6 +132,7 @@ class FindRecordsResponse(_message.Message):
     FORGOTTEN_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     HAS_KEYS_WITHOUT_ROWS_FIELD_NUMBER: _ClassVar[int]
+    HIDES_ROWS_FIELD_NUMBER: _ClassVar[int]
     records: RecordSet
     current: RecordSet
     quarantined: int
@@ -131,7 +140,20 @@ class FindRecordsResponse(_message.Message):
     forgotten: _common_pb2.PositionVector
     keys: _containers.RepeatedScalarFieldContainer[str]
     has_keys_without_rows: bool
-    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ...) -> None: ...
+    hides_rows: bool
+    def __init__(self, records: _Optional[_Union[RecordSet, _Mapping]] = ..., current: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., forgotten: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[_Iterable[str]] = ..., has_keys_without_rows: _Optional[bool] = ..., hides_rows: _Optional[bool] = ...) -> None: ...
+
+class WithdrawnRange(_message.Message):
+    __slots__ = ("source", "partition", "begin", "end")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    BEGIN_FIELD_NUMBER: _ClassVar[int]
+    END_FIELD_NUMBER: _ClassVar[int]
+    source: str
+    partition: int
+    begin: int
+    end: int
+    def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class ShardErasures(_message.Message):
     __slots__ = ("applied_until", "purged_until", "records", "hidden")

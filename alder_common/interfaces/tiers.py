@@ -126,6 +126,10 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.ClaimIndexRequest, timeout_s: float | None = None
     ) -> catalog_pb2.ClaimIndexResponse: ...
 
+    async def settle_files(
+        self, request: catalog_pb2.SettleFilesRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.RegisterPartitionsResponse: ...
+
     async def add_conventions(
         self, request: catalog_pb2.AddConventionsRequest, timeout_s: float | None = None
     ) -> catalog_pb2.Conventions: ...

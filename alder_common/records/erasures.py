@@ -13,6 +13,7 @@ from typing import Final
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+import xxhash
 from google.protobuf.message import DecodeError
 from numpy.typing import NDArray
 
@@ -116,6 +117,11 @@ def sorted_union(*arrays: Offsets) -> Offsets:
     values = np.sort(np.concatenate(arrays))
     distinct: Offsets = values[np.diff(values, prepend=values[:1] - 1) != 0]
     return distinct
+
+
+def hash_keys(keys: Iterable[bytes]) -> Offsets:
+    """Hashes the texts of keys."""
+    return np.fromiter(map(xxhash.xxh3_64_intdigest, keys), np.uint64).view("<i8")
 
 
 def text_matches(condition: erasure_pb2.TextCondition, values: pa.Array) -> NDArray[np.bool_]:

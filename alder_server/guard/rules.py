@@ -124,6 +124,8 @@ def _mirror(caller: Identity, name: str, request: catalog_pb2.MirrorRequest) -> 
 def _change_sources(caller: Identity, name: str, request: catalog_pb2.ChangeSourcesRequest) -> None:
     caller.require(OPERATE, name)
     _check_sources(caller, request.add_urls)
+    if request.removed == "delete":
+        caller.require(Right.DELETE, name)
     if request.HasField("listed"):
         _node()
 
@@ -194,6 +196,7 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.AllowDeletions": Rule(_needs(Right.DELETE), "collection", is_change=True),
     "Catalog.Erase": Rule(_needs(Right.DELETE, OPERATE), "collection", is_change=True),
     "Catalog.ClaimIndex": Rule(_needs(APPEND), "collection", is_change=True),
+    "Catalog.SettleFiles": NODES_ONLY,
     "Catalog.AddConventions": Rule(_needs(APPEND), "collection", is_change=True),
     "Catalog.SetLogTrimming": Rule(_needs(OPERATE), "collection", is_change=True),
     "Catalog.RecordBackup": Rule(_RECORDS, is_change=True),

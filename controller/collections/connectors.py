@@ -77,14 +77,6 @@ def check_lake_tables(collection: Collection) -> None:
         )
     if collection.key_path == _RECORD_KEY:
         raise invalid(f"the rows of a Delta or Iceberg table have no {_RECORD_KEY}; name a column")
-    has_stream = any(one.kind.is_external_stream for one in collection.sources)
-    if has_stream and collection.keyed and not collection.settings.version_path:
-        for url, table in tables.items():
-            if not table.is_history:
-                raise invalid(
-                    f"the rows of {url} would replace newer records of the Kafka topic; add "
-                    "the option history=true to its URL, or order the rows with --version"
-                )
 
 
 def _sharing_slot(snapshot: Snapshot, collection: Collection, source: str) -> Iterator[str]:

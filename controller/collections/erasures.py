@@ -44,7 +44,10 @@ def requested(
     if request.has_removed_rows:
         unchecked.append("not checked: records whose rows retention or history had already removed")
     unchecked += _without_rows(collection, request)
-    return Erasure(0, user, now_us, len(records), records.encode(), remaining=tuple(unchecked))
+    erasure = Erasure(0, user, now_us, len(records), records.encode(), remaining=tuple(unchecked))
+    if len(request.key_hashes) % 8:
+        raise invalid("each hash of an erased key must have 8 bytes")
+    return replace(erasure, key_hashes=request.key_hashes)
 
 
 def begun(
@@ -133,7 +136,7 @@ def readers_of(snapshot: Snapshot, collection: Collection) -> list[Collection]:
 
 
 def _size_bytes(erasure: Erasure) -> int:
-    return len(erasure.records) + sum(map(len, erasure.remaining))
+    return len(erasure.records) + len(erasure.key_hashes) + sum(map(len, erasure.remaining))
 
 
 def _without_rows(collection: Collection, request: erasure_pb2.EraseRequest) -> Iterator[str]:

@@ -1,16 +1,12 @@
-"""Assigns new files to the partitions of their source; see :mod:`alder.catalog.file_blocks`.
-
-With a key, rows are ordered by log time and then by partition number. The assignment keeps that
-order equal to the files' order by modification time. Of equal times, the file that was registered
-later wins, unless it arrived after newer files.
-"""
+"""Assigns new files to the partitions of their source; see :mod:`alder.catalog.file_blocks`."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence, Sized
 from dataclasses import replace
+from itertools import repeat
 from typing import Final
 
-from alder.catalog.file_blocks import UNCOUNTED, ListedFile, appended, time_us_of
+from alder.catalog.file_blocks import UNCOUNTED, ListedFile, appended, files_in
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
@@ -25,18 +21,24 @@ _FILE_BYTES: Final = 64 << 10
 
 def files_of(listed: catalog_pb2.FileList) -> list[ListedFile]:
     """The files of a request. Raises AlderError(INVALID_ARGUMENT)."""
-    columns = listed.names, listed.identities, listed.formats, listed.offsets
+    columns: tuple[Sized, ...] = (
+        listed.identities,
+        listed.formats,
+        listed.offsets,
+        listed.contents,
+    )
+    columns += (listed.found_us, listed.logged_us, listed.ranks, listed.first_records)
     is_valid = all(map(_IDENTITY.match, listed.identities)) and min(listed.offsets, default=0) >= 0
     if not is_valid or any(len(column) != len(listed.names) for column in columns):
-        raise invalid("each new file needs a name, an identity, a format and a number of offsets")
-    return [
-        ListedFile(name, identity, file_format, 0, offsets)
-        for name, identity, file_format, offsets in zip(*columns, strict=True)
-    ]
+        raise invalid("each new file needs a valid identity, and a value in every other list")
+    return list(files_in(listed, repeat(0), listed.offsets))
 
 
-def with_files(source: Source, files: Sequence[ListedFile]) -> Source:
-    """Adds files, which are sorted by time. One that was not counted gets a partition to itself."""
+def with_files(source: Source, files: Sequence[ListedFile], is_one_sequence: bool) -> Source:
+    """Adds files, which are sorted by time. One that was not counted gets a partition to itself.
+
+    ``is_one_sequence``: each record may build on earlier ones, so all go into one partition.
+    """
     partitions = {entry.partition: entry for entry in source.partitions}
     sizes = [file.size_bytes + _FILE_BYTES for file in files]
     wanted_bytes = max(sum(sizes) // SHARED_PARTITIONS, _RUN_BYTES_MIN)
@@ -44,17 +46,18 @@ def with_files(source: Source, files: Sequence[ListedFile]) -> Source:
     shared = sum(bool(entry.blocks) for entry in source.partitions)
     for end, file in enumerate(files, 1):
         size_bytes += sizes[end - 1]
-        may_open = size_bytes >= wanted_bytes and shared < SHARED_PARTITIONS
-        if end < len(files) and UNCOUNTED not in (file.end, files[end].end):
-            # Of files with the same time, the later ones can't go to a lower partition.
-            is_tie = files[end].time_us == file.time_us
-            if size_bytes < wanted_bytes or (is_tie and not may_open):
-                continue
+        is_full = size_bytes >= wanted_bytes and not is_one_sequence
+        if end < len(files) and UNCOUNTED not in (file.end, files[end].end) and not is_full:
+            continue
         run, first, size_bytes = files[first:end], end, 0
-        entry = None if may_open or file.end == UNCOUNTED else _shortest(partitions, run[0].time_us)
+        opens = file.end == UNCOUNTED or (is_full and shared < SHARED_PARTITIONS)
+        fitting = () if opens else _fitting(partitions.values(), run[0].time_us)
+        if is_one_sequence:
+            entry = max(fitting, key=lambda one: one.partition, default=None)
+        else:
+            entry = min(fitting, key=lambda one: one.blocks[-1].end, default=None)
         if entry is None:
-            number, head = max(partitions, default=-1) + 1, run[0]
-            entry = SourcePartition(number, head.name, head.identity, format=head.format)
+            entry = SourcePartition.of_file(max(partitions, default=-1) + 1, run[0])
             shared += file.end != UNCOUNTED
         if file.end != UNCOUNTED:
             entry = replace(entry, blocks=appended(entry.blocks, run))
@@ -62,20 +65,13 @@ def with_files(source: Source, files: Sequence[ListedFile]) -> Source:
     return replace(source, partitions=tuple(partitions.values()))
 
 
-def _shortest(partitions: dict[int, SourcePartition], time_us: int) -> SourcePartition | None:
-    """The shortest partition that may continue with a file of this time."""
-    times_us = {
-        number: entry.blocks[-1].time_us if entry.blocks else time_us_of(entry.identity)
-        for number, entry in partitions.items()
-    }
-    lowest = max((number for number in partitions if times_us[number] == time_us), default=0)
-    fitting = (
+def _fitting(partitions: Iterable[SourcePartition], time_us: int) -> list[SourcePartition]:
+    """The partitions that may continue with a file of this log time."""
+    return [
         entry
-        for number, entry in partitions.items()
+        for entry in partitions
         if entry.blocks
-        and number >= lowest
-        and times_us[number] <= time_us
+        and entry.blocks[-1].time_us <= time_us
         # A seek beyond the end would skip the new files.
         and all(skipped.end <= entry.blocks[-1].end for skipped in entry.skipped)
-    )
-    return min(fitting, key=lambda entry: entry.blocks[-1].end, default=None)
+    ]

@@ -15,13 +15,14 @@ from alder.common_errors import conflict, invalid, over_limit
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import Change, PutCollection
-from controller.collections import connectors
+from controller.collections import connectors, gone_files
 from controller.collections.file_assignment import files_of, with_files
 from controller.collections.requests import TEXT_CHARACTERS_MAX, found_source
 from controller.settings import ControllerSettings
 
 
 def registered(
+    collection: Collection,
     source: Source,
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
@@ -32,22 +33,19 @@ def registered(
 
     Raises AlderError(INVALID_ARGUMENT, IDENTITY_CHANGED, CONFLICT, LIMIT).
     """
-    found = [SourcePartition.from_proto(entry) for entry in request.found]
     if source.kind.is_stream:
+        found = [SourcePartition.from_proto(entry) for entry in request.found]
         return registered_topic(source, request.topic_id, found, settings.files_max)
     files = files_of(request.files)
-    names = [*(entry.name for entry in found), *request.files.names]
-    if any(not 0 < len(name) <= TEXT_CHARACTERS_MAX for name in names):
+    if any(not 0 < len(file.name) <= TEXT_CHARACTERS_MAX for file in files):
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
     # Blocks are not searched for names, so the tailer must have compared with all of them.
-    must_be_current = files or any(entry.blocks for entry in source.partitions)
-    if must_be_current and request.known_files != source.file_count:
+    if (request.known_files, request.round) != (source.file_count, source.changes.round):
         raise conflict(f"the tailer lacks files of {source.name}")
-    after = registered_files(source, found, reread=request.reread)
-    after = with_files(after, files) if files else after
+    after = with_files(source, files, collection.builds_on_earlier)
     if after.file_count > settings.files_max:
         raise over_limit(f"a source may have at most {settings.files_max} files; combine some")
-    return after
+    return replace(after, changes=gone_files.with_gone(collection, source, after, request))
 
 
 def registration(
@@ -56,27 +54,17 @@ def registration(
     request: catalog_pb2.RegisterPartitionsRequest,
     settings: ControllerSettings,
 ) -> Sequence[Change]:
-    """The catalog changes for :func:`registered`.
-
-    During a rebuild, both copies get new files at once, because the log names rows by offset.
-    """
+    """The catalog changes for :func:`registered`."""
     before = found_source(collection, request.source)
     if request.table_format:
         return _with_table(snapshot, collection, before, request)
-    after = registered(before, request, settings)
-    if after is before:
+    after = registered(collection, before, request, settings)
+    if after == before:
         return ()
-    names = {collection.name}
     if not before.kind.is_stream:
-        names |= {collection.log_topic, next_name(collection.log_topic)}
-
-    def changed(source: Source) -> Source:
-        if (source.name, source.partitions) != (before.name, before.partitions):
-            return source
-        return after if source is before else replace(source, partitions=after.partitions)
-
-    copies = filter(None, map(snapshot.collections.get, sorted(names)))
-    return [PutCollection(replace(one, sources=tuple(map(changed, one.sources)))) for one in copies]
+        return gone_files.put_files(snapshot, collection, before, after)
+    sources = tuple(after if one is before else one for one in collection.sources)
+    return [PutCollection(replace(collection, sources=sources))]
 
 
 def _with_table(
@@ -99,42 +87,6 @@ def _with_table(
     sources = tuple(replace(one, url=url) if one is source else one for one in collection.sources)
     connectors.check_added(snapshot, after := replace(collection, sources=sources), [url])
     return (PutCollection(after),)
-
-
-def registered_files(
-    source: Source, found: Iterable[SourcePartition], *, reread: bool = False
-) -> Source:
-    """Adds newly discovered files to a source as partitions, and returns the resulting source.
-
-    New files get the next partition numbers, in the order in which they were found.
-
-    A file's identity changes when the file is rewritten. If ``reread`` is set, a rewritten file is
-    added again under a new partition number. An identity that was registered before is ignored,
-    because it comes from a slow tailer that reports an old version of the file. If ``reread`` is
-    not set, a rewritten file raises AlderError(IDENTITY_CHANGED).
-    """
-    known = {entry.name: entry for entry in source.partitions}
-    generations = {(entry.name, entry.identity) for entry in source.partitions}
-    number = max((entry.partition for entry in source.partitions), default=-1)
-    added = []
-    for entry in found:
-        before = known.get(entry.name)
-        if before is not None and before.identity != entry.identity and not reread:
-            raise AlderError(
-                Reason.IDENTITY_CHANGED,
-                f"the file {entry.name} changed after it was registered; files of a source must "
-                "not be rewritten: give the new content another name",
-                source=source.name,
-                partition=str(before.partition),
-            )
-        if (entry.name, entry.identity) not in generations:
-            number += 1
-            added.append(SourcePartition(number, entry.name, entry.identity, format=entry.format))
-            known[entry.name] = added[-1]
-            generations.add((entry.name, entry.identity))
-    if not added:
-        return source
-    return replace(source, partitions=(*source.partitions, *added))
 
 
 def registered_topic(

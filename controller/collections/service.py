@@ -34,6 +34,7 @@ from controller.collections import (
     definitions,
     deletions,
     erasures,
+    gone_files,
     index_claims,
     log_partitions,
     log_trimming,
@@ -66,6 +67,7 @@ class CollectionRequests:
         self._catalog = catalog
         self._log = log
         self._settings = settings
+        self._settling = gone_files.Settling()
         self._defining = asyncio.Lock()
         self._releasing = asyncio.Lock()
         self._reach: SourceReach | None = None
@@ -94,9 +96,10 @@ class CollectionRequests:
         )
         return catalog_pb2.RecordBackupResponse()
 
-    def erasure_problems(self) -> list[common_pb2.Problem]:
-        """The problems of the erasures that don't finish."""
-        return list(erasures.problems(self.snapshot, time.time_ns() // 1_000))
+    def collection_problems(self) -> list[common_pb2.Problem]:
+        """The erasures that don't finish, and the gone files that need a decision."""
+        now_us = time.time_ns() // 1_000
+        return [*erasures.problems(self.snapshot, now_us), *gone_files.problems(self.snapshot)]
 
     @property
     def snapshot(self) -> Snapshot:
@@ -408,6 +411,20 @@ class CollectionRequests:
         state = await self._catalog.change(decide)
         collection = self._collection(state, request.collection)
         source = requests.found_source(collection, request.source)
+        return catalog_pb2.RegisterPartitionsResponse(source=source.to_proto())
+
+    async def settle_files(
+        self, request: catalog_pb2.SettleFilesRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.RegisterPartitionsResponse:
+        """Takes one step for the gone files of a source; see :class:`gone_files.Settling`."""
+        self._catalog.check_open()
+        name, now_us = request.collection, time.time_ns() // 1_000
+        state = await self._catalog.change(
+            lambda now: self._settling.step(
+                now.snapshot, self._collection(now, name), request, now_us
+            )
+        )
+        source = requests.found_source(self._collection(state, name), request.source)
         return catalog_pb2.RegisterPartitionsResponse(source=source.to_proto())
 
     async def store_verdict(

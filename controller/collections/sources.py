@@ -9,6 +9,7 @@ shards skip the same records. The collection's content is therefore still determ
 the catalog (invariant I1), and includes every record outside the range exactly once (I2).
 """
 
+import time
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Final
@@ -19,7 +20,7 @@ from alder.catalog.sources import SkippedRange, Source, SourcePartition
 from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import catalog_pb2
 from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
-from controller.collections import connectors
+from controller.collections import connectors, gone_files
 from controller.collections.added_sources import with_topics, with_urls
 from controller.collections.deletions import check_not_truncated
 from controller.collections.requests import check_source_count, found_source
@@ -72,6 +73,8 @@ def changed(
                 f"{after.name} may have rows of {source.name}, so only a rebuild can remove that "
                 f"source; run `alder source {after.name} remove {' '.join(request.remove_sources)}`"
             )
+    if request.removed:
+        after = _with_choice(after, request.sources, request.removed)
     after = _extended(without_sources(after, request.remove_sources), request, settings)
     connectors.check_added(state.snapshot, after, request.add_urls)
     if request.copy_again:
@@ -82,6 +85,19 @@ def changed(
         return ()
     # A new copy of its table has the old sources, so the connector must begin that again.
     return *([RemoveCollection(built.name)] if built else []), PutCollection(after)
+
+
+def _with_choice(collection: Collection, names: Sequence[str], removed: str) -> Collection:
+    """Without names, the choice is for all sources that read files in place."""
+    names = names or [one.name for one in collection.sources if one.kind.is_in_place]
+    if not names:
+        raise invalid(f"{collection.name} has no source that reads files in place")
+    now_us = time.time_ns() // 1_000
+    sources = (
+        gone_files.with_choice(collection, one, removed, now_us) if one.name in names else one
+        for one in collection.sources
+    )
+    return replace(collection, sources=tuple(sources))
 
 
 def _with_copy_requested(collection: Collection) -> Collection:

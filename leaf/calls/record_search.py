@@ -24,7 +24,7 @@ from leaf.query.pruning import pruned
 from leaf.rows import key_map
 from leaf.rows.erasure_state import RecordRows, records_of
 from leaf.rows.late_upserts import KeyHistory
-from leaf.rows.row_ids import RowIds, cut_ends
+from leaf.rows.row_ids import PLACE_BITS, RowIds, cut_ends
 from leaf.rows.tombstones import Mask, before, chain_ends, is_member
 from leaf.scan.conditions import Condition
 from leaf.segment.reader import Segment
@@ -61,6 +61,8 @@ async def find_records(
             raise readiness.refusal(request.collection, keys)
         check_complete(held)
         find = _search_keys if request.HasField("key_search") else _search
+        find = _search_hidden if request.withdrawn else find
+        find = _search_owners if request.HasField("newest") else find
         for shard in held.values():
             search = partial(find, shard, request, response, cancellation.check)
             await interruptible(threads, search, cancellation, timeout_s)
@@ -91,6 +93,49 @@ def _search(
     response.forgotten.CopyFrom(
         PositionVector.from_proto(response.forgotten).merged(forgotten).to_proto()
     )
+
+
+def _search_hidden(
+    shard: Shard,
+    request: FindRecordsRequest,
+    response: FindRecordsResponse,
+    check: Callable[[], None],
+) -> None:
+    """Finds out whether some row would be current if the withdrawn records had never been read."""
+    view = shard.view
+    streams, every = view.streams, view.tombstones.whole()
+    bounds = np.sort(
+        [
+            (streams.index(key) << PLACE_BITS) + place
+            for one in request.withdrawn
+            if (key := (one.source, one.partition)) in streams
+            for place in streams.first_places(np.asarray([one.begin, one.end])).tolist()
+        ]
+    )
+
+    def are_withdrawn(row_ids: RowIds) -> Mask:
+        return bounds.searchsorted(row_ids, "right") % 2 == 1
+
+    check()
+    # A tombstone names only the first higher version of a partition, and a later one may stay.
+    is_void = every.by_key & are_withdrawn(chain_ends(every))
+    hidden = np.setdiff1d(every.deleted[is_void], every.deleted[~is_void])
+    response.hides_rows |= bool(are_stored(view, hidden[~are_withdrawn(hidden)]).any())
+
+
+def _search_owners(
+    shard: Shard,
+    request: FindRecordsRequest,
+    response: FindRecordsResponse,
+    check: Callable[[], None],
+) -> None:
+    """Finds those of the request's keys whose newest version in a partition is a given record."""
+    view, entries = shard.key_entries([key.encode() for key in request.keys])
+    versions, owners = key_map.all_versions([entry or b"" for entry in entries])
+    wanted = RecordRows(view.streams, RecordSet.from_proto(request.newest))
+    check()
+    found = np.unique(owners[wanted.mask(versions[:, key_map.ROW_ID])])
+    response.keys.extend(request.keys[number] for number in found.tolist())
 
 
 def _search_keys(

@@ -27,6 +27,7 @@ from leaf.query.record_range import RowsInRange
 from leaf.query.shard_filter import Filtering, ShardFilter
 from leaf.remote.reading import CONTEXT, reading_for
 from leaf.rows.row_ids import cut_ends
+from leaf.rows.upserts import is_of_files
 from leaf.scan.row_values import ShardPart
 from leaf.scan.tasks import ScanTask
 from leaf.segment.read_ahead import ReadAhead, Step
@@ -283,7 +284,7 @@ def visibility_of(view: ShardView, cut: PositionVector | None, keeps: bool = Tru
         return known[1]
     count_lookup(Cache.VISIBLE_ROWS, False)
     ends = cut_ends(view.streams, cut)
-    missing = view.log_time.missing(ends)
+    missing = view.log_time.missing(ends, lambda stream: is_of_files(view.streams[stream]))
     if missing is not None:
         source, partition = view.streams[missing]
         first, asked = (

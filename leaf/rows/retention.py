@@ -13,7 +13,7 @@ period in log time. A row that is invisible at every permitted cut can't affect 
 can be removed at any time.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -50,13 +50,14 @@ class LogTime:
     partition, the rows at which a new step began, in ascending order.
 
     ``step_us`` is 0 if nothing is ever removed from the collection; time is then not tracked.
-    ``retain_us`` is 0 if rows never expire.
+    ``retain_us`` is 0 if rows never expire. ``has_keys``: rows may have replaced each other.
     """
 
     retain_us: int = 0
     history_us: int = 0
     step_us: int = 0
     streams: tuple[tuple[StepStart, ...], ...] = ()
+    has_keys: bool = False
 
     @classmethod
     def of(cls, settings: CollectionSettings, streams: Sequence[Sequence[StepStart]]) -> LogTime:
@@ -152,17 +153,26 @@ class LogTime:
         ]
         return np.asarray(rows, dtype=np.int64)
 
-    def missing(self, ends: RowIds) -> int | None:
+    def missing(
+        self, ends: RowIds, of_files: Callable[[int], bool] = lambda _: False
+    ) -> int | None:
         """Checks whether a cut is too old to query, given the collection's ``history`` setting.
 
         Returns the index of the first source partition in which the cut is too old, or None if the
-        cut is permitted.
+        cut is permitted. ``of_files`` says whether a partition has files. Without keys, their rows
+        delete nothing, so a cut may end anywhere in the step before the history. That lets queries
+        stop before a new file.
         """
         floor = self.floor()
         if not len(floor):
             return None
-        lacking = np.flatnonzero(ends[: len(floor)] < floor)
-        return int(lacking[0]) if len(lacking) else None
+        for stream in np.flatnonzero(ends[: len(floor)] < floor).tolist():
+            starts = self.streams[stream]
+            first = self._first_in_history(starts)
+            lacks_step = first > 0 and ends[stream] <= _row_id(stream, starts[first - 1].place)
+            if lacks_step or self.has_keys or not of_files(stream):
+                return int(stream)
+        return None
 
     def _with_starts(self, stream: int, starts: tuple[StepStart, ...]) -> LogTime:
         """Returns a copy of the retention clock with a new list ``starts`` for one partition.

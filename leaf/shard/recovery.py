@@ -8,7 +8,7 @@ the block numbers, and rejects the replica. The replica can then be wiped and re
 
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Final
 
@@ -78,6 +78,9 @@ class Recovered:
         if self.streams:
             check_row_ids_fit(len(self.streams) - 1, 0, 0)
         keys = ((record.source, record.partition) for record in self.streams)
+        log_time = LogTime.of(settings, [record.step_starts for record in self.streams])
+        # Only a shard with keys keeps track of the highest log time.
+        has_keys = any(record.log_time_us > -(1 << 63) for record in self.streams)
         return ShardView(
             streams=Streams(keys, settings.ordinal_bits),
             positions=acceptance.positions,
@@ -86,7 +89,7 @@ class Recovered:
             tombstones=self.tombstones,
             schema=self.schema,
             counters=self.counters,
-            log_time=LogTime.of(settings, [record.step_starts for record in self.streams]),
+            log_time=replace(log_time, has_keys=has_keys and log_time.step_us > 0),
             leader_epochs=acceptance.leader_epochs,
             erasures=self.erasures,
             rows_redriven=self.rows_redriven,

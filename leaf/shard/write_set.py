@@ -179,6 +179,7 @@ def _of_rows(
     table = with_row_ids(stream, parsed)
     log_time, late = _passed(view.log_time, stream, parsed)
     if log_time is not view.log_time:
+        log_time = replace(log_time, has_keys=lookup is not None)
         record = replace(record, step_starts=log_time.streams[stream])
     resolution = None
     if lookup is not None:

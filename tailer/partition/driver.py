@@ -442,6 +442,12 @@ class Lane:
             self._generations = frozenset(one for one in leader_epochs if one > 0)
 
     def _make_builder(self) -> Builder:
+        owner, settings = self._owner, self._feed.settings
         return builder_of(
-            self._owner.collection, *self._key, self._feed.settings, self._paths, self._verdicts
+            owner.collection,
+            *self._key,
+            settings,
+            self._paths,
+            self._verdicts,
+            lambda: owner.collection,
         )

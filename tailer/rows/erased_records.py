@@ -8,10 +8,13 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
+import pyarrow as pa
+from numpy.typing import NDArray
 
 from alder.catalog.erasures import Erasure
+from alder.catalog.model import Collection
 from alder.catalog.positions import PartitionKey
-from alder_common.records.erasures import RecordSet
+from alder_common.records.erasures import RecordSet, hash_keys
 from tailer.rows.row_builder import Builder, Rows
 from tailer.sources.model import RawBatch
 
@@ -30,6 +33,19 @@ class WithoutErased:
             kept = tuple(one for one in raw.quarantined if one.offset not in erased)
             raw = replace(raw.where(~np.isin(raw.offsets, erased)), quarantined=kept)
         return self.documents.build(raw)
+
+
+def are_erased(collection: Collection, keys: pa.Array | pa.ChunkedArray) -> NDArray[np.bool_]:
+    """A mask of the keys that were erased, which a rewritten file must not bring back."""
+    hashes = hash_keys(keys.cast(pa.binary()).fill_null(b"").to_pylist())
+    erased = _erased_keys(collection.erasures)
+    mask: NDArray[np.bool_] = erased[erased.searchsorted(hashes) % len(erased)] == hashes
+    return mask
+
+
+@lru_cache(maxsize=4)
+def _erased_keys(erasures: tuple[Erasure, ...]) -> NDArray[np.int64]:
+    return np.sort(np.frombuffer(b"".join(one.key_hashes for one in erasures), "<i8"))
 
 
 @lru_cache(maxsize=4)

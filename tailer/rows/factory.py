@@ -1,15 +1,17 @@
 """Creates the row builder for a collection, with or without a transformation."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.paths import RECORD_FIELDS
+from alder.catalog.positions import FILES, HISTORY
 from alder_common.catalog.sharding import Sharding
 from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.decode.key_forms import unconverted_column
 from tailer.rows.erased_records import WithoutErased, erased_records
 from tailer.rows.failing_records import QuarantiningBuilder
+from tailer.rows.file_rows import FileRows
 from tailer.rows.lake_records import LakeRecords
 from tailer.rows.row_builder import Builder, RowBuilder, RowSpec
 from tailer.rows.row_deletions import DeletingBuilder
@@ -25,11 +27,13 @@ def builder_of(
     settings: TailerSettings,
     paths: Iterable[str],
     verdicts: Verdicts | None = None,
+    current: Callable[[], Collection] | None = None,
 ) -> Builder:
     """Creates the row builder for one partition of a source.
 
-    ``paths`` are the paths that already have columns in the collection. Raises AlderError for a
-    transformation that this version can't run.
+    ``paths`` are the paths that already have columns in the collection. ``current`` returns the
+    collection as the catalog has it later. Raises AlderError for a transformation that this
+    version can't run.
     """
     kept = collection.settings
     spec = RowSpec(
@@ -76,6 +80,8 @@ def builder_of(
     builder: Builder = QuarantiningBuilder(make_builder, paths, name, settings)
     if kept.envelope and source == LOG_SOURCE:
         builder = OfOneCopy(builder, collection.copy_begin)
+    if collection.keyed and source.startswith((FILES, HISTORY)):
+        builder = FileRows(builder, current or (lambda: collection))
     return _of_source(collection, source, partition, builder)
 
 

@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from itertools import zip_longest
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
+from numpy.typing import NDArray
 
 from alder.catalog.model import Collection
 from alder.catalog.sources import Source
@@ -26,6 +28,8 @@ from alder_common.interfaces.tiers import LogClient
 BATCH_BYTES: Final = 2 << 20
 """The size that a connector's appends should stay near, because the log does not split them."""
 _TIMEOUT_S: Final = 30.0
+FindErased = Callable[[pa.Array, str | None], NDArray[np.bool_] | None]
+"""Given documents and their declared types, a mask of those with an erased key. It blocks."""
 
 
 class ConnectorLog:
@@ -121,6 +125,9 @@ class Target:
     """Prepares the collection for its first deletion record. Raises AlderError."""
     add_conventions: Callable[[catalog_pb2.AddConventionsRequest], Awaitable[object]]
     """Stores how files were read. Raises AlderError."""
+    find_erased: FindErased = lambda *_: None
+    other_tables: Callable[[], list[Target]] = list
+    """New targets for the other lake tables of its collection."""
     problem: str = ""
     """Why it makes no progress. A failed run sets this, and a run clears it once it works."""
     warning: str = ""

@@ -110,7 +110,7 @@ class SourceDriver:
         raise unsupported("only a database has tables")
 
     def discovery(
-        self, catalog: CatalogClient, collection: str, source: Source
+        self, catalog: CatalogClient, collection: Collection, source: Source
     ) -> PartitionDiscovery | None:
         """Creates the task that finds new partitions; None if they are fixed."""
         return None
@@ -135,6 +135,7 @@ class Drivers:
     """The drivers of one tailer. A kind's libraries are imported when it is first used."""
 
     def __init__(self, settings: TailerSettings, log: LogReader) -> None:
+        self.settings = settings
         self._given = settings, log
         self._by_kind = {"": SourceDriver(settings, log)}
 

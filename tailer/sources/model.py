@@ -53,7 +53,8 @@ class RawBatch:
     Kafka leader epoch or log generation of the last record before ``end``, or -1 if it is unknown
     or the source has none. ``waited_s`` is how long the read waited for records. During that wait,
     the partition's end offset was ``begin``. ``is_loss`` is true if the log or topic once had
-    records in this range and no longer has them.
+    records in this range and no longer has them. ``ranks`` has the first offset and the rank of
+    each file that the records come from.
     """
 
     begin: int
@@ -70,6 +71,7 @@ class RawBatch:
     leader_epoch: int = -1
     waited_s: float = 0.0
     is_loss: bool = False
+    ranks: tuple[tuple[int, int], ...] = ()
 
     def where(self, mask: NDArray[np.bool_]) -> RawBatch:
         """Keeps the records where the mask is true. The range and ``quarantined`` are unchanged."""

@@ -28,9 +28,14 @@ from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
 from alder.v1 import catalog_pb2, log_pb2
-from alder.v1.erasure_pb2 import EraseRequest, FindRecordsRequest, FindRecordsResponse
+from alder.v1.erasure_pb2 import (
+    EraseRequest,
+    FindRecordsRequest,
+    FindRecordsResponse,
+    WithdrawnRange,
+)
 from alder_common.catalog.sharding import Sharding
-from alder_common.records.erasures import RecordSet
+from alder_common.records.erasures import RecordSet, hash_keys
 from alder_common.rpc.uploads import as_stream
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import BaseTable, Select
@@ -82,6 +87,14 @@ class Search:
         erasing.quarantined = sum(one.quarantined for one in answers)
         erasing.has_removed_rows = any(one.has_removed_rows for one in answers)
         originals.report(erasing)
+        if any(one.kind.is_in_place or one.kind.is_lake for one in collection.sources):
+            # Files must go on providing the current rows that stay.
+            owners = (
+                await self._ask_leaves(FindRecordsRequest(newest=kept.to_proto())) if kept else []
+            )
+            staying = {key for one in owners for key in one.keys}
+            erased = (key.encode() for key in self.keys if key not in staying)
+            erasing.key_hashes = hash_keys(erased).tobytes()
         await report_repeated_members(
             self.run, self.server, collection, at, request.quarantined, erasing
         )
@@ -92,6 +105,11 @@ class Search:
         answers = await self._ask_leaves(FindRecordsRequest(at=erased_at.to_proto()), newest=True)
         found = RecordSet.union(RecordSet.from_proto(one.records) for one in answers)
         return self._erasing(found) if found else None
+
+    async def hides_rows(self, withdrawn: Sequence[WithdrawnRange]) -> bool:
+        """True if some records are all that hides another row of their key."""
+        answers = await self._ask_leaves(FindRecordsRequest(withdrawn=withdrawn))
+        return any(one.hides_rows for one in answers)
 
     async def was_alone(self) -> bool:
         """Fails the statements that have read the rows, so that none appends a copy of them.

@@ -101,9 +101,12 @@ class Delete:
 
 
 def _needs_keys(collection: Collection) -> bool:
-    """Only the deletion of a key clears what its next patch is applied to, and outlasts history."""
-    has_history = any(one.is_history for one in collection.sources)
-    return collection.settings.merge or (collection.keyed and has_history)
+    """True if DELETE must also delete by key.
+
+    Otherwise a later patch would build on the deleted document, or a rewritten file bring it back.
+    """
+    has_files = any(one.is_history or one.kind.is_in_place for one in collection.sources)
+    return collection.settings.merge or (collection.keyed and has_files)
 
 
 def _parts(makers: Sequence[_Maker], rows: pa.Table) -> Iterator[Part]:

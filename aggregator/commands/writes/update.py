@@ -27,7 +27,7 @@ from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.catalog import paths
 from alder.catalog.field_types import quote
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.model import Collection
 from alder.catalog.time_paths import AUTO, is_usual, time_sources
 from alder.common_errors import invalid, unsupported
 from alder.conversion import log_records
@@ -108,7 +108,10 @@ class Update:
         if refusal:
             raise refusal
         changed, count = plan.changed, len(plan.changed)
-        external = rows["_log_time"].filter(pc.not_equal(rows["_source"], LOG_SOURCE))
+        topics = [one.name for one in collection.sources if one.kind.is_external_stream]
+        external = rows["_log_time"].filter(
+            pc.is_in(rows["_source"], pa.array(topics, pa.string()))
+        )
         newest_us = pc.max(external.cast(pa.int64())).as_py() or 0
         if collection.keyed and newest_us > time.time_ns() // 1_000:
             raise unsupported("a row has a future log time, so it would win over its update")

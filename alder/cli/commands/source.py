@@ -5,6 +5,7 @@ from typing import Final
 
 import click
 
+from alder.catalog.file_changes import CHOICES
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source
 from alder.cli.commands.rebuild import finish_rebuild, from_earliest_option
@@ -19,6 +20,7 @@ from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
 
 POLL_S: Final = 0.2
 PAUSE_WAIT_S_MAX: Final = 30.0
+_CHOICES: Final = [f"removed={one}" for one in CHOICES]
 
 
 @click.group()
@@ -145,6 +147,18 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
     with connect(server) as connection:
         connection.change_sources(name, sources, paused=False)
     click.echo(f"resumed {', '.join(sources) or 'all sources'} of {name}")
+
+
+@source.command("set")
+@click.argument("sources", metavar="[SOURCE]...", nargs=-1)
+@click.argument("choice", metavar="removed=keep|removed=delete", type=click.Choice(_CHOICES))
+@server_option
+@click.pass_obj
+def set_(name: str, sources: tuple[str, ...], choice: str, server: str | None) -> None:
+    """Choose whether rows stay when they leave the files of SOURCES (default: all)."""
+    with connect(server) as connection:
+        connection.change_sources(name, sources, removed=choice.removeprefix("removed="))
+    click.echo(f"set {choice} for {', '.join(sources) or 'the files'} of {name}")
 
 
 @source.command()

@@ -1,20 +1,22 @@
-"""Finds the files of a source, registers them, and reports those that have changed or gone.
+"""Lists the files of a source again and again, and registers what has changed.
 
-A file is registered once its size and modification time are the same in two consecutive listings. A
-later change of the file is reported as an error. With ``changed_files = "reread"``, the new version
-is registered as another partition instead. So the content of an offset never changes.
+A file is registered once its size and modification time are the same in two consecutive listings,
+and it is gone once two have lacked it. See :mod:`alder.catalog.file_changes` for what follows.
 """
 
 import asyncio
+import os
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from typing import Final
 
 from alder.catalog.conventions import Conventions
-from alder.catalog.file_blocks import FileBlock, ListedFile, decoded, list_of
+from alder.catalog.file_blocks import list_of
+from alder.catalog.file_changes import DELETE, ranges_to_proto
 from alder.catalog.file_url import FileUrl
+from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 from alder.states.source_state import WHOLE_SOURCE
@@ -22,60 +24,62 @@ from alder.v1 import catalog_pb2
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
+from tailer.sources.files.contents import Intake
+from tailer.sources.files.differences import KnownFiles, folder_of, name_order
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
+from tailer.sources.files.registration import Registration
 from tailer.sources.files.s3.identity import same_version
-from tailer.sources.files.sequence import counted
-from tailer.sources.files.storage import fetched_ahead, stored_file
 from tailer.sources.files.tables import Table
 
-OWN_PARTITIONS: Final = 16
-"""In a source with at most this many files, each is a partition."""
-_LARGE_PARTITIONS: Final = 256
-"""So is a large text file, because counting would read it twice, up to this many partitions."""
-_LARGE_BYTES: Final = 8 << 20
-_STATE_COUNTS: Final = (".parquet", ".pq", ".orc")
-_COUNTING_S: Final = 1.0
 _REST_FACTOR: Final = 20
-"""After a search that found nothing, the tailer rests this many times as long as it took."""
+"""After a search, the tailer rests this many times as long as it took to find what was known."""
+_LISTINGS_MAX: Final = 10
+"""A job adds and removes its files one by one. Its end is awaited for this many listings."""
+_TIMEOUT_S: Final = 10.0
 
 
 @dataclass(slots=True)
 class _Search:
     """How a listing differs from the catalog, and the messages for the status."""
 
-    new: dict[str, str] = field(default_factory=dict)
-    errors: dict[int, str] = field(default_factory=dict)
+    begun_us: int = 0
+    differing: dict[str, str] = field(default_factory=dict)
+    """The identities of the new and changed files."""
+    missing: set[str] = field(default_factory=set)
+    error: str = ""
     warnings: list[str] = field(default_factory=list)
     table: Table | None = None
     """The table that the source should read instead of files."""
 
 
 class Discovery:
-    """Periodically lists the files that match a source's URL, and registers new ones."""
+    """Keeps the catalog's list of a source's files equal to the files that its URL matches."""
 
     def __init__(
-        self, catalog: CatalogClient, collection: str, source: Source, settings: TailerSettings
+        self,
+        catalog: CatalogClient,
+        collection: Collection,
+        source: Source,
+        settings: TailerSettings,
     ) -> None:
-        self.collection = collection
+        self.collection = collection.name
         self.errors: dict[int, str] = {}
         self.warning = ""
-        self._catalog = catalog
         self.source = source
+        self._catalog = catalog
+        self._is_one_sequence = collection.builds_on_earlier
         self._settings = settings
-        self._options = {k: v.lower() for k, v in FileUrl.parse(source.url).options.items()}
-        self._rereads = settings.changed_files == "reread"
         self._lister = Lister(source.url, settings.files_listed_max, Links.of(source))
-        self._blocks: set[FileBlock] = set()
-        self._known: dict[str, str] = {}
-        """The identity of the newest registered version of each file."""
+        self._known = KnownFiles()
+        self._redated: dict[str, str] = {}
+        self._since_s: dict[str, float] = {}
         self._table_warning: str | None = None
 
     async def run(self) -> None:
-        """Looks for new files until cancelled. An exception from this method means a bug."""
-        before: dict[str, str] = {}
-        failures, settings = 0, self._settings
+        """Looks for changes until cancelled. An exception from this method means a bug."""
+        before, failures, listings, settings = _Search(), 0, 0, self._settings
         while True:
             source, begun_s = self.source, time.monotonic()
             try:
@@ -86,211 +90,169 @@ class Discovery:
                 failures += 1
                 await asyncio.sleep(settings.listing_delay_s(failures))
                 continue
-            rest_s = min(_REST_FACTOR * (time.monotonic() - begun_s), settings.listing_delay_s(99))
-            settled = dict(search.new.items() & before.items())
-            failures, before = 0, search.new
-            try:
-                await self._register(source, settled, search)
-            except AlderError as error:
-                # A conflict means that the next search will see a newer catalog.
-                if error.reason is not Reason.CONFLICT:
-                    what = f"the table {search.table.url}" if search.table else "new files"
-                    search.errors[WHOLE_SOURCE] = f"{what} can't be registered: {error.message}"
-            self.errors, self.warning = search.errors, "; ".join(filter(None, search.warnings))
+            failures, busy_s = 0, time.monotonic() - begun_s
+            settled = {name for name, _ in search.differing.items() & before.differing.items()}
+            self._since_s = {
+                name: self._since_s[name] if name in settled else begun_s
+                for name in search.differing
+            }
+            is_stable = len(settled) == len(search.differing) and search.missing == before.missing
+            listings = 0 if is_stable or listings >= _LISTINGS_MAX else listings + 1
+            has_changed = not self._known.identities.keys().isdisjoint(search.differing)
+            if not (listings and (search.missing or has_changed)):
+                # Only a file that has kept growing for all these listings is read in parts.
+                names = settled if listings else search.differing.keys()
+                listed = {name: search.differing[name] for name in names}
+                await self._try_register(source, search, listed, settled, before.missing)
+                busy_s = time.monotonic() - begun_s if has_changed else busy_s
+            self.errors = {WHOLE_SOURCE: search.error} if search.error else {}
+            self.warning, before = "; ".join(filter(None, search.warnings)), search
+            rest_s = min(_REST_FACTOR * busy_s, settings.listing_delay_s(99))
             await asyncio.sleep(
                 settings.discovery_settle_s
-                if len(search.new) > len(settled)
+                if listings
                 else max(settings.discovery_interval_s, rest_s)
             )
 
     def _search(self, source: Source) -> _Search:
         """Lists the files, and compares them with the catalog. Blocks, and raises OSError."""
-        listing, known = self._lister.list(), self._registered(source)
-        search = _Search(warnings=[listing.warning, listing.failure])
-        differing = dict(listing.files.items() - known.items())
-        search.new = {name: differing.pop(name) for name in differing.keys() - known.keys()}
-        # An object store may report another time for the same bytes.
-        changed = {
-            name: now for name, now in differing.items() if not same_version(now, known[name])
+        search = _Search(time.time_ns() // 1_000)
+        listing = self._lister.list()
+        self._known.follow(source)
+        known = self._known.identities
+        search.warnings = [listing.warning, listing.failure]
+        search.differing = {
+            name: now
+            for name, now in listing.files.items() - known.items()
+            # An object store may report another time for the same bytes.
+            if name not in known
+            or not (
+                source.paused or same_version(now, known[name]) or now == self._redated.get(name)
+            )
         }
         if listing.is_cut:
-            search.errors[WHOLE_SOURCE] = (
+            search.error = (
                 f"{source.url} has more than {self._settings.files_listed_max} files to list, and "
                 "the rest are not read; use a more specific folder in the URL"
             )
         elif not listing.files and not source.partitions:
-            search.errors[WHOLE_SOURCE] = (
+            search.error = (
                 f"no file matches {source.url} yet, or none is accessible; "
                 "matching files are read as soon as they appear"
             )
-        elif self._options.get("removed") != "keep":
-            search.warnings.append(_gone_warning(known.keys() - listing.files.keys()))
-        self._note_changed(source, changed, search)
-        if self._options.get("tables") != "ignore":
+        elif source.removed == DELETE and not listing.files and _lacks_folder(listing):
+            search.error = f"the folder of {source.url} is missing; no row is deleted meanwhile"
+        elif not (listing.failure or source.paused):
+            search.missing = known.keys() - listing.files.keys()
+        if FileUrl.parse(source.url).options.get("tables", "").lower() != "ignore":
             self._leave_out_tables(source, listing, search)
         return search
-
-    def _registered(self, source: Source) -> dict[str, str]:
-        if source.file_count < len(self._known):  # The catalog may have been restored.
-            self._blocks, self._known = set(), {}
-        blocks = {block for entry in source.partitions for block in entry.blocks}
-        for block in blocks - self._blocks:
-            self._known.update(file[:2] for file in decoded(block))
-        self._blocks = blocks
-        self._known.update((one.name, one.identity) for one in source.partitions if not one.blocks)
-        return self._known
-
-    def _note_changed(self, source: Source, changed: dict[str, str], search: _Search) -> None:
-        if self._rereads:
-            search.new |= changed.items() - {(one.name, one.identity) for one in source.partitions}
-        unread = changed.keys() - search.new.keys()
-        advice = "and is not read again; write further records to a new file"
-        for entry in source.current_partitions if unread else ():
-            if not entry.blocks and entry.name in unread:
-                unread.remove(entry.name)
-                message = f"file {entry.name} changed after it was registered {advice}"
-                search.errors[entry.partition] = message
-        if unread:  # Their partitions go on with other files, so they are not stalled.
-            search.warnings.append(f"{_first_of(unread)} changed after it was registered {advice}")
 
     def _leave_out_tables(self, source: Source, listing: Listing, search: _Search) -> None:
         if (finder := listing.tables()) is None:
             return
         if self._table_warning is None or listing.markers:
-            read = next(filter(None, map(finder.of, _one_per_folder(self._known))), None)
+            read = next(filter(None, map(finder.of, _one_per_folder(self._known.identities))), None)
             self._table_warning = _read_table_warning(read) if read else ""
         search.warnings.append(self._table_warning)
-        tables = {name: finder.of(name) for name in search.new}
+        tables = {name: finder.of(name) for name in search.differing}
         if not listing.files and not source.partitions and listing.pattern:
             tables[""] = finder.of(listing.pattern.folder)
         if (table := min(filter(None, tables.values()), default=None)) is None:
             return
-        search.new = {name: now for name, now in search.new.items() if not tables[name]}
-        search.errors[WHOLE_SOURCE] = table.refusal()
+        search.differing = {name: now for name, now in search.differing.items() if not tables[name]}
+        search.error = table.refusal()
         if not source.partitions and set(tables.values()) == {table} and listing.means(table):
             search.table = table
 
-    async def _register(self, source: Source, settled: dict[str, str], search: _Search) -> None:
+    async def _try_register(
+        self,
+        source: Source,
+        search: _Search,
+        listed: dict[str, str],
+        settled: set[str],
+        missed_before: set[str],
+    ) -> None:
+        try:
+            if search.table:
+                await self._switch_to_table(source, search.table)
+                search.error = ""
+            missing = search.missing & missed_before
+            if listed or missing or source.changes.is_partial:
+                await self._register(source, search, listed, settled, missing)
+        except AlderError as error:
+            # A conflict means that the next search will see a newer catalog.
+            if error.reason is not Reason.CONFLICT:
+                what = f"the table {search.table.url}" if search.table else "new files"
+                search.error = f"{what} can't be registered: {error.message}"
+
+    async def _switch_to_table(self, source: Source, table: Table) -> None:
+        request = catalog_pb2.RegisterPartitionsRequest(
+            collection=self.collection,
+            source=source.name,
+            table_format=table.format.lower(),
+            table_folder=table.url,
+        )
+        await self._catalog.register_partitions(request, _TIMEOUT_S)
+
+    async def _register(
+        self,
+        source: Source,
+        search: _Search,
+        listed: dict[str, str],
+        settled: set[str],
+        missing: set[str],
+    ) -> None:
         """Registers files in steps, so that the first are read while others are counted."""
+        count, files_max = source.file_count, self._settings.files_per_source_max
+        if count + len(listed) > files_max:
+            search.error = (
+                f"the source has had more than {files_max} files, and the rest are not read; use "
+                "fewer, larger files"
+            )
+            names = sorted(listed, key=name_order)[: max(files_max - count, 0)]
+            listed = {name: listed[name] for name in names}
+        lookup = catalog_pb2.AddConventionsRequest(collection=self.collection)
+        stored = await self._catalog.add_conventions(lookup, _TIMEOUT_S)
+        self._reader.conventions = Conventions.from_proto(stored)
+        intake = Intake(self._reader.links, self._since_s)
+        work = Registration(
+            source, self._reader, intake, self._known, self._is_one_sequence, search.begun_us
+        )
+        await asyncio.to_thread(work.plan, listed, settled, missing)
+        self._redated = {name: now for name, now in self._redated.items() if name not in listed}
+        self._redated |= work.redated
         request = partial(
             catalog_pb2.RegisterPartitionsRequest,
             collection=self.collection,
             source=source.name,
-            reread=self._rereads,
+            searched_us=search.begun_us,
         )
-        if table := search.table:
-            sent = request(table_format=table.format.lower(), table_folder=table.url)
-            await self._catalog.register_partitions(sent, timeout_s=10)
-            del search.errors[WHOLE_SOURCE]
-        count, files_max = source.file_count, self._settings.files_per_source_max
-        if count + len(settled) > files_max:
-            search.errors[WHOLE_SOURCE] = (
-                f"the source has more than {files_max} files, and the rest are not read; use "
-                "fewer, larger files"
-            )
-        names = sorted(settled)[: max(files_max - count, 0)]
-        are_few = count + len(names) <= OWN_PARTITIONS
-        alone = [ListedFile(one, settled[one]) for one in names if are_few or one in self._known]
-        if names:
-            lookup = catalog_pb2.AddConventionsRequest(collection=self.collection)
-            stored = await self._catalog.add_conventions(lookup, timeout_s=10)
-            self._reader.conventions = Conventions.from_proto(stored)
-        found = await asyncio.to_thread(self._detect, alone, search) if alone else []
-        shared = (name for name in names if not are_few and name not in self._known)
-        waiting = [ListedFile(name, settled[name]) for name in shared]
-        waiting.sort(key=lambda file: file.time_us)
-        while found or waiting:
-            files = [] if found else await asyncio.to_thread(self._count, source, waiting, search)
+        gone = ranges_to_proto(work.gone)
+        while work.waiting or gone or source.changes.is_partial:
+            files = await asyncio.to_thread(work.next_files)
             if unsaved := self._reader.conventions.take_unsaved(self.collection):
-                await self._catalog.add_conventions(unsaved, timeout_s=10)
-            sent = request(found=found, files=list_of(files), known_files=count)
-            response = await self._catalog.register_partitions(sent, timeout_s=10)
+                await self._catalog.add_conventions(unsaved, _TIMEOUT_S)
+            sent = request(files=list_of(files), gone=gone, is_partial=bool(work.waiting))
+            sent.known_files, sent.round = source.file_count, source.changes.round
+            response = await self._catalog.register_partitions(sent, _TIMEOUT_S)
             self.source = source = Source.from_proto(response.source)
-            count, found = count + len(found) + len(files), []
+            gone = []
+        search.error = search.error or work.error
 
     @cached_property
     def _reader(self) -> FileReader:
         return FileReader.of(self.source, read_limits(self._settings))
 
-    def _detect(
-        self, files: list[ListedFile], search: _Search
-    ) -> list[catalog_pb2.SourcePartition]:
-        """The entries of files that each get a partition."""
-        detected = []
-        for _, get in fetched_ahead(partial(_with_format, self._reader), iter(files)):
-            try:
-                detected.append(get())
-            except AlderError as error:
-                search.errors.setdefault(WHOLE_SOURCE, error.message)
-        return [
-            catalog_pb2.SourcePartition(name=file.name, identity=file.identity, format=file.format)
-            for file in detected
-        ]
 
-    def _count(
-        self, source: Source, waiting: list[ListedFile], search: _Search
-    ) -> list[ListedFile]:
-        """Takes the first files off the list, and counts their records for about a second."""
-        reader = self._reader
-        until_s, files, taken = time.monotonic() + _COUNTING_S, list[ListedFile](), 0
-        large = (file for file in waiting if _is_large_text(file))
-        room = range(_LARGE_PARTITIONS - len(source.partitions))
-        uncounted = {file for _, file in zip(room, large, strict=False)}
-
-        def prepare(file: ListedFile) -> ListedFile:
-            return _with_format(reader, file) if file in uncounted else counted(reader, file)
-
-        for _, prepared in fetched_ahead(prepare, iter(waiting)):
-            taken += 1
-            try:
-                files.append(prepared())
-            except AlderError as error:
-                search.errors.setdefault(WHOLE_SOURCE, error.message)
-            if time.monotonic() > until_s:
-                break
-        del waiting[:taken]
-        return files
-
-
-def _with_format(reader: FileReader, file: ListedFile) -> ListedFile:
-    """An unreadable file is registered without a format, so that its partition shows the error."""
-    try:
-        return reader.detect(file)
-    except AlderError as error:
-        if error.reason is Reason.INVALID_ARGUMENT:  # It is ambiguous, and a later file may help.
-            raise
-        return file
-
-
-def _is_large_text(file: ListedFile) -> bool:
-    return file.size_bytes > _LARGE_BYTES and not file.name.endswith(_STATE_COUNTS)
+def _lacks_folder(listing: Listing) -> bool:
+    """True if a local folder is missing, as when its disk is not mounted."""
+    folder = listing.pattern.folder if listing.pattern else "/"
+    return listing.pattern is None or (folder.startswith("/") and not os.path.isdir(folder))
 
 
 def _one_per_folder(names: Iterable[str]) -> Iterable[str]:
-    return {name.rpartition("/")[0]: name for name in names}.values()
-
-
-def _first_of(names: Collection[str]) -> str:
-    more = f" (like {len(names) - 1:,} more)" if len(names) > 1 else ""
-    return f"file {min(names)}{more}"
-
-
-def _gone_warning(unlisted: Collection[str]) -> str:
-    if not unlisted:
-        return ""
-    try:
-        # Earlier releases registered files that are hidden now.
-        stored_file(min(unlisted)).identity()
-    except OSError:
-        return (
-            f"{_first_of(unlisted)} is gone, and its rows are kept. If they were rewritten into "
-            "other files, they now count twice; add the source again with the option "
-            "removed=delete. If files just expire, use removed=keep"
-        )
-    return (
-        f"{_first_of(unlisted)} was loaded, but is hidden or unfinished, so its rows may count "
-        "twice; to leave it out, remove the source and add it again"
-    )
+    return {folder_of(name): name for name in names}.values()
 
 
 def _read_table_warning(table: Table) -> str:

@@ -4,22 +4,26 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from alder.catalog.conventions import Conventions
+from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_changes import Gone, range_at
+from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.errors import AlderError
 from alder_common.interfaces.tiers import CatalogClient
 from tailer.sources.driver import Gap, Opening, SourceDriver
+from tailer.sources.files.contents import registered_file
 from tailer.sources.files.discovery import Discovery
 from tailer.sources.files.json.mongodb_exports import keeps_wrappers
+from tailer.sources.files.links import ANY_LINKS
 from tailer.sources.files.listing import Lister
 from tailer.sources.files.partition import FilePartition, FileSource
 from tailer.sources.files.reader import FileReader, regrouped_reason
 from tailer.sources.files.s3.identity import same_version
 from tailer.sources.files.sequence import FileSequence
-from tailer.sources.files.storage import stored_file
 
 
 class Driver(SourceDriver):
-    """The driver of immutable files, on disk or in S3."""
+    """The driver of files that are read in place, on disk or in S3."""
 
     def open(self, what: Opening) -> FilePartition:
         reader, file = FileReader.of(what.source, self.limits), what.partition
@@ -31,7 +35,9 @@ class Driver(SourceDriver):
             return FileSequence(source, file.partition, reader, what.executor)
         return FileSource(next(file.files()), reader, what.executor)
 
-    def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> Discovery:
+    def discovery(
+        self, catalog: CatalogClient, collection: Collection, source: Source
+    ) -> Discovery:
         return Discovery(catalog, collection, source, self.settings)
 
     def gaps(self, source: Source) -> Iterator[Gap]:
@@ -41,9 +47,9 @@ class Driver(SourceDriver):
                 listed = Lister(source.url, self.settings.files_listed_max).list().files
         for entry in source.partitions:
             problems = (
-                _file_problem(file.name, file.identity)
+                _file_problem(source, entry.partition, file, listed.get(file.name, ""))
                 for file in entry.files()
-                if not same_version(listed.get(file.name, ""), file.identity)
+                if not range_at(source.changes.unread, entry.partition, file.begin)
                 and not any(one.begin <= file.begin < file.end <= one.end for one in entry.skipped)
             )
             if problem := next(filter(None, problems), ""):
@@ -59,10 +65,15 @@ class Driver(SourceDriver):
                         break
 
 
-def _file_problem(name: str, identity: str) -> str:
+def _file_problem(source: Source, partition: int, file: ListedFile, listed: str) -> str:
     """Returns the reason if a registered file is now unreadable or has changed; otherwise empty."""
+    if gone := range_at(source.changes.gone, partition, file.begin):
+        remedy = "; `alder rebuild` does without it" if gone.state >= Gone.DELETED else ""
+        return f"the file {file.name} has been removed or replaced{remedy}"
+    if same_version(listed, file.identity):
+        return ""
     try:
-        found = stored_file(name, identity).identity()
+        found = registered_file(file, ANY_LINKS).identity()
     except OSError as error:
-        return f"the file {name} can't be read: {error.strerror or error}"
-    return "" if found == identity else f"the file {name} has changed since it was registered"
+        return f"the file {file.name} can't be read: {error.strerror or error}"
+    return "" if found == file.identity else f"the file {file.name} has changed"

@@ -83,4 +83,5 @@ def _concatenated(group: Sequence[RawBatch]) -> RawBatch:
         schemas=None if first.schemas is None else pa.concat_arrays([b.schemas for b in group]),
         types=None if first.types is None else pa.concat_arrays([b.types for b in group]),
         quarantined=tuple(entry for batch in group for entry in batch.quarantined),
+        ranks=tuple(rank for batch in group for rank in batch.ranks),
     )

@@ -5,6 +5,7 @@ import threading
 from abc import abstractmethod
 from collections.abc import Iterator
 from concurrent.futures import Executor, Future
+from dataclasses import replace
 
 from alder.catalog.file_blocks import ListedFile
 from tailer.sources.files.reader import FileReader
@@ -64,4 +65,5 @@ class FileSource(FilePartition):
         self._reader = reader
 
     def batches(self, offset: int) -> Iterator[RawBatch]:
-        return self._reader.batches(self._file, offset)
+        ranks = ((0, self._file.rank),)
+        return (replace(batch, ranks=ranks) for batch in self._reader.batches(self._file, offset))

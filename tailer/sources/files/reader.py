@@ -2,7 +2,7 @@
 
 A record's offset is its row number, and its log time is the file's modification time.
 
-If the file's size or modification time has changed since it was registered, reading stops with an
+If the file no longer has the bytes that were registered, reading stops with an
 error. Otherwise the rows that shards already have would no longer match the file (invariant I1).
 """
 
@@ -20,6 +20,7 @@ from alder.catalog.sources import Source
 from alder.common_errors import invalid, unavailable
 from alder.errors import AlderError, Reason
 from tailer.decode.engine import Engine
+from tailer.sources.files.contents import registered_file
 from tailer.sources.files.formats import (
     NO_OPTIONS,
     FileFormat,
@@ -34,7 +35,7 @@ from tailer.sources.files.links import ANY_LINKS, Links
 from tailer.sources.files.logs.reader import LogFile
 from tailer.sources.files.origin import origin_of, with_origin
 from tailer.sources.files.pattern import fixed_folder
-from tailer.sources.files.storage import StoredFile, stored_file
+from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import CsvRows
 from tailer.sources.files.typed.typed_files import TableRows
@@ -158,7 +159,7 @@ class FileReader:
     @contextmanager
     def _accessing(self, file: ListedFile) -> Iterator[StoredFile]:
         try:
-            yield stored_file(file.name, file.identity, self.links)
+            yield registered_file(file, self.links)
         except OSError as error:
             if error.errno == errno.ESTALE:
                 raise _changed(file) from error
@@ -184,6 +185,5 @@ def regrouped_reason(file: ListedFile) -> str:
 
 def _changed(file: ListedFile) -> AlderError:
     return AlderError(
-        Reason.IDENTITY_CHANGED,
-        f"file {file.name} changed after it was registered; write further records to a new file",
+        Reason.IDENTITY_CHANGED, f"file {file.name} has changed, and waits to be read again"
     )

@@ -4,31 +4,21 @@ Each file has a spare offset after its records. If the file is lost, its quarant
 offset, so that a redrive can't mistake one record for the whole file.
 """
 
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from dataclasses import replace
-from itertools import chain, islice
-from typing import Final
+from itertools import chain
 
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_changes import range_at
 from alder.catalog.sources import Source
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from tailer.sources.files.joining import join_batches
 from tailer.sources.files.partition import FilePartition
 from tailer.sources.files.reader import FileReader
-from tailer.sources.files.storage import fetched_ahead, stored_file
+from tailer.sources.files.storage import fetched_ahead
 from tailer.sources.model import Quarantined, RawBatch, empty_batch
-
-PATIENCE_S: Final = 60.0
-"""How long an unreadable file may hold up the readable files that follow it."""
-
-
-def counted(reader: FileReader, file: ListedFile) -> ListedFile:
-    """The file with its format, and the offsets that it needs. Raises AlderError."""
-    file = reader.detect(file)
-    return file._replace(end=reader.count(file) + 1)
 
 
 class FileSequence(FilePartition):
@@ -41,7 +31,6 @@ class FileSequence(FilePartition):
         self._source = source
         self._partition = partition
         self._reader = reader
-        self._failing_since_s: float | None = None
 
     async def read(self, offset: int, wait_ms: int, leader_epoch: int = -1) -> RawBatch:
         batch = await super().read(offset, wait_ms, leader_epoch)
@@ -57,11 +46,10 @@ class FileSequence(FilePartition):
         return chain.from_iterable(entry.files(offset) for entry in own)
 
     def _of_files(self, offset: int) -> Iterator[RawBatch]:
-        # With changed_files = "reread", the new version of a file gets a partition to itself.
-        replaced = {entry.name for entry in self._source().partitions if not entry.blocks}
+        unread = self._source().changes.unread
 
         def start(file: ListedFile) -> Iterator[RawBatch]:
-            if file.name in replaced:
+            if range_at(unread, self._partition, file.begin):
                 return iter([replace(empty_batch(max(offset, file.begin)), end=file.end)])
             batches = self._of_file(file, max(offset, file.begin))
             return chain([next(batches)], batches)
@@ -70,25 +58,26 @@ class FileSequence(FilePartition):
         for file, started in fetched_ahead(start, self._files(offset)):
             try:
                 for batch in started():
-                    position, self._failing_since_s = batch.end, None
+                    position = batch.end
                     yield batch
             except AlderError as error:
                 yield self._give_up(file, position, error)
                 position = file.end
 
     def _of_file(self, file: ListedFile, offset: int) -> Iterator[RawBatch]:
-        spare = file.end - 1
-        for batch in self._reader.batches(file, offset - file.begin) if offset < spare else ():
-            offset = batch.end + file.begin
+        spare, shift = file.end - 1, file.begin - file.first_record
+        for batch in self._reader.batches(file, offset - shift) if offset < spare else ():
+            offset = batch.end + shift
             if offset > spare:
                 break
             yield replace(
                 batch,
-                begin=batch.begin + file.begin,
+                begin=batch.begin + shift,
                 end=file.end if offset == spare else offset,
-                offsets=batch.offsets + file.begin,
+                offsets=batch.offsets + shift,
+                ranks=((file.begin, file.rank),),
                 quarantined=tuple(
-                    replace(entry, offset=entry.offset + file.begin) for entry in batch.quarantined
+                    replace(entry, offset=entry.offset + shift) for entry in batch.quarantined
                 ),
             )
             if offset == spare:
@@ -99,30 +88,12 @@ class FileSequence(FilePartition):
         yield replace(empty_batch(spare), end=file.end)
 
     def _give_up(self, file: ListedFile, offset: int, error: AlderError) -> RawBatch:
-        """Returns the rest of an unreadable file as a loss, or raises the error for now.
-
-        While the later files are missing too, the cause is probably a disk or store that is away.
-        """
-        self._failing_since_s = since_s = self._failing_since_s or time.monotonic()
-        if time.monotonic() - since_s >= PATIENCE_S and not _is_present(file):
-            later = list(self._files(file.end))
-            if any(map(_is_present, {*islice(later, 1), *later[-1:]})):
-                reason = (
-                    f"{file.end - 1 - offset} records of {file.name} were not read, because the "
-                    "file is gone or has changed; to load them, put the file back under a new name"
-                )
-                entry = Quarantined(file.end - 1, reason, b"", 0)
-                return replace(
-                    empty_batch(offset), end=file.end, quarantined=(entry,), is_loss=True
-                )
-        raise unavailable(error.message) from error
-
-
-def _is_present(file: ListedFile) -> bool:
-    """Raises AlderError(UNAVAILABLE) if that is unknown."""
-    try:
-        return stored_file(file.name, file.identity).identity() == file.identity
-    except FileNotFoundError, NotADirectoryError:
-        return False
-    except OSError as error:
-        raise unavailable(f"file {file.name} can't be read ({error.strerror or error})") from error
+        """Returns the rest of a file as a loss once it is known to be gone, or raises the error."""
+        if not range_at(self._source().changes.gone, self._partition, file.begin):
+            raise unavailable(error.message) from error
+        reason = (
+            f"{file.end - 1 - offset} records of {file.name} were not read, because the file was "
+            "removed or replaced first"
+        )
+        entry = Quarantined(file.end - 1, reason, b"", 0)
+        return replace(empty_batch(offset), end=file.end, quarantined=(entry,), is_loss=True)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.errors import AlderError
 from alder_common.interfaces.tiers import CatalogClient, LogReader
@@ -38,8 +39,10 @@ class Driver(SourceDriver):
             what.collection,
         )
 
-    def discovery(self, catalog: CatalogClient, collection: str, source: Source) -> TopicDiscovery:
-        return TopicDiscovery(catalog, collection, source, self.settings, self.kafka)
+    def discovery(
+        self, catalog: CatalogClient, collection: Collection, source: Source
+    ) -> TopicDiscovery:
+        return TopicDiscovery(catalog, collection.name, source, self.settings, self.kafka)
 
     async def poll_ends(self, partitions: Sequence[Polled]) -> None:
         topics: dict[str, list[Polled]] = {}

@@ -7,20 +7,20 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
 from importlib.util import find_spec
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from alder.catalog.conventions import Conventions
 from alder.catalog.lake_url import DELTA, FILES, LakeUrl
 from alder.catalog.table_copy import TableCopy
 from alder.common_errors import unavailable, unsupported
 from alder.errors import AlderError
-from alder_common.records.lake_commits import Commits
+from alder_common.records.lake_commits import HISTORY_KEY, TABLE_KEY, Commits
 from tailer.settings import TailerSettings
 from tailer.sources.connector import Connector, Target
 from tailer.sources.driver import SourceDriver
 from tailer.sources.files.links import Links
 from tailer.sources.lake.folder import Folder
-from tailer.sources.lake.follower import Follower
+from tailer.sources.lake.follower import DeletedRows, Follower, RunBlocking
 from tailer.sources.lake.ledger import Ledger
 from tailer.sources.lake.listed import ListedTable, NoFiles
 from tailer.sources.lake.model import LakeTable
@@ -71,26 +71,20 @@ class TableConnector(Connector):
         target = self._target
         if target.source.paused:
             return
-        url, ledger = LakeUrl.parse(target.source.url), Ledger(target.log)
-        thread = ThreadPoolExecutor(1, "lake-table")
-        run = partial(self._run_blocking, thread)
+        ledger, thread = Ledger(target.log), ThreadPoolExecutor(1, "lake-table")
+        run = partial(_run_blocking, thread, target)
         conventions = Conventions.of(target.collection)
         try:
-            if url.format == FILES:
-                table = await run(ListedTable, target.source, self._settings, conventions)
-            else:
-                table = await run(open_table, url, Links.of(target.source))
+            table = await self._open(target, conventions, run)
             await ledger.load()
-            self._check_continues(ledger, url)
-            paths = target.collection.key_paths, target.collection.settings.version_path
-            writer = await run(RecordWriter, self._limits, url.is_history, *paths)
-            follower, name = Follower(target, ledger, writer, run), ""
+            follower, name = await self._follower(target, ledger, run), ""
+            restore = partial(self._restore_from_others, thread)
             while True:
                 begun_s = time.monotonic()
                 if version := await run(table.newer_than, "" if follower.needs_copy else name):
                     target.backlog_bytes = None
                     conventions.decisions.update(target.collection.file_decisions)
-                    await follower.apply(version)
+                    await follower.apply(version, restore)
                     if unsaved := conventions.take_unsaved(target.collection.name):
                         await target.add_conventions(unsaved)
                     name, version = version.name, None
@@ -106,31 +100,37 @@ class TableConnector(Connector):
         finally:
             thread.shutdown(wait=False)
 
-    def _check_continues(self, ledger: Ledger, url: LakeUrl) -> None:
-        if ledger.commits.is_cut:
-            raise unavailable(
-                "a restore or repair of the log has removed some of its commits, so it can't "
-                "continue; create the collection again, or remove the source to keep these rows"
+    async def _open(self, target: Target, conventions: Conventions, run: RunBlocking) -> LakeTable:
+        url = LakeUrl.parse(target.source.url)
+        if url.format == FILES:
+            return cast(
+                LakeTable, await run(ListedTable, target.source, self._settings, conventions)
             )
-        # Rows of history would lose to the table's earlier rows, which are then deleted.
-        state = ledger.state
-        if state.records and state.is_history != url.is_history and self._target.collection.keyed:
-            raise unsupported(
-                f"the table was loaded with history={str(state.is_history).lower()}; add its "
-                "source with that option, or create the collection again"
-            )
-        ledger.state = replace(state, is_history=url.is_history)
+        return cast(LakeTable, await run(open_table, url, Links.of(target.source)))
 
-    async def _run_blocking(
-        self, thread: ThreadPoolExecutor, function: Callable[..., Any], *arguments: object
-    ) -> Any:
-        try:
-            return await asyncio.wrap_future(thread.submit(function, *arguments))
-        except Exception as error:
-            # The libraries have no common base class for what is wrong with a table.
-            raise unavailable(
-                f"{self._target.source.url} can't be read: {_cause(error)}"
-            ) from error
+    async def _follower(self, target: Target, ledger: Ledger, run: RunBlocking) -> Follower:
+        collection = target.collection
+        paths = collection.key_paths, collection.settings.version_path
+        mark = _mark_of_rows(target, ledger)
+        writer = await run(RecordWriter, self._limits, mark, *paths, target.find_erased)
+        return Follower(target, ledger, writer, run)
+
+    async def _restore_from_others(self, thread: ThreadPoolExecutor, deleted: DeletedRows) -> None:
+        """Appends the rows of the collection's other tables again that these rows had replaced.
+
+        It acts as their connectors for a moment. The log lets only one of the two append, and the
+        other starts again.
+        """
+        for other in self._target.other_tables():
+            ledger, run = Ledger(other.log), partial(_run_blocking, thread, other)
+            await ledger.load()
+            follower = await self._follower(other, ledger, run)
+            if not await follower.has_keys_of(deleted):
+                continue
+            if other.source.paused:
+                raise unavailable(f"it waits for rows of {other.source.name}, which is paused")
+            table = await self._open(other, Conventions.of(other.collection), run)
+            await follower.apply(await run(table.newer_than, ""), deleted_elsewhere=deleted)
 
     async def _swap_copy(self, ledger: Ledger) -> None:
         """Swaps in a copy without earlier generations, whose fields and versions would remain.
@@ -152,6 +152,39 @@ class TableConnector(Connector):
         except AlderError as error:
             target.warning = f"the table's former columns are still listed: {error.message}"
         target.activity = ""
+
+
+def _mark_of_rows(target: Target, ledger: Ledger) -> bytes:
+    """The key of a table's records. Raises AlderError if its connector can't continue."""
+    if ledger.commits.is_cut:
+        raise unavailable(
+            "a restore or repair of the log has removed some of its commits, so it can't "
+            "continue; create the collection again, or remove the source to keep these rows"
+        )
+    # New rows must not rank below the table's earlier rows, which are then deleted.
+    state, collection = ledger.state, target.collection
+    if not state.records:
+        is_history = LakeUrl.parse(target.source.url).is_history
+        ledger.state = state = replace(state, is_history=is_history, is_ranked=True)
+    if state.is_history or state.is_ranked:
+        return HISTORY_KEY if state.is_history else TABLE_KEY
+    has_topic = any(one.kind.is_external_stream for one in collection.sources)
+    if has_topic and collection.keyed and not collection.settings.version_path:
+        raise unsupported(
+            "an earlier release loaded the table so that its rows would replace those of the "
+            "Kafka topic; create the collection again"
+        )
+    return b""
+
+
+async def _run_blocking(
+    thread: ThreadPoolExecutor, target: Target, function: Callable[..., Any], *arguments: object
+) -> Any:
+    try:
+        return await asyncio.wrap_future(thread.submit(function, *arguments))
+    except Exception as error:
+        # The libraries have no common base class for what is wrong with a table.
+        raise unavailable(f"{target.source.url} can't be read: {_cause(error)}") from error
 
 
 def _cause(error: Exception) -> str:

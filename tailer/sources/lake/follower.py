@@ -11,9 +11,10 @@ So a compaction appends no row, and a file that was rewritten for one row change
 After an interruption, the rows of unfinished files are loose too, and are claimed in the same way.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import replace
 from functools import partial
+from itertools import chain
 from typing import Any, Final
 
 import numpy as np
@@ -32,6 +33,8 @@ from tailer.sources.lake.row_hashes import LooseRows, Rows, rows_in
 _LOG: Final = LOG_SOURCE, 0
 RunBlocking = Callable[..., Awaitable[Any]]
 """Calls a function with some arguments on the connector's thread."""
+DeletedRows = Callable[[], Iterable[Rows]]
+"""Yields the rows that a commit is about to delete. It blocks."""
 
 
 class Follower:
@@ -54,8 +57,23 @@ class Follower:
             is_alone and self._ledger.commits.differs_at > state.copy_from
         )
 
-    async def apply(self, version: TableVersion) -> None:
-        """Appends one commit with all that differs from the log. Raises AlderError."""
+    async def has_keys_of(self, deleted: DeletedRows) -> bool:
+        """True if another table's rows have replaced rows of this one. Raises AlderError."""
+        lost = await self._run(LostKeys, deleted())
+        notes = self._ledger.files() | {"": self._ledger.loose()}
+        return bool(await self._files_with(lost, notes))
+
+    async def apply(
+        self,
+        version: TableVersion,
+        before_deleting: Callable[[DeletedRows], Awaitable[None]] | None = None,
+        deleted_elsewhere: DeletedRows | None = None,
+    ) -> None:
+        """Appends one commit with all that differs from the log. Raises AlderError.
+
+        ``before_deleting`` is called if keys lose their rows. The rows that ``deleted_elsewhere``
+        had replaced are appended again.
+        """
         ledger, before = self._ledger, self._ledger.state
         is_open = ledger.commits.open_from is not None
         ledger.state = state = self._next_state(version, is_open)
@@ -63,7 +81,7 @@ class Follower:
         known = ledger.files().keys()
         is_current = ledger.commits.loaded_at is not None and state.columns == before.columns
         is_current &= state.generation == before.generation
-        if is_current and not is_open and known == files.keys():
+        if is_current and not (is_open or deleted_elsewhere) and known == files.keys():
             return
         released, lost = known - files.keys(), None
         while True:
@@ -73,13 +91,16 @@ class Follower:
             unsettled = await self._read(files, partial(self._claim, loose, lost))
             if lost is not None:
                 break
-            lost = await self._run(LostKeys, loose.unclaimed())
+            others = deleted_elsewhere() if deleted_elsewhere else ()
+            lost = await self._run(LostKeys, chain(loose.unclaimed(), others))
             to_repeat = await self._files_with(lost, ledger.files() | unsettled)
             if lost.has_only_lower_versions:
                 ledger.note_difference()
             if not to_repeat:
                 break
             released = to_repeat - unsettled.keys()
+        if lost.count and before_deleting:
+            await before_deleting(partial(_with_lost_keys, loose, lost))
         await self._delete(loose)
         for name, notes in unsettled.items():
             ledger.settle(name, notes)
@@ -162,3 +183,7 @@ class Follower:
         for begin in range(0, len(offsets), OFFSETS_MAX):
             deletion = RowDeletion(_LOG, offsets[begin : begin + OFFSETS_MAX].astype(np.int64))
             await self._ledger.append(log_records.table_of([deletion.encode()]), 1)
+
+
+def _with_lost_keys(loose: LooseRows, lost: LostKeys) -> Iterable[Rows]:
+    return (rows[lost.include(rows)] for rows in loose.unclaimed())

@@ -32,6 +32,7 @@ class State:
     - ``version``: the version of the table that the log has, or is getting; empty if an incomplete
       commit has rows of several.
     - ``is_history``: the option with which the rows were appended.
+    - ``is_ranked``: they are marked to rank below other rows. Earlier releases did not do that.
     - ``columns``, ``width``: a digest of the table's columns, and their number.
     - ``generation``: increases when the columns change so that all rows are appended again.
     - ``copies_requested``: the requests for a new copy that have been seen.
@@ -45,6 +46,7 @@ class State:
 
     version: str = ""
     is_history: bool = False
+    is_ranked: bool = False
     columns: str = ""
     width: int = 0
     generation: int = 0

@@ -5,6 +5,7 @@ Files that are compacted or overwritten can't be read again, so their rows go th
 
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from itertools import pairwise
 from typing import Final
@@ -22,6 +23,8 @@ from alder_common.records.unreadable import unreadable_record
 from tailer.decode.connect_values import types_by_schemas, value_schema
 from tailer.settings import TailerSettings
 from tailer.sources.driver import read_limits
+from tailer.sources.files.contents import Intake
+from tailer.sources.files.differences import name_order
 from tailer.sources.files.links import Links
 from tailer.sources.files.listing import Lister, Listing
 from tailer.sources.files.reader import FileReader
@@ -47,31 +50,44 @@ class ListedTable:
         options = FileUrl.parse(source.url).options
         self._options = digest(*sorted(one for one in options.items() if one[0] != "links"))
         """They take the place of a table's columns, because they decide how rows are read."""
-        self._files: dict[str, str] = {}
+        self._files: dict[str, ListedFile] = {}
+        self._whole: dict[str, str] = {}
+        """The identities of the files that have been taken to their end."""
+        self._since_s: dict[tuple[str, str], float] = {}
 
     def newer_than(self, name: str) -> TableVersion | None:
         """The files that have settled; None if they are those of the last version."""
         listing = self._list()
-        if name and listing.files == self._files:
+        if name and listing.files == self._whole:
             return None
         for _ in range(_LISTINGS_MAX):
             time.sleep(self._settings.discovery_settle_s)
             before, listing = listing.files, self._list()
             if listing.files == before:
                 break
-        files = {
-            path: identity if before.get(path) == identity else self._files[path]
-            for path, identity in listing.files.items()
-            if before.get(path) == identity or path in self._files
-        }
         finder = None if self._reader.options.tables else listing.tables()
-        for table in filter(None, map(finder.of, files.keys() - self._files) if finder else ()):
+        new = listing.files.keys() - self._files.keys()
+        for table in filter(None, map(finder.of, new) if finder else ()):
             raise unavailable(table.refusal())
-        self._files = files
-        listed = sorted(ListedFile(*file) for file in files.items())
-        listed.sort(key=lambda file: file.time_us)
-        reads = {digest(*file[:2]): partial(self._read, file) for file in listed}
+        self._take(listing.files, before)
+        listed = sorted(self._files.values(), key=lambda file: name_order(file.name))
+        reads = {digest(*file[:2], *_part(file)): partial(self._read, file) for file in listed}
         return TableVersion(digest(*reads), [self._options], reads)
+
+    def _take(self, listed: dict[str, str], before: dict[str, str]) -> None:
+        """Follows a listing. A file that is being written keeps its last complete version."""
+        differing, now_s = listed.items() - self._whole.items(), time.monotonic()
+        self._since_s = {one: self._since_s.get(one, now_s) for one in differing}
+        intake = Intake(self._reader.links, {name: at for (name, _), at in self._since_s.items()})
+        self._files = {name: file for name, file in self._files.items() if name in listed}
+        self._whole = dict(listed.items() & self._whole.items())
+        for name, identity in differing:
+            earlier = self._files[name].content if name in self._files else ""
+            with suppress(FileNotFoundError):
+                if taken := intake.take(name, identity, before.get(name) == identity, earlier):
+                    self._files[name] = file = ListedFile(name, identity, content=taken.content)
+                    if file.is_whole:
+                        self._whole[name] = identity
 
     def _list(self) -> Listing:
         """Refuses a listing that may lack files, because their rows would be deleted."""
@@ -93,6 +109,11 @@ class ListedTable:
             if batch.quarantined:
                 refusals = [unreadable_record(one.reason, one.value) for one in batch.quarantined]
                 yield pa.record_batch({JSON_ROWS: refusals})
+
+
+def _part(file: ListedFile) -> tuple[str, ...]:
+    """Tells the complete lines of a file from the whole file."""
+    return () if file.is_whole else (file.content,)
 
 
 def _texts(batch: RawBatch) -> Iterator[pa.RecordBatch]:

@@ -9,10 +9,9 @@ import pyarrow.compute as pc
 from numpy.typing import NDArray
 
 from alder.conversion import log_records
-from alder_common.records.lake_commits import HISTORY_KEY
 from tailer.decode import TableDecoder
 from tailer.decode.engine import Engine
-from tailer.sources.connector import BATCH_BYTES
+from tailer.sources.connector import BATCH_BYTES, FindErased
 from tailer.sources.lake.model import ReadFile, json_rows
 from tailer.sources.lake.row_hashes import NEW, ROW, Rows, hashed, notes_of
 from tailer.sources.model import ReadLimits
@@ -38,10 +37,17 @@ class RecordWriter:
     """Builds the records of one source. Not thread-safe."""
 
     def __init__(
-        self, limits: ReadLimits, is_history: bool, key_paths: Sequence[str], version_path: str = ""
+        self,
+        limits: ReadLimits,
+        mark: bytes,
+        key_paths: Sequence[str],
+        version_path: str = "",
+        find_erased: FindErased = lambda *_: None,
     ) -> None:
+        """``mark`` becomes the key of each record, unless it is empty."""
         self._limits = limits
-        self._is_history = is_history
+        self._mark = mark
+        self._find_erased = find_erased
         self._paths = key_paths, version_path
         self._decoder = TableDecoder()
         self._engine = Engine()
@@ -52,6 +58,10 @@ class RecordWriter:
         """Reads files in order. ``claim`` sets the offsets of the rows that are not new."""
         for table, numbers in self._tables(files):
             texts, types = json_rows(table) or self._decoder.typed_documents(table)
+            if (is_erased := self._find_erased(texts, types)) is not None:
+                texts, numbers = texts.filter(~is_erased), numbers[~is_erased]
+                if not len(numbers):
+                    continue
             claim(rows := hashed(texts, generation, *self._paths, self._engine))
             added = len(types or "") + log_records.FIXED_BYTES
             sizes = (pc.binary_length(texts).to_numpy() + added) * (rows["offset"] == NEW)
@@ -95,8 +105,8 @@ class RecordWriter:
             columns[log_records.ORIGINAL_SIZE_BYTES] = pc.if_else(is_large, sizes, None)
         if types:
             columns[log_records.TYPES.name] = pa.repeat(types, len(values))
-        if self._is_history:
-            columns[log_records.KEY] = pa.repeat(HISTORY_KEY, len(values))
+        if self._mark:
+            columns[log_records.KEY] = pa.repeat(self._mark, len(values))
         notes = pa.table({log_records.VALUE: notes_of(rows, firsts)})
         records = pa.concat_tables([pa.table(columns), notes], promote_options="default")
         claiming = np.unique(files[~is_new]).tolist()

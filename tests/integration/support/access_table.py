@@ -37,6 +37,7 @@ _RPCS = {
         "ClaimIndex": APPEND,
         "AddConventions": APPEND,
         "RecordBackup": BACKUP,
+        "SettleFiles": NODES,
         "RegisterPartitions StoreVerdict DeclareTable Heartbeat ClaimAlerts UpdateAlert": NODES,
     },
     "Checkpoints": {"Hold ReadChunk": BACKUP},

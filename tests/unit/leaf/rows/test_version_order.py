@@ -27,12 +27,12 @@ class Record(NamedTuple):
 
 def partitions_of(rng, streams, has_tables=False, deletes_in=None):
     partitions = [[] for _ in STREAMS]
-    for now in range(70):
+    for now in range(100):
         stream = rng.choice(streams)
         tier = TABLE if has_tables and stream == 0 and rng.random() < 0.5 else TIERS[stream]
         numbers = [-(2**63) + 9, 0, 5, 7]
         if stream == deletes_in and tier == STREAM:
-            numbers.append(UNNUMBERED)
+            numbers += [UNNUMBERED] * 2
         # A file's rank is independent of its place in a partition, and may exceed all log times.
         time_us = now if tier == STREAM else rng.choice([1, 2, 3]) << 56
         time_us -= TABLE_SHIFT_US if tier == TABLE else 0
