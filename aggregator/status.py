@@ -351,7 +351,8 @@ def _lags(
         for one in log_ends.partitions
     }
     lags = []
-    for source, partition in sorted({*collection.partition_keys, *ends, *at}):
+    keys = PositionVector(dict.fromkeys({*collection.partition_keys, *ends, *at}, 0))
+    for source, partition in sorted(collection.still_read(keys)):
         report = reports.get((source, partition), tailer_pb2.PartitionProgress())
         position, end = at[source, partition], ends.get((source, partition), -1)
         lag_us = lag_of(position, report, now_us)

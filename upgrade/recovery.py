@@ -172,7 +172,7 @@ class Recovery:
         if target is None or not all(later.answers(copy.collection_id, r) for r in _replicas(copy)):
             return True
         reached = [later.positions(copy.collection_id, replica) for replica in _replicas(copy)]
-        if not cut(reached).reaches(target):
+        if not cut(reached).reaches(copy.still_read(target)):
             return True
         if count_quarantined(copy, later) <= count_quarantined(collection, later):
             await self._end_rebuild(collection, copy, catalog_pb2.REBUILD_STEP_FINISH)

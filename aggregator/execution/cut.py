@@ -402,6 +402,6 @@ def _min_positions(
     for name, one in collections.items():
         as_of = as_of_cuts.get(name)
         vector = least.get(one.name, PositionVector()) if as_of is None else as_of.reached
-        vector = vector.without(one.removed_sources)
+        vector = one.still_read(vector) if vector.offsets else vector
         wanted[one.collection_id] = wanted[one.collection_id].merged(vector)
     return wanted

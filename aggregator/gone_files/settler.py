@@ -280,10 +280,9 @@ class _Attempt:
             lambda now: next_name(name) in now.collections, _CALL_S_MAX
         )
         copy = Collection.from_proto(response.collection)
-        read = {(one.name, at.partition) for one in copy.sources for at in one.current_partitions}
         # The second round is short, so that queries hardly wait for the copy after the swap.
         for _ in range(2):
-            await self._reach(copy.name, PositionVector({key: at[key] for key in read}))
+            await self._reach(copy.name, at)
             at = await self._reach(name, PositionVector())
         request.step, request.collection_id = catalog_pb2.REBUILD_STEP_FINISH, copy.collection_id
         await self.server.catalog.rebuild(request, _CALL_S_MAX)

@@ -19,6 +19,7 @@ from alder.catalog.erasures import Erasure
 from alder.catalog.identity import ServerIdentity
 from alder.catalog.index_settings import IndexSetting
 from alder.catalog.origins import Origins
+from alder.catalog.positions import PositionVector
 from alder.catalog.proto_fields import from_message, to_message
 from alder.catalog.shards import Replica, ReplicaState
 from alder.catalog.shards import Shard as Shard
@@ -356,6 +357,18 @@ class Collection:
             if source.name == name:
                 return source
         raise KeyError(name)
+
+    def still_read(self, at: PositionVector) -> PositionVector:
+        """Leaves out the removed sources and the files that are gone, which a copy never reads."""
+        gone = {
+            (source.name, one.partition)
+            for source in self.sources
+            if source.changes.gone
+            for one in source.partitions
+            if source.is_gone(one)
+        }
+        kept = at.without(self.removed_sources).offsets
+        return PositionVector({key: offset for key, offset in kept.items() if key not in gone})
 
     def with_found(self, names: Container[str]) -> list[Source]:
         """Returns the named sources, and the topics that named patterns have found."""

@@ -168,11 +168,13 @@ class Source:
     @property
     def current_partitions(self) -> tuple[SourcePartition, ...]:
         """The partitions that tailers should read: all but the single files that are gone."""
-        if not (gone := self.changes.gone):
+        if not self.changes.gone:
             return self.partitions
-        return tuple(
-            one for one in self.partitions if one.blocks or not range_at(gone, one.partition, 0)
-        )
+        return tuple(one for one in self.partitions if not self.is_gone(one))
+
+    def is_gone(self, entry: SourcePartition) -> bool:
+        """True if a partition is a single file that has been removed or replaced."""
+        return not entry.blocks and range_at(self.changes.gone, entry.partition, 0) is not None
 
     @property
     def file_count(self) -> int:

@@ -56,23 +56,18 @@ def source_rows(state: ClusterStatus, by_partition: bool) -> Mapping[str, list[R
         key = (collection, source, partition if by_partition else WHOLE_SOURCE)
         return rows.setdefault(key, Row(source))
 
-    replaced: set[tuple[str, str, int]] = set()
     for name, collection in state.catalog.collections.items():
         patterns = {one.found_by for one in collection.sources}
         for source in (one for one in collection.sources if one.name not in patterns):
-            current = _skipped(source)
-            numbers = {one.partition for one in source.partitions}
-            replaced.update((name, source.name, number) for number in numbers - current.keys())
-            for number, skipped in current.items():
+            for number, skipped in _skipped(source).items():
                 found = row(name, source.name, number)
                 found.is_topic = source.kind.is_external_stream
                 found.is_connector = source.kind.is_connector
                 found.skipped += skipped
                 found.states.update([State.PAUSED] * source.paused)
     for lag in state.lags:
-        key = (lag.collection, lag.source, lag.partition)
-        if (lag.partition != WHOLE_SOURCE or lag.lag_s is not None) and key not in replaced:
-            row(*key).lags.append(lag)
+        if lag.partition != WHOLE_SOURCE or lag.lag_s is not None:
+            row(lag.collection, lag.source, lag.partition).lags.append(lag)
     for one in state.progress():
         found = row(one.collection, one.source, one.partition)
         found.states.add(one.state)

@@ -185,6 +185,6 @@ class Search:
         if not (tailers := self.server.follower.snapshot.live_nodes(catalog_pb2.NODE_ROLE_TAILER)):
             raise unavailable("rows can't be erased because no tailer is running; start one")
         request, tailer = self._about_keys(), self.server.directory.tailer(tailers[0].node_id)
-        request.at.CopyFrom(at.without(self.collection.removed_sources).to_proto())
+        request.at.CopyFrom(self.collection.still_read(at).to_proto())
         response = await tailer.find_records(request, self.server.queries.left_s(self.run))
         return RecordSet.from_proto(response.records)

@@ -28,6 +28,7 @@ from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
+from alder.catalog.source_kinds import is_file_url
 from alder.common_errors import invalid, over_limit, unsupported
 from alder.conversion import log_records
 from alder.conversion.arrow_ipc import to_bytes
@@ -105,7 +106,10 @@ def _needs_keys(collection: Collection) -> bool:
 
     Otherwise a later patch would build on the deleted document, or a rewritten file bring it back.
     """
-    has_files = any(one.is_history or one.kind.is_in_place for one in collection.sources)
+    has_files = any(
+        one.is_history or one.kind.is_in_place or (one.kind.is_lake and is_file_url(one.url))
+        for one in collection.sources
+    )
     return collection.settings.merge or (collection.keyed and has_files)
 
 

@@ -225,7 +225,7 @@ def _cut(state: ClusterStatus, name: str) -> PositionVector | None:
 def _target(state: ClusterStatus, name: str) -> PositionVector | None:
     """Returns the old copy's cut, without the sources that the new copy does not read."""
     at, built = _cut(state, name), state.catalog.collections.get(next_name(name))
-    return at if at is None or built is None else at.without(built.removed_sources)
+    return at if at is None or built is None else built.still_read(at)
 
 
 def _cut_of_all(state: ClusterStatus, name: str) -> PositionVector | None:

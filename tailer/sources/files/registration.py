@@ -1,5 +1,6 @@
 """Prepares the new and changed files of one search for the catalog. All methods block."""
 
+import math
 import time
 from collections import deque
 from collections.abc import Mapping
@@ -74,9 +75,11 @@ class Registration:
                 logged_us = last_us = max(logged_us, last_us)
             file = files[name]._replace(found_us=found_us, logged_us=logged_us, stored_rank=rank)
             dated.append(file)
-        self.waiting = deque(sorted(dated, key=lambda file: file.time_us))
         if not (is_change or self.is_one_sequence):
             self._choose_uncounted([file for file in dated if not file.first_record])
+        # Only the files that share partitions must be in the order of their log times.
+        dated.sort(key=lambda file: -math.inf if file.name in self._uncounted else file.time_us)
+        self.waiting = deque(dated)
 
     def next_files(self) -> list[ListedFile]:
         """Detects and counts the first waiting files, for about a second."""

@@ -93,7 +93,7 @@ class KafkaSource(PartitionSource):
         self._last_time_us: int | None = None
         """The time of the last record that this consumer returned."""
         self._future_times = (
-            FutureTimes(clients, url, partition, collection)
+            FutureTimes(partition, collection)
             if collection and collection.settings.retain_us
             else None
         )

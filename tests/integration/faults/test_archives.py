@@ -63,30 +63,33 @@ def test_many_files_are_read_once_through_kills_and_a_rebuild(server, tmp_path):
         assert done.returncode == 0, done.stdout + done.stderr
     assert rows(server, "SELECT count(*), count_if(id % 100 = 7) FROM many") == [(7_920, 0)]
     (gone := tmp_path / "day=2026-03-01/18.parquet").unlink()
-    eventually(lambda: f"{gone} is gone" in server.alder("status").stdout, "the warning")
+    eventually(lambda: f"such as {gone}" in server.alder("status").stdout, "the problem")
     done = server.alder("verify", "many")
     assert done.returncode
     assert str(gone) in done.stdout + done.stderr
 
 
+@pytest.mark.parametrize("option", ["", "?history=true", "?removed=delete"])
 @pytest.mark.parametrize("version", [[], ["--version", "v"]])
-def test_history_neither_overrides_nor_revives_what_the_stream_wrote(server, tmp_path, version):
-    name, url = f"visits{len(version)}", f"file://{tmp_path}?history=true"
+def test_files_neither_override_nor_revive_what_the_stream_wrote(server, tmp_path, version, option):
+    name, url = f"visits{len(version)}_{len(option)}", f"file://{tmp_path}{option}"
     made = server.alder(
         "collection", "create", name, "--key", "id", "--deleted", "gone", *version, "--source", url
     )
     assert made.returncode == 0, made.stderr
     select = f"SELECT id, state FROM {name} ORDER BY id"
     with server.connect() as connection:
-        connection.append(name, [{"id": 1, "state": "paid", "v": 1}, {"id": 2, "gone": 1, "v": 1}])
+        connection.append(name, [{"id": 1, "state": "paid", "v": 2}, {"id": 2, "gone": 1, "v": 2}])
         future_s = 4_000_000_000
         write(tmp_path / "a", future_s, id=[1, 2, 3, 4], state=["old"] * 4, v=[2] * 4)
-        write(tmp_path / "b", future_s + 1, id=[4], state=["corrected"], v=[2])
+        write(tmp_path / "b", future_s - 1, id=[4], state=["corrected"], v=[2])
         await_rows(server, select, [(1, "paid"), (3, "old"), (4, "corrected")])
-        connection.append(name, [{"id": 3, "state": "paid", "v": 1}])
+        late = [{"id": 4, "state": "redelivered", "v": 1}] if version else []
+        connection.append(name, [*late, {"id": 3, "state": "paid", "v": 2}])
         await_rows(server, select, [(1, "paid"), (3, "paid"), (4, "corrected")])
         connection.execute(f"DELETE FROM {name} WHERE id = 4")
-        write(tmp_path / "c", future_s + 2, id=[4, 5], state=["compacted"] * 2, v=[2] * 2)
+        write(tmp_path / "c", future_s + 2, id=[4, 5], state=["corrected", "compacted"], v=[2] * 2)
+        (tmp_path / "b").unlink()
         await_rows(server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
 
 

@@ -226,7 +226,6 @@ class Scenario:
                 lambda: is_equal() and not time.sleep(0.35) and is_equal(),
                 "the model",
                 Error,
-                int(os.environ.get("W", 240)),
             )
         except AssertionError as error:
             extra, lacking = (

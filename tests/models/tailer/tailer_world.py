@@ -247,7 +247,7 @@ class FakeCatalog:
     ) -> catalog_pb2.RegisterPartitionsResponse:
         collection = self.snapshot.collections[request.collection]
         source = collection.source(request.source)
-        source = registered(source, request, ControllerSettings())
+        source = registered(collection, source, request, ControllerSettings())
         others = tuple(s for s in collection.sources if s.name != source.name)
         changed = replace(collection, sources=(*others, source))
         self.set(collections={collection.name: changed})

@@ -5,8 +5,6 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from alder.catalog.baseline import Baseline, KeyForm
 from alder.catalog.model import Collection, Node, Shard, Snapshot
@@ -15,64 +13,13 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from alder_common.catalog.slots import SLOTS
 from controller.changes import CatalogState, PutCollection, PutNode, RemoveCollection
-from controller.collections.partitions import registered_files, registered_topic
+from controller.collections.partitions import registered_topic
 from controller.collections.rebuild import begun, finished
 from controller.collections.requests import check_create, sources, unknown_collection
 from controller.liveness import Liveness
 from controller.settings import ControllerSettings
 
-FILES = st.lists(
-    st.builds(SourcePartition, st.just(0), st.text("abcdef", min_size=1, max_size=2), st.just("i")),
-    max_size=12,
-)
-
-
-@given(st.lists(FILES, max_size=5))
-def test_numbers_ascend_and_stay(rounds: list[list[SourcePartition]]) -> None:
-    source = Source("file1", "file:///x")
-    numbers: dict[str, int] = {}
-    for found in rounds:
-        source = registered_files(source, found)
-        assert [entry.partition for entry in source.partitions] == list(
-            range(len(source.partitions))
-        )
-        now = {entry.name: entry.partition for entry in source.partitions}
-        assert numbers.items() <= now.items(), "a known file got another number"
-        assert now.keys() == numbers.keys() | {entry.name for entry in found}
-        numbers = now
-        assert registered_files(source, found) is source
-
-
-def test_a_changed_file_is_refused() -> None:
-    source = registered_files(Source("file1", "u"), [SourcePartition(0, "a", "1")])
-    with pytest.raises(AlderError, match="the file a changed") as caught:
-        registered_files(source, [SourcePartition(0, "b", "1"), SourcePartition(0, "a", "2")])
-    assert caught.value.reason is Reason.IDENTITY_CHANGED
-    with pytest.raises(AlderError):
-        registered_files(source, [SourcePartition(0, "b", "1"), SourcePartition(0, "b", "2")])
-
-
-def test_a_file_keeps_the_format_in_which_it_was_first_read() -> None:
-    found = SourcePartition(0, "a", "1", format="csv")
-    source = registered_files(Source("file1", "u"), [found])
-    assert registered_files(source, [replace(found, format="jsonl")]) == source
-    assert Source.from_proto(source.to_proto()).partitions == (found,)
-
-
 TOPIC = Source("kafka1", "kafka://a:9092/t")
-
-
-def test_a_changed_file_that_is_read_again_is_a_partition_of_its_own() -> None:
-    source = Source("file1", "u")
-    for identity in ("1", "2", "2", "1"):
-        found = [SourcePartition(0, "a", identity), SourcePartition(0, "b", "1")]
-        source = registered_files(source, found, reread=True)
-    assert source.partitions == (
-        SourcePartition(0, "a", "1"),
-        SourcePartition(1, "b", "1"),
-        SourcePartition(2, "a", "2"),
-    )
-    assert [entry.partition for entry in source.current_partitions] == [1, 2]
 
 
 def partitions(*begins: int) -> list[SourcePartition]:

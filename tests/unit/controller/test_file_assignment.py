@@ -1,4 +1,4 @@
-"""New files share a few partitions, in the order that decides which row of a key wins."""
+"""New files share a few partitions, in which log times never decrease."""
 
 import random
 from dataclasses import replace
@@ -12,16 +12,23 @@ from alder.catalog.model import Collection, Snapshot, next_name
 from alder.catalog.sources import SkippedRange, Source
 from alder.errors import AlderError
 from alder.v1 import catalog_pb2
-from controller.collections.file_assignment import SHARED_PARTITIONS, with_files
+from controller.collections import file_assignment
+from controller.collections.file_assignment import SHARED_PARTITIONS
 from controller.collections.partitions import registered, registration
 from controller.settings import ControllerSettings
 
 SOURCE = Source("file1", "file:///d")
+COLLECTION = Collection("c", 1, sources=(SOURCE,))
 SETTINGS = ControllerSettings()
 
 
 def file(number, time_s, size=100, offsets=5):
-    return ListedFile(f"/d/{number:07}", f"{size}:{time_s * 10**9}", "jsonl", 0, offsets)
+    identity, content = f"{size}:{time_s * 10**9}", f"{size}:{number}:text"
+    return ListedFile(f"/d/{number:07}", identity, "jsonl", 0, offsets, content, 7, 0, number + 1)
+
+
+def with_files(source, files, is_one_sequence=False):
+    return file_assignment.with_files(source, files, is_one_sequence)
 
 
 def request(files, known=0, **fields):
@@ -31,12 +38,11 @@ def request(files, known=0, **fields):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_rows_are_ordered_by_time_and_then_by_registration(seed, monkeypatch):
+def test_each_file_gets_offsets_once_and_in_the_order_of_time(seed, monkeypatch):
     monkeypatch.setattr(file_blocks, "BLOCK_FILES_MAX", 7)
     rng, source, every = random.Random(seed), SOURCE, []
     for step in range(1, 16):
         newest = max((one.time_us // 10**6 for one in every), default=0)
-        # A file that is dated back has no tie with an earlier step.
         begin = rng.choice([100 * rng.randrange(30) + step, newest])
         times = sorted(begin + 100 * rng.randrange(4) for _ in range(rng.choice([1, 2, 40])))
         files = [
@@ -45,11 +51,8 @@ def test_rows_are_ordered_by_time_and_then_by_registration(seed, monkeypatch):
         ]
         every += files
         source = Source.from_proto(with_files(source, files).to_proto())
-    placed = [(one, entry.partition) for entry in source.partitions for one in entry.files()]
-    placed.sort(key=lambda pair: (pair[0].time_us, pair[1], pair[0].begin))
-    assert [(*one[:3], one.end - one.begin) for one, _ in placed] == [
-        (*one[:3], one.end) for one in sorted(every, key=lambda one: one.time_us)
-    ]
+    placed = sorted(one for entry in source.partitions for one in entry.files())
+    assert [one._replace(begin=0, end=one.end - one.begin) for one in placed] == every
     assert source.file_count == len(every)
     for entry in (one for one in source.partitions if one.blocks):
         files = list(entry.files())
@@ -72,19 +75,27 @@ def test_many_files_take_few_partitions_and_a_new_one_encodes_one_block():
     assert len(blocks[1] - blocks[0]) == 1
 
 
+def test_records_that_build_on_each_other_share_one_partition():
+    source = SOURCE
+    for first in range(0, 40, 10):
+        source = with_files(source, [file(n, n, 9 << 20) for n in range(first, first + 10)], True)
+    (entry,) = source.partitions
+    assert [one.name for one in entry.files()] == [file(n, n).name for n in range(40)]
+
+
 def test_a_request_that_is_repeated_or_outdated_adds_no_file():
     files = [file(n, n) for n in range(20)]
-    source = registered(SOURCE, request(files), SETTINGS)
+    source = registered(COLLECTION, SOURCE, request(files), SETTINGS)
     assert source.file_count == 20
-    # A tailer of an earlier release sees only the first file of each partition.
-    found = [catalog_pb2.SourcePartition(name=files[3].name, identity=files[3].identity)]
-    for outdated in (request(files), request([], found=found)):
+    for outdated in (request(files), request([], 20, round=1)):
         with pytest.raises(AlderError, match="lacks files of file1"):
-            registered(source, outdated, SETTINGS)
+            registered(COLLECTION, source, outdated, SETTINGS)
     with pytest.raises(AlderError, match="at most 20 files"):
-        registered(source, request([file(20, 20)], 20), replace(SETTINGS, files_max=20))
+        registered(COLLECTION, source, request([file(20, 20)], 20), replace(SETTINGS, files_max=20))
     with pytest.raises(AlderError, match="each new file needs"):
-        registered(source, request([ListedFile("/d/x", "none", "jsonl", 0, 1)], 20), SETTINGS)
+        registered(
+            COLLECTION, source, request([ListedFile("/d/x", "none", "jsonl", 0, 1)], 20), SETTINGS
+        )
 
 
 def test_no_file_gets_offsets_that_a_seek_has_skipped():

@@ -395,18 +395,14 @@ def test_files_are_found_and_read_once(tmp_path: Path) -> None:
             put(tmp_path / "d.jsonl", b'{"late":true}\n')
             await until(lambda: world.reached("file1", 3, 1))
             put(tmp_path / "d.jsonl", b'{"late":true}\n{"later":true}\n')
-
-            async def error() -> str:
-                return (await progress(tailers))["file1", 3].error
-
-            await until(lambda: contains(error(), "changed"))
+            await until(lambda: world.reached("file1", 4, 2))  # Only the new line is read.
 
             async def end() -> int:
                 return (await progress(tailers))["file1", 0].end_offset
 
             await until(lambda: equals(end(), 1_000))
         rows = world.rows()
-        assert len(rows) == 2_003
+        assert len(rows) == 2_004
         by_file = [row for row in rows if row["born"] == "file1/2"]
         assert [(row.get("int:n"), row["string:name"]) for row in by_file] == [
             (1, "one"),
@@ -471,15 +467,15 @@ def test_positions_move_together_for_shards_without_rows(shards: int) -> None:
     run(main)
 
 
-def test_a_changed_file_is_read_again_as_a_partition_of_its_own_by_setting(tmp_path: Path) -> None:
+def test_a_changed_file_is_read_again_at_new_offsets(tmp_path: Path) -> None:
     async def main() -> None:
         path = tmp_path / "a.jsonl"
         path.write_text('{"n":1}\n{"n":2}\n')
         world = World(url=f"file://{tmp_path}/*")
-        async with world.running(replace(FAST, changed_files="reread")) as tailers:
+        async with world.running() as tailers:
             await until(lambda: world.reached("file1", 0, 2))
             put(path, b'{"n":3}\n{"n":4}\n{"n":5}\n')
-            await until(lambda: world.reached("file1", 1, 3))
+            await until(lambda: world.reached("file1", 1, 4))
 
             async def states() -> dict[tuple[str, int], str]:
                 return {key: part.error for key, part in (await progress(tailers)).items()}

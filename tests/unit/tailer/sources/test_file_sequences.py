@@ -16,17 +16,18 @@ from tailer_world import FAST, FakeLeaf, World
 from waiting import until
 
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_changes import FileChanges, Gone, GoneRange
 from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
 from alder.v1 import tailer_pb2
 from alder_common.file_identity import identity_of
 from controller.collections.file_assignment import with_files
-from tailer.sources.files import sequence
 from tailer.sources.files.driver import Driver
 from tailer.sources.files.formats import detect_format
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.reader import FileReader
-from tailer.sources.files.sequence import FileSequence, counted
+from tailer.sources.files.registration import count_records
+from tailer.sources.files.sequence import FileSequence
 
 
 @pytest.fixture
@@ -38,7 +39,7 @@ def pool():
 def source_of(paths):
     files = (ListedFile(str(path), identity_of(path.stat())) for path in paths)
     source = Source("file1", f"file://{paths[0].parent}")
-    return with_files(source, [counted(FileReader(LIMITS), file) for file in files])
+    return with_files(source, [count_records(FileReader(LIMITS), file) for file in files], False)
 
 
 def opened(source, pool, limits=LIMITS):
@@ -92,10 +93,10 @@ def test_a_sequence_has_the_records_of_its_files_from_any_offset(seed, tmp_path,
         assert rows_of(batch) == [row for row in rows if offset <= row[0] < batch.end]
 
 
-def test_a_lost_file_is_waited_for_and_is_then_given_up_for_later_ones(tmp_path, pool, monkeypatch):
+def test_a_lost_file_is_waited_for_until_it_is_known_to_be_gone(tmp_path, pool):
     paths = write_lines(tmp_path, range(4))
     source = source_of(paths)
-    subject = opened(source, pool)
+    subject = FileSequence(lambda: source, 0, FileReader(LIMITS), pool)
 
     def read(offset):
         return asyncio.run(subject.read(offset, 0))
@@ -108,16 +109,19 @@ def test_a_lost_file_is_waited_for_and_is_then_given_up_for_later_ones(tmp_path,
     paths[1].write_text("{}")
     assert read(0).end == 4
     assert waits(4)
-    monkeypatch.setattr(sequence, "PATIENCE_S", 0)
-    tmp_path.rename(away := tmp_path.with_name("away"))
-    assert waits(4), "all files are missing, as if a disk were not mounted"
-    away.rename(tmp_path)
+    (gap,) = Driver(FAST, None).gaps(source)
+    assert f"{paths[1]} has changed" in gap.reason
+    gone = (GoneRange(0, 4, 8, Gone.MISSING),)
+    source = replace(source, changes=FileChanges(gone=gone))
     lost = read(4)
     assert (lost.end, lost.is_loss, [one.offset for one in lost.quarantined]) == (8, True, [7])
     assert f"3 records of {paths[1]} were not read" in lost.quarantined[0].reason
     assert [offset for offset, _ in rows_of(read(8))] == [8, 9, 10, 12, 13, 14]
     (gap,) = Driver(FAST, None).gaps(source)
-    assert f"{paths[1]} has changed" in gap.reason
+    assert f"{paths[1]} has been removed or replaced" in gap.reason
+    source = replace(source, changes=FileChanges(gone=gone, unread=gone))
+    assert not list(Driver(FAST, None).gaps(source)), "a rebuilt copy does without it"
+    assert not read(4).quarantined
 
 
 def test_files_that_keep_arriving_are_read_once_with_few_pushes(tmp_path):
@@ -129,9 +133,8 @@ def test_files_that_keep_arriving_are_read_once_with_few_pushes(tmp_path):
             replies = [await one.describe(tailer_pb2.DescribeTailerRequest()) for one in tailers]
             return "".join(one.message for reply in replies for one in reply.warnings)
 
-        async def warns(*parts):
-            text = await warning()
-            return all(part in text for part in parts)
+        def source():
+            return next(iter(world.catalog.snapshot.collections.values())).source("file1")
 
         async with world.running() as tailers:
             await until(lambda: len(world.rows()) >= 900)
@@ -143,7 +146,10 @@ def test_files_that_keep_arriving_are_read_once_with_few_pushes(tmp_path):
             assert not await warning()
             paths[5].unlink()
             os.utime(paths[7], (1, 1))
-            await until(lambda: warns(f"{paths[5]} is gone", f"{paths[7]} changed"))
+            await until(lambda: source().changes.gone)
+            ((partition, begin, end, *_),) = source().changes.gone
+            gone = next(source().partitions[partition].files(begin))
+            assert (gone.name, gone.end) == (str(paths[5]), end), "a new date is no change"
         assert sorted(row["int:n"] for row in world.rows()) == sorted([*range(320)] * 3)
         assert len(world.stored[0].state.positions.offsets) <= 5
 

@@ -13,10 +13,10 @@ from file_reading import LIMITS, rows_of
 
 from alder.catalog.conventions import Conventions
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_changes import FileChanges
 from alder.catalog.model import Collection
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source, SourcePartition
-from alder.states.source_state import WHOLE_SOURCE
 from alder_common.file_identity import identity_of
 from tailer.settings import TailerSettings
 from tailer.sources.files import listing
@@ -40,7 +40,7 @@ def names(root, pattern, **options):
 def search(url, *registered):
     files = (SourcePartition(n, str(p), identity_of(p.stat())) for n, p in enumerate(registered))
     source = Source("file1", url, partitions=tuple(files))
-    return Discovery(None, "c", source, TailerSettings())._search(source)
+    return Discovery(None, Collection("c", 1), source, TailerSettings())._search(source)
 
 
 def test_patterns_match_what_glob_matches(tmp_path):
@@ -186,14 +186,14 @@ def test_the_files_of_a_table_are_not_read_one_by_one(tmp_path, marker, table_fo
     touch(tmp_path, f"t/{marker}", "t/data/d=1/a.parquet", "plain/b.parquet", "plain/metadata/c")
     for pattern, new in [("**/*.parquet", 1), ("t/data/d=1/", 0), ("t/data/*/a*", 0)]:
         found = search(f"file://{tmp_path}/{pattern}")
-        assert (len(found.new), found.table) == (new, None)
-        assert f"{table_format} table file://{tmp_path}/t are not" in found.errors[WHOLE_SOURCE]
+        assert (len(found.differing), found.table) == (new, None)
+        assert f"{table_format} table file://{tmp_path}/t are not" in found.error
     for pattern in ("t", "t/**/*.parquet", "t/data/**"):
         found = search(f"file://{tmp_path}/{pattern}")
-        assert not found.new
+        assert not found.differing
         assert (found.table is None) == (table_format == "Hudi")
     for pattern in ("t/data/d=1/a.parquet", "t/data?tables=ignore", f"t/{marker.split('/')[0]}"):
-        assert len(search(f"file://{tmp_path}/{pattern}").new) == 1
+        assert len(search(f"file://{tmp_path}/{pattern}").differing) == 1
     loaded = search(f"file://{tmp_path}/t/data", tmp_path / "t/data/d=1/a.parquet")
     assert "were loaded one by one" in "".join(loaded.warnings)
 
@@ -201,14 +201,24 @@ def test_the_files_of_a_table_are_not_read_one_by_one(tmp_path, marker, table_fo
 def test_a_transactional_hive_table_is_refused(tmp_path):
     touch(tmp_path, "t/d=1/delete_delta_0000002_0000002_0000/bucket_00000")
     found = search(f"file://{tmp_path}/**")
-    assert not found.new
-    assert "transactional Hive table" in found.errors[WHOLE_SOURCE]
+    assert not found.differing
+    assert "transactional Hive table" in found.error
 
 
-def test_files_that_are_gone_or_hidden_are_reported_unless_they_may_expire(tmp_path):
+def test_files_that_are_hidden_or_removed_are_missing(tmp_path):
     touch(tmp_path, "a", "_temporary/b")
-    assert "is hidden" in "".join(search(f"file://{tmp_path}", tmp_path / "_temporary/b").warnings)
-    for options, is_warned in (("", True), ("?removed=keep", False)):
+    assert search(f"file://{tmp_path}", hidden := tmp_path / "_temporary/b").missing == {
+        str(hidden)
+    }
+    for options in ("", "?removed=keep"):
         source = Source("s", f"file://{tmp_path}{options}", "", (SourcePartition(0, "/no", "1:1"),))
-        found = Discovery(None, "c", source, TailerSettings())._search(source)
-        assert ("/no is gone" in "".join(found.warnings)) == is_warned
+        found = Discovery(None, Collection("c", 1), source, TailerSettings())._search(source)
+        assert found.missing == {"/no"}
+
+
+def test_no_row_is_deleted_while_the_folder_is_missing(tmp_path):
+    known, chosen = (SourcePartition(0, "/no", "1:1"),), FileChanges(removed="delete")
+    source = Source("s", f"file://{tmp_path}/unmounted/*", "", known, changes=chosen)
+    found = Discovery(None, Collection("c", 1), source, TailerSettings())._search(source)
+    assert not found.missing
+    assert "no row is deleted" in found.error

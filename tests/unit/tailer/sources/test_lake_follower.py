@@ -28,8 +28,8 @@ from tailer.sources.lake.records import RecordWriter
 from tailer.sources.model import ReadLimits
 
 LIMITS = ReadLimits(1 << 20, 4, 1_000, 100)
-WRITERS = {"": RecordWriter(LIMITS, False, []), "id": RecordWriter(LIMITS, False, ["id"])}
-VERSIONED = RecordWriter(LIMITS, False, ["id"], "v")
+WRITERS = {"": RecordWriter(LIMITS, b"", []), "id": RecordWriter(LIMITS, b"", ["id"])}
+VERSIONED = RecordWriter(LIMITS, b"", ["id"], "v")
 OTHER = b'{"from": "a client"}'
 
 

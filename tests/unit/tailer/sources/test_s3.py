@@ -17,11 +17,12 @@ from tailer_world import World
 from waiting import until
 
 from alder.catalog.file_blocks import ListedFile
+from alder.catalog.model import Collection
 from alder.catalog.sources import Source, SourcePartition
 from alder.errors import AlderError
 from tailer.settings import TailerSettings
 from tailer.sources.files.discovery import Discovery
-from tailer.sources.files.driver import _file_problem
+from tailer.sources.files.driver import Driver
 from tailer.sources.files.listing import list_files
 from tailer.sources.files.partition import FileSource
 from tailer.sources.files.reader import FileReader
@@ -121,16 +122,10 @@ def test_the_same_bytes_with_another_time_are_not_a_change(bucket: Bucket) -> No
     objects |= {"same.json": b"{}", "other.json": b"[]"}
     identity = f"2:5:{tag_of(b'{}')}"
     known = tuple(SourcePartition(n, f"{url}/{key}", identity) for n, key in enumerate(objects))
-    discovery = Discovery(None, "c", Source("s", f"{url}/*", "", known), TailerSettings())
-
-    async def look() -> None:
-        running = asyncio.create_task(discovery.run())
-        await until(lambda: discovery.errors)
-        running.cancel()
-
-    asyncio.run(look())
-    assert list(discovery.errors) == [1]
-    assert [bool(_file_problem(one.name, identity)) for one in known] == [False, True]
+    source = Source("s", f"{url}/*", "", known)
+    found = Discovery(None, Collection("c", 1), source, TailerSettings())._search(source)
+    assert list(found.differing) == [f"{url}/other.json"]
+    assert [gap.partition for gap in Driver(TailerSettings(), None).gaps(source)] == [1]
 
 
 def test_many_objects_are_read_once_with_their_partitions_and_without_a_table(bucket: Bucket):
