@@ -109,12 +109,13 @@ def _search_hidden(
             (streams.index(key) << PLACE_BITS) + place
             for one in request.withdrawn
             if (key := (one.source, one.partition)) in streams
-            for place in streams.first_places(np.asarray([one.begin, one.end])).tolist()
+            for place in streams.first_places(np.asarray([one.begin, one.end], np.int64)).tolist()
         ]
     )
 
     def are_withdrawn(row_ids: RowIds) -> Mask:
-        return bounds.searchsorted(row_ids, "right") % 2 == 1
+        mask: Mask = bounds.searchsorted(row_ids, "right") % 2 == 1
+        return mask
 
     check()
     # A tombstone names only the first higher version of a partition, and a later one may stay.

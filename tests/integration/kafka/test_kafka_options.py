@@ -212,7 +212,7 @@ def test_a_record_from_the_future_stops_its_partition_instead_of_expiring_all_ro
     has(connection, "c", [0, 1, 4])
 
 
-def test_a_partition_whose_records_are_all_dated_ahead_is_read_from_any_offset(
+def test_the_first_record_of_a_partition_expires_no_row_either(
     kafka: KafkaCluster, connection: Connection
 ) -> None:
     topic = kafka.new_topic(message_timestamp_after_max_ms=str(2**62))
@@ -222,7 +222,9 @@ def test_a_partition_whose_records_are_all_dated_ahead_is_read_from_any_offset(
     for start in (0, 2):
         url = kafka.url(topic, f"start={start}")
         connection.create_collection(f"c{start}", source_urls=[url], settings=kept)
-        has(connection, f"c{start}", [*range(start, 3)])
+        connection.append(f"c{start}", [{"n": 9}])
+        says(connection, f"c{start}", f"seek SOURCE {start + 1} --partition 0`")
+        has(connection, f"c{start}", [9])
 
 
 def test_unusual_records_do_not_stop_ingest(kafka: KafkaCluster, connection: Connection) -> None:

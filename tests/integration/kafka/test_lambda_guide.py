@@ -83,7 +83,6 @@ def test_the_view_equals_the_batch_result_of_spark(kafka, tmp_path, removed):
         for line in commands.splitlines():
             line = line.replace("kafka://broker1:9092/visits", kafka.url(topic))
             line = line.replace("s3://archive/visits", f"file://{archive}")
-            line = line.replace("removed=delete", f"removed={removed}")
             line = line.replace("batch-result.parquet", str(result))
             done = server.alder(*shlex.split(line)[1:])
             assert done.returncode == 0 or "status" in line, done.stdout + done.stderr
@@ -112,7 +111,7 @@ def test_the_view_equals_the_batch_result_of_spark(kafka, tmp_path, removed):
             stream([event(number) | {"page": None} for number in rng.sample(range(12_000), 900)])
             run(create)
             spark("append", file_of(events[:4_000]))
-            run(add)
+            run(f"{add}alder source visits set removed={removed}")
             spark("append", file_of(events[4_000:10_000]), kills=2)
             stream([event(number) for number in rng.sample(range(13_000), 500)])
             spark("rewrite", "true", kills=2)
