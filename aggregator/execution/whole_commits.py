@@ -49,13 +49,18 @@ class WholeCommits:
     async def check_loaded(
         self, collection: Collection, at: PositionVector, timeout_s: float
     ) -> None:
-        """Raises NotLoaded if the newest positions lack a part of a table's first commit."""
+        """Raises NotLoaded if the newest positions lack a part of a table's first commit.
+
+        That is also so while a table needs a new copy, because it has lowered versions.
+        """
         offset = at[_LOG]
         for source in collection.sources:
             if source.kind.is_lake:
-                end = (await self._commits(collection, source.url, offset, timeout_s)).loaded_at
-                if end is None or offset < end:
-                    raise NotLoaded(collection, source, offset, end)
+                commits = await self._commits(collection, source.url, offset, timeout_s)
+                if commits.loaded_at is None or offset < commits.loaded_at:
+                    raise NotLoaded(collection, source, offset, commits.loaded_at)
+                if commits.differs_at > collection.copy_begin:
+                    raise NotLoaded(collection, source, offset, None)
 
     async def check_past(
         self, collection: Collection, at: PositionVector, is_time: bool, timeout_s: float
@@ -85,7 +90,7 @@ class WholeCommits:
         warnings = []
         if opened_us and self.wall_clock_us() - min(opened_us) > _SLOW_COMMIT_US:
             warnings.append(f"{name} lacks a commit that is being loaded, and later appends")
-        if any(one.is_cut or one.differs_at > collection.copy_begin for one in tables):
+        if any(one.is_cut for one in tables):
             warnings.append(f"{name} lacks rows of its table")
         return WholeCut(
             at if offset == at[_LOG] else PositionVector({**at.offsets, _LOG: offset}),

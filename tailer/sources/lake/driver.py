@@ -29,8 +29,8 @@ from tailer.sources.model import ReadLimits
 
 _MESSAGE_CHARACTERS_MAX: Final = 400
 _LOWERED: Final = (
-    "the table has lowered the --version of some keys, so they are missing; unless the table is "
-    "being copied again, create the collection again"
+    "the table has lowered the --version of some keys, and the collection has other rows, so it "
+    "can't be copied again; create the collection again, or remove the source to keep the rest"
 )
 
 
@@ -90,7 +90,7 @@ class TableConnector(Connector):
                     name, version = version.name, None
                 target.problem, target.activity = "", ""
                 target.current_at_s, target.backlog_bytes = begun_s, 0
-                await self._swap_copy(ledger)
+                await self._swap_copy(ledger, follower.needs_copy)
                 await asyncio.sleep(self._interval_s)
         except AlderError as error:
             # Queries wait for the first commit, which for an empty folder has no rows.
@@ -132,17 +132,18 @@ class TableConnector(Connector):
             table = await self._open(other, Conventions.of(other.collection), run)
             await follower.apply(await run(table.newer_than, ""), deleted_elsewhere=deleted)
 
-    async def _swap_copy(self, ledger: Ledger) -> None:
+    async def _swap_copy(self, ledger: Ledger, needs_copy: bool) -> None:
         """Swaps in a copy without earlier generations, whose fields and versions would remain.
 
         The copy is built from the end of the log, so the table must be all that the collection has.
         """
         target, begin = self._target, ledger.state.copy_from
         collection = target.collection
-        target.warning = _LOWERED * (ledger.commits.differs_at > collection.copy_begin)
-        if begin <= collection.copy_begin or len(collection.sources) > 2:
-            return
-        if await target.log.has_other_partitions():
+        target.warning = ""
+        has_copy = begin > collection.copy_begin and len(collection.sources) <= 2
+        if not has_copy or await target.log.has_other_partitions():
+            if ledger.commits.differs_at > collection.copy_begin and not needs_copy:
+                target.problem = _LOWERED
             return
         try:
             # Later commits wait, or the swap could take queries back to an earlier one.
@@ -163,9 +164,14 @@ def _mark_of_rows(target: Target, ledger: Ledger) -> bytes:
         )
     # New rows must not rank below the table's earlier rows, which are then deleted.
     state, collection = ledger.state, target.collection
+    is_history = LakeUrl.parse(target.source.url).is_history
     if not state.records:
-        is_history = LakeUrl.parse(target.source.url).is_history
         ledger.state = state = replace(state, is_history=is_history, is_ranked=True)
+    if is_history and not state.is_history and collection.keyed:
+        raise unsupported(
+            "the table was loaded without history=true; add its source without that option, or "
+            "create the collection again"
+        )
     if state.is_history or state.is_ranked:
         return HISTORY_KEY if state.is_history else TABLE_KEY
     has_topic = any(one.kind.is_external_stream for one in collection.sources)

@@ -213,7 +213,8 @@ def test_history_never_overrides_other_writers(server, tmp_path, version_path):
         archive([5, 6])
         wait_for((1, "new"), (3, "new"), (6, "old"))
         db.change_sources(name, remove_sources=["history1"], add_urls=[url])
-        eventually(lambda: "loaded with history=true" in "".join(errors(db, name)), "the refusal")
+        archive([1, 7])
+        wait_for((1, "new"), (3, "new"), (6, "old"), (7, "old"))
 
 
 def test_a_rewritten_file_brings_back_no_deleted_or_erased_row(server, tmp_path):
@@ -270,10 +271,12 @@ def test_sql_writes_warn_or_are_refused_and_a_new_copy_undoes_them(server, tmp_p
 
 
 @pytest.mark.parametrize("is_alone", [True, False])
-def test_a_table_that_lowers_versions_is_copied_again_or_warned_of(server, tmp_path, is_alone):
+def test_a_table_that_lowers_versions_is_copied_again_or_refused(server, tmp_path, is_alone):
     def read():
         cursor = db.execute(f"SELECT id, version FROM {name} WHERE id < 9 ORDER BY id")
-        return cursor.fetchall(), "lacks rows of its table" in "".join(cursor.trailer.warnings)
+        found = cursor.fetchall()
+        assert found, "a result without the lowered keys"
+        return found
 
     name, first = f"lowered_{is_alone:d}", [(1, 1), (2, 1)]
     deltalake.write_deltalake(tmp_path, pa.table({"id": [1, 2], "version": [1, 1]}))
@@ -282,11 +285,15 @@ def test_a_table_that_lowers_versions_is_copied_again_or_warned_of(server, tmp_p
         db.create_collection(name, key_path="id", settings=settings)
         db.append(name, [{"id": 9, "version": 1}] * (not is_alone))
         db.change_sources(name, add_urls=[f"file://{tmp_path}?format=delta"])
-        eventually(lambda: read() == (first, False), "the snapshot", alder.Error)
+        eventually(lambda: read() == first, "the snapshot", alder.Error)
         deltalake.DeltaTable(tmp_path).update({"version": "2"})
-        eventually(lambda: read() == ([(1, 2), (2, 2)], False), "the update")
+        eventually(lambda: read() == [(1, 2), (2, 2)], "the update")
         deltalake.DeltaTable(tmp_path).restore(0)
-        eventually(lambda: read() == ((first, False) if is_alone else ([], True)), "the restore")
+        if is_alone:
+            eventually(lambda: read() == first, "the restore", alder.Error)
+        else:
+            with pytest.raises(alder.Error, match="lowered the --version"):
+                eventually(lambda: not read(), "the refusal")
 
 
 def test_a_table_is_not_loaded_twice_after_a_restore_to_a_position(tmp_path, request):
@@ -329,15 +336,12 @@ def test_a_deleted_row_takes_all_documents_of_its_transformation(server, tmp_pat
 
 
 @pytest.mark.parametrize(
-    ("options", "others", "message"),
+    ("options", "message"),
     [
-        ({"key_path": "id", "settings": CollectionSettings(merge=True)}, [], "patches"),
-        ({"key_path": "_key"}, [], "name a column"),
-        ({"key_path": "id"}, ["kafka://127.0.0.1:1/orders"], "history=true"),
+        ({"key_path": "id", "settings": CollectionSettings(merge=True)}, "patches"),
+        ({"key_path": "_key"}, "name a column"),
     ],
 )
-def test_combinations_that_would_be_wrong_are_refused(server, tmp_path, options, others, message):
+def test_combinations_that_would_be_wrong_are_refused(server, tmp_path, options, message):
     with server.connect() as db, pytest.raises(alder.ProgrammingError, match=message):
-        db.create_collection(
-            "no", source_urls=[f"file://{tmp_path}?format=delta", *others], **options
-        )
+        db.create_collection("no", source_urls=[f"file://{tmp_path}?format=delta"], **options)
