@@ -160,11 +160,11 @@ def choose_format(
 
 
 def detect_format(
-    file: StoredFile, written_us: int, options: ReadOptions, may_unpack: bool = True
+    file: StoredFile, written_us: int, options: ReadOptions, stored: str | None = None
 ) -> Format:
-    """Decides how a file is read. ``may_unpack`` allows other compressions than gzip and zstd.
+    """Decides how a file is read. Raises OSError.
 
-    Raises OSError.
+    ``stored``: the mark of a file that an earlier release has registered. It keeps its records.
     """
     is_log = options.pattern or options.format in LOG_FORMATS
     chosen = "" if is_log else options.format or _SUFFIXES.get(format_suffix(file.name), "")
@@ -175,17 +175,18 @@ def detect_format(
     is_plain = (
         head and not (options.encoding or may_be_compressed(head))
     ) or chosen in _UNCOMPRESSED
-    may_be_packed = may_unpack and not (is_plain or isinstance(file, CompressedFile))
+    may_be_packed = not stored and not (is_plain or isinstance(file, CompressedFile))
     if may_be_packed and (compressed := compressed_file(file)):
-        return detect_format(compressed, written_us, options).inside("compressed")
+        return detect_format(compressed, written_us, options, stored).inside("compressed")
     if head.startswith(ZIP) and is_spreadsheet(file):
         chosen = "xlsx"
     elif head.startswith(ZIP) and not isinstance(file, ArchivedFile):
         try:
-            return detect_format(only_file(file), written_us, options, may_unpack).inside("zip")
+            return detect_format(only_file(file), written_us, options, stored).inside("zip")
         except UnreadableError:
             return Format("jsonl").inside("zip")  # The reader reports why it can't be opened.
-    if (is_log or not chosen) and (log := _log_format(file, written_us, options, head)):
+    is_strict = stored is not None
+    if (is_log or not chosen) and (log := _log_format(file, written_us, options, head, is_strict)):
         return log
     chosen = chosen or _found_format(head)
     if chosen not in {"json", "jsonl"}:
@@ -230,13 +231,13 @@ def adds_origin(reader: object, options: ReadOptions) -> bool:
 
 
 def _log_format(
-    file: StoredFile, written_us: int, options: ReadOptions, head: bytes
+    file: StoredFile, written_us: int, options: ReadOptions, head: bytes, is_strict: bool
 ) -> Format | None:
     encoding = options.encoding
     if b"\0" in head and not encoding and _found_format(head) in _LINE_FORMATS:
         encoding = marked_encoding(head)
         head = _head(file, encoding)
-    log = _found_log(head, options, written_us, file.name)
+    log = _found_log(head, options, written_us, file.name, is_strict)
     if log is None:
         return None
     return Format("log", (), encoding or "", _ends_lines_with_cr(head), log.state)
@@ -279,11 +280,13 @@ def streamed_format(head: bytes, options: ReadOptions, now_us: int) -> LogFormat
     return _found_log(head, options, now_us, "") or options.format or _found_format(head)
 
 
-def _found_log(head: bytes, options: ReadOptions, written_us: int, name: str) -> LogFormat | None:
+def _found_log(
+    head: bytes, options: ReadOptions, written_us: int, name: str, is_strict: bool = False
+) -> LogFormat | None:
     found = _found_format(head)
     if not (found in _LINE_FORMATS or options.format or options.pattern):
         return None
-    return detect(head, options, written_us, name, found == "csv")
+    return detect(head, options, written_us, name, found == "csv", is_strict)
 
 
 def _ends_lines_with_cr(head: bytes) -> bool:

@@ -148,7 +148,7 @@ class FileReader:
 
     def _reader_of(self, stored: StoredFile, file: ListedFile) -> FileFormat:
         if file.format in {"", EARLIER_FORMAT}:
-            found = detect_format(stored, file.time_us, self.options, may_unpack=not file.format)
+            found = detect_format(stored, file.time_us, self.options, file.format)
         else:
             found = Format.parse(file.format)
         # A table without a stored survey is from an earlier release. It must be read in the same

@@ -48,7 +48,12 @@ _ORDERS: Final = {"y": YEAR_FIRST, "Y": YEAR_FIRST, "m": MONTH_FIRST, "d": DAY_F
 
 
 def detect(
-    head: bytes, options: ReadOptions, written_us: int, name: str = "", is_table: bool = False
+    head: bytes,
+    options: ReadOptions,
+    written_us: int,
+    name: str = "",
+    is_table: bool = False,
+    is_strict: bool = False,
 ) -> LogFormat | None:
     """Returns the format of a log or of plain text, and None for JSON, tables and binary data.
 
@@ -56,7 +61,8 @@ def detect(
     file's modification time, and ``name`` its name. ``is_table`` says that the first two lines have
     the same number of a delimiter.
     """
-    head, plain = head[:HEAD_BYTES].lstrip(b"\0"), LogFormat("text", ReadOptions())
+    head = head[:HEAD_BYTES].lstrip(b"\0")
+    plain = LogFormat("text", ReadOptions(), is_strict=is_strict)
     filled = [line for line in head.splitlines() if line.strip()]
     lines = pc.ascii_rtrim_whitespace(as_text(pa.array(filled, pa.binary())))
     found = "pattern" if options.pattern else options.format
@@ -64,7 +70,7 @@ def detect(
         found = _format_name(plain, head, lines, name, is_table)
     if found is None or found not in {"pattern", *LOG_FORMATS}:
         return None
-    log = LogFormat(found, options)
+    log = LogFormat(found, options, is_strict=is_strict)
     if log.is_table and filled:  # A followed file may be recognised only after its first lines.
         return replace(log, detail=tables.headers_of(log, lines)[-1].as_py())
     if options.format == "text" and not options.pattern:
@@ -113,7 +119,8 @@ def _envelope_name(plain: LogFormat, lines: pa.Array) -> str | None:
 
 
 def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
-    is_named, prefixes, texts = split_header(lines, envelopes.NAMED_LINE)
+    pattern = envelopes.prefix_of(inner, Kind.COMPOSE) if inner.is_strict else envelopes.NAMED_LINE
+    is_named, prefixes, texts = split_header(lines, pattern)
     if 2 * len(texts) <= len(lines):
         return False
     if 2 * matches(lines, envelopes.certain_lines(inner)[Kind.COMPOSE]).sum() > len(texts):
@@ -129,7 +136,7 @@ def _is_compose(inner: LogFormat, lines: pa.Array) -> bool:
 
 
 def _is_timestamped(inner: LogFormat, lines: pa.Array) -> bool:
-    is_timed, prefixes, texts = split_header(lines, envelopes.PREFIXES[Kind.TIMESTAMPED])
+    is_timed, prefixes, texts = split_header(lines, envelopes.prefix_of(inner, Kind.TIMESTAMPED))
     times = prefixes["timestamp"]
     is_trimmed = len(np.unique(sizes_of(times))) > 1 and not matches(times, r"\.\d*0\D").any()
     if not (is_trimmed or matches(times, envelopes.NINE_DIGITS).any()):

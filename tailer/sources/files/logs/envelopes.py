@@ -36,7 +36,7 @@ _NAME_START: Final = r"(?:(?:\d+|\d{1,3}[-_])[a-z]|[A-Za-z])"
 _TIMED_JSON: Final = rf'^{NINE_DIGITS}\{{\s*".*\}}$'
 NAMED_LINE: Final = f"{_SERVICE % _NAME_START}(?:{_TRIMMED})?"
 _REPLICA_END: Final = r"[\w.-]*[-_]\d+  +\|(?: |$)"
-PREFIXES: Final = {
+_PREFIXES: Final = {
     Kind.COMPOSE: rf"{_SERVICE % r'\w'}(?:{_TRIMMED})?",
     Kind.KUBECTL: f"{_POD}(?:{_TRIMMED})?",
     Kind.TIMESTAMPED: f"^{_ANY_DIGITS}",
@@ -89,7 +89,7 @@ class Unwrapped:
 
 def prefix_of(log: LogFormat, kind: Kind) -> str:
     """The pattern of an envelope that is in front of a line."""
-    return (_STRICT_PREFIXES if log.is_strict else PREFIXES)[kind]
+    return (_STRICT_PREFIXES if log.is_strict else _PREFIXES)[kind]
 
 
 def certain_lines(log: LogFormat) -> dict[Kind, str]:

@@ -10,8 +10,11 @@ import volume
 from log_samples import AT, SAMPLES, TRACES, line
 from text_files import LIMITS, by_offset, reader, rows
 
+from alder.catalog.file_blocks import ListedFile
 from tailer.sources.files.logs import containers, records, streams
 from tailer.sources.files.logs.model import LogFormat
+from tailer.sources.files.reader import FileReader
+from tailer.sources.files.storage import LocalFile
 
 STAMP = f"{AT}.000000000Z"
 UNCAUGHT = [
@@ -281,6 +284,23 @@ def test_a_log_that_was_registered_with_fewer_envelopes_keeps_its_records():
     earlier = LogFormat.restored("compose", opened.log.options)
     assert list(by_offset(replace(opened, log=earlier))) == [0, 1, 2]
     assert earlier.state == "compose"
+
+
+@pytest.mark.parametrize(
+    ("lines", "offsets"),
+    [
+        (["gate-1  | a"] * 3 + [f"2fa-1   | {AT} ERROR b", "2fa-1   | \tat a.B"], [0, 1, 2, 3]),
+        ([f"{STAMP} {AT} ERROR a", f"{AT}.5Z \tat a.B", f"{STAMP} {AT} INFO b"], [0, 2]),
+    ],
+)
+def test_a_log_of_an_earlier_release_keeps_its_records(tmp_path, lines, offsets):
+    def offsets_of(file):
+        return [offset for batch in files.batches(file, 0) for offset in batch.offsets]
+
+    (path := tmp_path / "a.log").write_text("\n".join(lines))
+    files, earlier = FileReader(LIMITS), ListedFile(str(path), LocalFile(str(path)).identity())
+    assert offsets_of(earlier) == list(range(len(lines)))
+    assert offsets_of(files.detect(earlier)) == offsets
 
 
 def test_json_after_a_time_is_parsed_in_any_log():
