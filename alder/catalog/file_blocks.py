@@ -21,6 +21,8 @@ UNCOUNTED: Final = 0
 EARLIER_FORMAT: Final = "earlier"
 """The format of a file that an earlier release has read. It is detected, but only gzip, zstd and
 zip are unpacked, because the file's offsets would change otherwise."""
+UNDETECTED_FORMAT: Final = "undetected"
+"""The format of a file that could not be read when it was registered."""
 CSV_WITH_HEADER: Final = "csv-with-header"
 """The format of a CSV file whose header is its first line, whatever that looks like."""
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 
 from alder.catalog.conventions import FILE_WIDE, Conventions
-from alder.catalog.file_blocks import EARLIER_FORMAT, ListedFile
+from alder.catalog.file_blocks import EARLIER_FORMAT, UNDETECTED_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import ReadOptions
 from alder.catalog.sources import Source
@@ -147,13 +147,15 @@ class FileReader:
             yield stored, rows
 
     def _reader_of(self, stored: StoredFile, file: ListedFile) -> FileFormat:
-        if file.format in {"", EARLIER_FORMAT}:
-            found = detect_format(stored, file.time_us, self.options, file.format)
+        if file.format in {"", EARLIER_FORMAT, UNDETECTED_FORMAT}:
+            stored_format = None if file.format == UNDETECTED_FORMAT else file.format
+            found = detect_format(stored, file.time_us, self.options, stored_format)
         else:
             found = Format.parse(file.format)
-        # A table without a stored survey is from an earlier release. It must be read in the same
-        # way every time, so later decisions don't apply, and it is too late to refuse it.
-        rules = Rules(self.options, Conventions(self.conventions.keys), may_guess=True)
+        # A table without a stored survey must also be read in the same way every time, so later
+        # decisions don't apply. If an earlier release has read it, it is too late to refuse it.
+        may_guess = file.format != UNDETECTED_FORMAT
+        rules = Rules(self.options, Conventions(self.conventions.keys), may_guess=may_guess)
         return open_format(stored, found, file.time_us, self.limits, rules)
 
     @contextmanager

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from alder.catalog.file_blocks import ListedFile, time_us_of
+from alder.catalog.file_blocks import UNDETECTED_FORMAT, ListedFile, time_us_of
 from alder.catalog.file_changes import Gone, GoneRange, overlay
 from alder.catalog.sources import Source
 from alder.errors import AlderError, Reason
@@ -153,7 +153,7 @@ class Registration:
         except AlderError as error:
             if error.reason is Reason.INVALID_ARGUMENT:  # It is ambiguous; a later file may help.
                 raise
-            return file  # Its partition will show the error.
+            return file._replace(format=UNDETECTED_FORMAT)  # Its partition will show the error.
 
 
 def count_records(reader: FileReader, file: ListedFile) -> ListedFile:

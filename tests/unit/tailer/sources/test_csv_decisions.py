@@ -11,7 +11,7 @@ import pytest
 from text_files import LIMITS
 
 from alder.catalog.conventions import DECISIONS_MAX, Conventions
-from alder.catalog.file_blocks import ListedFile
+from alder.catalog.file_blocks import UNDETECTED_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.read_options import ReadOptions
@@ -125,6 +125,12 @@ def test_a_file_of_an_earlier_release_keeps_its_guesses_and_its_offsets(listed):
     reader = FileReader(LIMITS, conventions=Conventions(decisions={"dates=day-first"}))
     (batch,) = reader.batches(listed("a.csv", MARCH + "\t\nTotal\t1,250\n"), 0)
     assert (batch.records.to_pylist(), batch.end) == ([{"day": date(2026, 2, 3), "kg": 1250}], 3)
+
+
+def test_a_file_that_was_unreadable_at_first_is_not_guessed_later(listed):
+    file = listed("a.csv", MARCH)._replace(format=UNDETECTED_FORMAT)
+    with pytest.raises(AlderError, match="is ambiguous"):
+        next(FileReader(LIMITS).batches(file, 0))
 
 
 def test_the_catalog_limits_the_decisions_about_columns():
