@@ -13,12 +13,13 @@ format that divides it in the same way:
 """
 
 import re
+import time
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
 import zstandard
 
-from alder.catalog.file_blocks import CSV_WITH_HEADER, EARLIER_FORMAT
+from alder.catalog.file_blocks import CSV_WITH_HEADER, EARLIER_FORMAT, time_us_of
 from alder.catalog.file_changes import NO_END, Gone, GoneRange, overlay, ranges_to_proto
 from alder.catalog.file_url import FileUrl
 from alder.catalog.read_options import LOG_FORMATS
@@ -78,6 +79,32 @@ def keep_earlier_versions(message: catalog_pb2.Collection) -> None:
         ]
         if replaced and not stored.HasField("changes"):
             stored.changes.gone.extend(ranges_to_proto(overlay((), replaced)))
+
+
+def future_date_faults(message: catalog_pb2.Collection) -> list[str]:
+    """Names a file whose date has moved the clock of retention beyond the present."""
+    names = [
+        file.name
+        for source in (message.sources if message.settings.retain_us else ())
+        for entry in Source.from_proto(source).partitions
+        for file in entry.files()
+        if file.time_us > time.time_ns() // 1_000
+    ]
+    return [f"a date in the future made rows expire, as in {name}" for name in names[:1]]
+
+
+def limit_log_times(message: catalog_pb2.Collection) -> None:
+    """Gives the files that are dated in the future today's log time, for the rebuild."""
+    if not future_date_faults(message):
+        return
+    now_us = time.time_ns() // 1_000
+    for entry in (one for source in message.sources for one in source.partitions if one.name):
+        entry.logged_us = min(time_us_of(entry.identity), now_us)
+        for block in entry.blocks:
+            listed = _unpack(block)
+            listed.logged_us[:] = [min(time_us_of(one), now_us) for one in listed.identities]
+            block.data = zstandard.compress(listed.SerializeToString())
+            block.time_us = listed.logged_us[-1]
 
 
 def source_faults(message: catalog_pb2.Collection) -> list[str]:

@@ -40,6 +40,7 @@ class Step:
 def _migrate_keys_and_files(message: catalog_pb2.Collection) -> None:
     key_types.keep_untyped_keys(message)
     sources.keep_earlier_versions(message)
+    sources.limit_log_times(message)
 
 
 def _migrate_keys_and_ranks(replica: StoredReplica) -> None:
@@ -81,7 +82,9 @@ STEPS: Final = (
         # Files rank below the log and topics.
         migrate_entry=_migrate_keys_and_files,
         migrate_replica=_migrate_keys_and_ranks,
-        entry_faults=key_types.untyped_key_faults,
+        entry_faults=lambda old: (
+            key_types.untyped_key_faults(old) + sources.future_date_faults(old)
+        ),
         faults=(
             faults.INVENTED_TIMES,
             faults.ROUNDED_DECIMALS,

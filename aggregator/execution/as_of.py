@@ -80,6 +80,12 @@ async def as_of_cut(
     moment_us = microseconds(as_of.text)
     for source in collection.sources:
         moment_us = source.changes.last_settled_us(moment_us)
+    if moment_us < max((source.changes.unread_us for source in collection.sources), default=0):
+        raise AlderError(
+            Reason.OUT_OF_RANGE,
+            f"{collection.name} has been rebuilt without files that it had at that time; use a "
+            "time after their removal",
+        )
     files = frozenset(
         (source.name, entry.partition)
         for source in collection.sources

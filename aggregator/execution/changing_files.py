@@ -19,9 +19,9 @@ def settled_cut(run: Run, collection: Collection, at: PositionVector) -> Positio
     offsets = dict(at.offsets)
     for source in collection.changing_sources:
         changes = source.changes
-        if changes.refusal:
-            concealed = "rows have left the files of a table that the query reads; ask its operator"
-            raise AlderError(Reason.OUT_OF_RANGE, concealed if run.lent_by else changes.refusal)
+        if refusal := changes.ambiguity or changes.refusal:
+            concealed = "a table that the query reads differs from its files; ask its operator"
+            raise AlderError(Reason.OUT_OF_RANGE, concealed if run.lent_by else refusal)
         # A statement would change the old copy of a row after it was compared with the new one.
         is_write = run.writes_to == collection.name
         if changes.settlement or changes.is_awaited or is_write:

@@ -47,9 +47,18 @@ TIMEOUT_S: Final = 3_600.0
 _COMPACTION_US: Final = 86_400_000_000
 """Only files that were found this recently are compared, or each removal would read all rows."""
 _SYSTEM: Final = quote(SYSTEM)
+_PLAIN_VALUE: Final = (
+    r"CASE WHEN regexp_matches(e.value, '^\d{4}-\d\d-\d\d') "
+    "THEN coalesce(epoch_us(TRY_CAST(e.value AS TIMESTAMPTZ))::VARCHAR, e.value) "
+    "WHEN lower(e.value) IN ('t', 'true', 'f', 'false') THEN lower(left(e.value, 1)) "
+    r"ELSE regexp_replace(e.value, '^(-?\d+)\.0+$|^(-?\d+\.\d*?)0+$', '\1\2') END"
+)
+"""One text for the ways in which formats and tools write a time, a boolean or a number."""
 _DOCUMENT_HASH: Final = (
-    f"hash(json_normalize(json_strip_nulls(json_merge_patch({_SYSTEM}._doc, "
-    f"""'{{"{ORIGIN_FIELD}": null}}')))::VARCHAR)"""
+    "hash(list_sort(list_transform(list_filter(map_entries(CAST(json_normalize(json_strip_nulls("
+    f"{_SYSTEM}._doc::JSON))::JSON AS MAP(VARCHAR, VARCHAR))), "
+    f"lambda e: e.key <> '{ORIGIN_FIELD}'), "
+    f"lambda e: lower(e.key) || chr(0) || {_PLAIN_VALUE})))"
 )
 """A job may reorder fields and add empty columns, and it changes the name of the file."""
 _OFFSET_BITS: Final = 40

@@ -141,6 +141,8 @@ class FileChanges:
     settlement: Settlement | None = field(default=None, hash=False)
     opened_us: int = 0
     spans_us: tuple[int, ...] = ()
+    ambiguity: str = ""
+    unread_us: int = 0
 
     @property
     def open_ranges(self) -> Ranges:

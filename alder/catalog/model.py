@@ -338,8 +338,8 @@ class Collection:
 
     @property
     def changing_sources(self) -> list[Source]:
-        """The sources with gone files whose rows are not settled yet."""
-        return [one for one in self.sources if one.changes.opened_us]
+        """The sources with gone files whose rows are not settled yet, or with an ambiguous one."""
+        return [one for one in self.sources if one.changes.opened_us or one.changes.ambiguity]
 
     @property
     def has_lake_sources(self) -> bool:

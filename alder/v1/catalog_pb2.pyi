@@ -180,7 +180,7 @@ class FileSettlement(_message.Message):
     def __init__(self, at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ...) -> None: ...
 
 class FileChanges(_message.Message):
-    __slots__ = ("removed", "gone", "unread", "found_us", "is_partial", "round", "held", "refusal", "is_awaited", "settlement", "opened_us", "spans_us")
+    __slots__ = ("removed", "gone", "unread", "found_us", "is_partial", "round", "held", "refusal", "is_awaited", "settlement", "opened_us", "spans_us", "ambiguity", "unread_us")
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     GONE_FIELD_NUMBER: _ClassVar[int]
     UNREAD_FIELD_NUMBER: _ClassVar[int]
@@ -193,6 +193,8 @@ class FileChanges(_message.Message):
     SETTLEMENT_FIELD_NUMBER: _ClassVar[int]
     OPENED_US_FIELD_NUMBER: _ClassVar[int]
     SPANS_US_FIELD_NUMBER: _ClassVar[int]
+    AMBIGUITY_FIELD_NUMBER: _ClassVar[int]
+    UNREAD_US_FIELD_NUMBER: _ClassVar[int]
     removed: str
     gone: _containers.RepeatedCompositeFieldContainer[GoneRange]
     unread: _containers.RepeatedCompositeFieldContainer[GoneRange]
@@ -205,7 +207,9 @@ class FileChanges(_message.Message):
     settlement: FileSettlement
     opened_us: int
     spans_us: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, removed: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., unread: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., held: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., refusal: _Optional[str] = ..., is_awaited: _Optional[bool] = ..., settlement: _Optional[_Union[FileSettlement, _Mapping]] = ..., opened_us: _Optional[int] = ..., spans_us: _Optional[_Iterable[int]] = ...) -> None: ...
+    ambiguity: str
+    unread_us: int
+    def __init__(self, removed: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., unread: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., held: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., refusal: _Optional[str] = ..., is_awaited: _Optional[bool] = ..., settlement: _Optional[_Union[FileSettlement, _Mapping]] = ..., opened_us: _Optional[int] = ..., spans_us: _Optional[_Iterable[int]] = ..., ambiguity: _Optional[str] = ..., unread_us: _Optional[int] = ...) -> None: ...
 
 class SkippedRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -394,30 +398,27 @@ class Collection(_message.Message):
     def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class TableCopy(_message.Message):
-    __slots__ = ("begin", "end", "columns", "exact_from", "version", "is_outdated")
+    __slots__ = ("begin", "end", "columns", "version", "is_outdated")
     BEGIN_FIELD_NUMBER: _ClassVar[int]
     END_FIELD_NUMBER: _ClassVar[int]
     COLUMNS_FIELD_NUMBER: _ClassVar[int]
-    EXACT_FROM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     IS_OUTDATED_FIELD_NUMBER: _ClassVar[int]
     begin: int
     end: int
     columns: _containers.RepeatedCompositeFieldContainer[TableColumn]
-    exact_from: int
     version: int
     is_outdated: bool
-    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., exact_from: _Optional[int] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
+    def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
 
 class TableColumn(_message.Message):
-    __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "warning", "comparison_warning")
+    __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "comparison_warning")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
     SOURCE_TYPE_FIELD_NUMBER: _ClassVar[int]
     DEFAULT_FIELD_NUMBER: _ClassVar[int]
     ADDED_AT_FIELD_NUMBER: _ClassVar[int]
-    WARNING_FIELD_NUMBER: _ClassVar[int]
     COMPARISON_WARNING_FIELD_NUMBER: _ClassVar[int]
     name: str
     sql_type: str
@@ -425,9 +426,8 @@ class TableColumn(_message.Message):
     source_type: str
     default: str
     added_at: int
-    warning: str
     comparison_warning: str
-    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., source_type: _Optional[str] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., warning: _Optional[str] = ..., comparison_warning: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., source_type: _Optional[str] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., comparison_warning: _Optional[str] = ...) -> None: ...
 
 class DeclareTableRequest(_message.Message):
     __slots__ = ("collection", "topic_id", "source", "table", "swap_id")
@@ -891,7 +891,14 @@ class AccelerateResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RegisterPartitionsRequest(_message.Message):
-    __slots__ = ("collection", "source", "found", "topic_id", "files", "known_files", "table_format", "table_folder", "gone", "is_partial", "round", "searched_us")
+    __slots__ = ("collection", "source", "found", "topic_id", "files", "known_files", "table_format", "table_folder", "gone", "is_partial", "round", "searched_us", "ambiguity", "renamed")
+    class RenamedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     FOUND_FIELD_NUMBER: _ClassVar[int]
@@ -904,6 +911,8 @@ class RegisterPartitionsRequest(_message.Message):
     IS_PARTIAL_FIELD_NUMBER: _ClassVar[int]
     ROUND_FIELD_NUMBER: _ClassVar[int]
     SEARCHED_US_FIELD_NUMBER: _ClassVar[int]
+    AMBIGUITY_FIELD_NUMBER: _ClassVar[int]
+    RENAMED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     found: _containers.RepeatedCompositeFieldContainer[SourcePartition]
@@ -916,7 +925,9 @@ class RegisterPartitionsRequest(_message.Message):
     is_partial: bool
     round: int
     searched_us: int
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., searched_us: _Optional[int] = ...) -> None: ...
+    ambiguity: str
+    renamed: _containers.ScalarMap[str, str]
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., searched_us: _Optional[int] = ..., ambiguity: _Optional[str] = ..., renamed: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class SettleFilesRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "source", "worker", "round", "refusal", "begin", "finish")

@@ -1,12 +1,13 @@
 """Assigns new files to the partitions of their source; see :mod:`alder.catalog.file_blocks`."""
 
 import re
-from collections.abc import Iterable, Sequence, Sized
+from collections.abc import Iterable, Mapping, Sequence, Sized
 from dataclasses import replace
 from itertools import repeat
 from typing import Final
 
 from alder.catalog.file_blocks import UNCOUNTED, ListedFile, appended, files_in
+from alder.catalog.file_changes import range_at
 from alder.catalog.sources import Source, SourcePartition
 from alder.common_errors import invalid
 from alder.v1 import catalog_pb2
@@ -63,6 +64,27 @@ def with_files(source: Source, files: Sequence[ListedFile], is_one_sequence: boo
             entry = replace(entry, blocks=appended(entry.blocks, run))
         partitions[entry.partition] = entry
     return replace(source, partitions=tuple(partitions.values()))
+
+
+def with_new_names(source: Source, renamed: Mapping[str, str]) -> Source:
+    """Renames files that are not gone. Their records keep their offsets."""
+
+    def current(partition: int, file: ListedFile) -> ListedFile:
+        is_renamed = file.name in renamed and not range_at(
+            source.changes.gone, partition, file.begin
+        )
+        return file._replace(name=renamed[file.name]) if is_renamed else file
+
+    partitions = []
+    for entry in source.partitions:
+        files = [current(entry.partition, file) for file in entry.files()]
+        if files != list(entry.files()):
+            blocks = appended((), files) if entry.blocks else ()
+            entry = replace(entry, name=files[0].name, blocks=blocks)
+        partitions.append(entry)
+    # The new round makes the tailers list the names again.
+    changes = replace(source.changes, round=source.changes.round + 1)
+    return replace(source, partitions=tuple(partitions), changes=changes)
 
 
 def _fitting(partitions: Iterable[SourcePartition], time_us: int) -> list[SourcePartition]:

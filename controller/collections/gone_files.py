@@ -35,7 +35,9 @@ def with_gone(
     """The changes of a source once a request has been registered. ``after`` has its new files."""
     changes, gone = before.changes, ranges_from_proto(request.gone)
     found_us = max([changes.found_us, *request.files.found_us])
-    changes = replace(changes, found_us=found_us, is_partial=request.is_partial)
+    changes = replace(
+        changes, found_us=found_us, is_partial=request.is_partial, ambiguity=request.ambiguity
+    )
     if gone:
         opened_us = changes.opened_us or request.searched_us
         changes = replace(changes, gone=overlay(changes.gone, gone), opened_us=opened_us)
@@ -61,7 +63,9 @@ def put_files(
     def in_copy(source: Source) -> Source:
         if (source.name, source.partitions) != (before.name, before.partitions):
             return source
-        changes = replace(after.changes, unread=source.changes.unread)
+        changes = replace(
+            after.changes, unread=source.changes.unread, unread_us=source.changes.unread_us
+        )
         return replace(source, partitions=after.partitions, changes=changes)
 
     names = sorted({collection.name, collection.log_topic, next_name(collection.log_topic)})
@@ -112,7 +116,8 @@ def without_gone(collection: Collection) -> Collection:
             unwanted |= {Gone.MISSING, Gone.OUTGROWN, Gone.REOPENED}
         ranges = (one for one in source.changes.gone if one.state in unwanted)
         unread = overlay((), map(_deleted, ranges))
-        return replace(source, changes=replace(source.changes, unread=unread))
+        unread_us = max([source.changes.opened_us, *source.changes.spans_us]) if unread else 0
+        return replace(source, changes=replace(source.changes, unread=unread, unread_us=unread_us))
 
     return replace(collection, sources=tuple(map(in_copy, collection.sources)))
 
@@ -188,8 +193,8 @@ def _deleted(gone: GoneRange) -> GoneRange:
 def problems(snapshot: Snapshot) -> list[common_pb2.Problem]:
     """The sources because of which queries are refused."""
     return [
-        common_pb2.Problem(collection=collection.name, part=one.name, message=one.changes.refusal)
+        common_pb2.Problem(collection=collection.name, part=one.name, message=message)
         for collection in snapshot.collections.values()
         for one in collection.changing_sources
-        if one.changes.refusal and not collection.topic
+        if (message := one.changes.ambiguity or one.changes.refusal) and not collection.topic
     ]

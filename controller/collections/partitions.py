@@ -16,7 +16,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from controller.changes import Change, PutCollection
 from controller.collections import connectors, gone_files
-from controller.collections.file_assignment import files_of, with_files
+from controller.collections.file_assignment import files_of, with_files, with_new_names
 from controller.collections.requests import TEXT_CHARACTERS_MAX, found_source
 from controller.settings import ControllerSettings
 
@@ -37,11 +37,13 @@ def registered(
         found = [SourcePartition.from_proto(entry) for entry in request.found]
         return registered_topic(source, request.topic_id, found, settings.files_max)
     files = files_of(request.files)
-    if any(not 0 < len(file.name) <= TEXT_CHARACTERS_MAX for file in files):
+    names = (*(file.name for file in files), *request.renamed.values())
+    if any(not 0 < len(name) <= TEXT_CHARACTERS_MAX for name in names):
         raise invalid(f"a file's name must have 1 to {TEXT_CHARACTERS_MAX} characters")
     # Blocks are not searched for names, so the tailer must have compared with all of them.
     if (request.known_files, request.round) != (source.file_count, source.changes.round):
         raise conflict(f"the tailer lacks files of {source.name}")
+    source = with_new_names(source, request.renamed) if request.renamed else source
     after = with_files(source, files, collection.builds_on_earlier)
     if after.file_count > settings.files_max:
         raise over_limit(f"a source may have at most {settings.files_max} files; combine some")

@@ -35,7 +35,7 @@ class Discoveries:
                 del self._running[key]
         for key, (collection, source) in wanted.items():
             if key in self._running:
-                self._running[key][0].source = source
+                self._running[key][0].follow(collection, source)
             elif made := self._drivers.of(source).discovery(self._catalog, collection, source):
                 name = f"{collection.name}/{source.name}"
                 self._running[key] = made, self._loops.supervise("discovery", made.run, of=name)

@@ -72,6 +72,9 @@ class PartitionDiscovery(Protocol):
     errors: dict[int, str]
     warning: str
 
+    def follow(self, collection: Collection, source: Source) -> None:
+        """Takes note of a change in the catalog."""
+
     async def run(self) -> None:
         """Runs until cancelled. An exception means a bug."""
         ...

@@ -25,6 +25,7 @@ from aggregator.commands.writes.kept_types import KeptTypes
 from aggregator.execution.model import Run
 from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
+from alder.auth.model import UNRESTRICTED
 from alder.catalog import paths
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
@@ -34,6 +35,7 @@ from alder.conversion import log_records
 from alder.conversion.documents import Document, TypedDocument, batches
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
+from alder.v1.query_pb2 import ExecuteRequest
 from alder_common.catalog.sharding import Sharding
 from alder_common.records.arrival_times import with_arrival
 from alder_common.records.row_deletions import RowDeletion
@@ -127,7 +129,9 @@ class Update:
         renamed = values.rename_columns(rows.column_names[:count]).schema
         both = pa.schema([*renamed, *list(rows.schema)[count:]])
         rows = pa.Table.from_arrays([*values.columns, *rows.columns[count:]], schema=both)
-        make = partial(_Changes(collection, changed, plan.kept, other_spellings).parts, rows)
+        twins = await _names_in_several_cases(run, server, collection, changed, fields)
+        changes = _Changes(collection, changed, plan.kept, other_spellings, twins)
+        make = partial(changes.parts, rows)
         records = appending.Records(make)
         await records.check(run, server, collection, with_keys=collection.keyed)
         version = collection.settings.version_path
@@ -228,12 +232,14 @@ class _Changes:
     """Makes the records of an UPDATE.
 
     ``other_spellings`` pairs a changed path with one that queries read under the same name.
+    ``twins`` has, for a changed top-level name, its other letter cases that are the same column.
     """
 
     collection: Collection
     changed: Sequence[str]
     kept: KeptTypes
     other_spellings: Sequence[tuple[str, str]]
+    twins: Mapping[str, Sequence[str]]
 
     def parts(self, rows: pa.Table) -> Iterator[appending.Part]:
         """Without a key, the deletion of old rows precedes their copies: no cut has both."""
@@ -262,16 +268,23 @@ class _Changes:
                 old, self.kept.of_rows(own, old), new, declared, times_us, strict=True
             ):
                 self._check_spellings(before)
-                after = before
+                after = self._in_changed_case(before) if self.twins else before
                 for path, value in zip(keys, row.values(), strict=True):
                     after = _with(after, path, value)
                 types = orjson.dumps({**kept, **new_types[text]}).decode() if kept or text else ""
                 if time_us is not None and self._lacks_time_field(after):
                     types = with_arrival(types, time_us)
                 if self.collection.settings.merge:
-                    after = self._as_patch(before, after, keys)
+                    renamed = dict.fromkeys(before.keys() - after.keys())
+                    after = self._as_patch(before, after, keys) | renamed
                 record = orjson.dumps(after)
                 yield TypedDocument(record.decode(), types) if types else record
+
+    def _in_changed_case(self, document: dict[str, Any]) -> dict[str, Any]:
+        """Renames a document's own spelling of a changed name, which would keep the old value."""
+        names = {twin: name for name, twins in self.twins.items() for twin in twins}
+        names = {twin: name for twin, name in names.items() if name not in document}
+        return {names.get(name, name): value for name, value in document.items()}
 
     def _check_spellings(self, document: dict[str, Any]) -> None:
         """Refuses a document that would keep its old value under a key with dots."""
@@ -318,6 +331,21 @@ class _Changes:
         times = time_sources(collection.time_path, after)
         sent = [*map(paths.split, filter(None, (*needed, *times))), *keys]
         return {key: _patch(before.get(key), after[key]) for key, *_ in sent if key in after}
+
+
+async def _names_in_several_cases(
+    run: Run, server: Server, collection: Collection, changed: Sequence[str], fields: columns.Fields
+) -> dict[str, list[str]]:
+    """For each changed top-level name, the others that queries read as the same column."""
+    names, twins = {paths.split(path)[0] for path in fields.schema.fields}, {}
+    for name in {paths.split(path)[0] for path in changed}:
+        if others := [one for one in names if one != name and one.lower() == name.lower()]:
+            sql = f"SELECT * FROM {quote(collection.name)} LIMIT 0"
+            probe = Run(run.query_id, ExecuteRequest(), sql, run.deadline_s, rights=UNRESTRICTED)
+            listed = (await server.queries.answer(probe)).result.column_names
+            if sum(one.lower() == name.lower() for one in listed) == 1:
+                twins[name] = others
+    return twins
 
 
 def _in_slices(

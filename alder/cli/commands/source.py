@@ -5,6 +5,7 @@ from typing import Final
 
 import click
 
+from alder.catalog.conventions import FILE_WIDE
 from alder.catalog.file_changes import CHOICES
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.sources import Source
@@ -16,11 +17,11 @@ from alder.cli.seeks import EARLIEST, past_removed, seek_text, seeks_to
 from alder.client import ClusterStatus, Connection
 from alder.common_errors import conflict, invalid, unavailable
 from alder.errors import AlderError, Reason
-from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN
+from alder.v1.catalog_pb2 import REBUILD_STEP_BEGIN, AddConventionsRequest
 
 POLL_S: Final = 0.2
 PAUSE_WAIT_S_MAX: Final = 30.0
-_CHOICES: Final = [f"removed={one}" for one in CHOICES]
+_CHOICES: Final = [*(f"removed={one}" for one in CHOICES), *FILE_WIDE]
 
 
 @click.group()
@@ -151,13 +152,20 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
 
 @source.command("set")
 @click.argument("sources", metavar="[SOURCE]...", nargs=-1)
-@click.argument("choice", metavar="removed=keep|removed=delete", type=click.Choice(_CHOICES))
+@click.argument("choice", metavar="OPTION", type=click.Choice(_CHOICES))
 @server_option
 @click.pass_obj
 def set_(name: str, sources: tuple[str, ...], choice: str, server: str | None) -> None:
-    """Choose whether rows stay when they leave the files of SOURCES (default: all)."""
+    """Make a choice for the files of SOURCES (default: all).
+
+    `removed=keep` and `removed=delete` are for rows that leave the files. `dates=` and `decimal=`
+    settle ambiguous files of the whole collection.
+    """
     with connect(server) as connection:
-        connection.change_sources(name, sources, removed=choice.removeprefix("removed="))
+        if choice in FILE_WIDE:
+            connection.add_conventions(AddConventionsRequest(collection=name, decisions=[choice]))
+        else:
+            connection.change_sources(name, sources, removed=choice.removeprefix("removed="))
     click.echo(f"set {choice} for {', '.join(sources) or 'the files'} of {name}")
 
 

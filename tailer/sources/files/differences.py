@@ -4,9 +4,11 @@ This is the first step of :mod:`alder.catalog.file_changes`.
 """
 
 import re
+from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 from alder.catalog.file_blocks import UNCOUNTED, FileBlock, ListedFile, decoded
@@ -17,6 +19,7 @@ _REVISION_BITS: Final = 19
 """A rank is the millisecond in which a file was found, followed by a number for its successors."""
 _REWRITE_US: Final = 3_600_000_000
 """For so long, a new file in the folder of a gone one may be its rewritten form."""
+_SUFFIXES: Final = re.compile(r"(\.[a-zA-Z]+\d?)+$")
 _DIGITS: Final = re.compile(r"(\d{1,40})")
 
 
@@ -62,27 +65,34 @@ class KnownFiles:
     """
 
     identities: dict[str, str] = field(default_factory=dict)
-    rank_max: int = 0
+    found_us: dict[str, int] = field(default_factory=dict)
+    """For the files that have a checksum."""
+    folder_ranks: dict[str, int] = field(default_factory=dict)
+    """The highest rank that each folder has had."""
     _ranks: dict[str, int] = field(default_factory=dict)
     _blocks: set[FileBlock] = field(default_factory=set)
-    _gone: Ranges = ()
+    _state: tuple[Ranges, int] = ((), 0)
     _count: int = 0
 
     def follow(self, source: Source) -> None:
         """Takes note of what has been registered since the last call."""
         gone = source.changes.gone
-        if gone != self._gone or source.file_count < self._count:  # It may have been restored.
-            self.identities, self._ranks, self._blocks = {}, {}, set()
-        self._gone, self._count = gone, source.file_count
+        state = gone, source.changes.round
+        if state != self._state or source.file_count < self._count:  # It may have been restored.
+            self.identities, self.found_us, self._ranks, self._blocks = {}, {}, {}, set()
+        self._state, self._count = state, source.file_count
         for one in source.partitions:
             new = (block for block in one.blocks if block not in self._blocks)
             files = [file for block in new for file in decoded(block)]
             for file in files if one.blocks else one.files():
-                self.rank_max = max(self.rank_max, file.rank)
+                folder = folder_of(file.name)
+                self.folder_ranks[folder] = max(self.folder_ranks.get(folder, 0), file.rank)
                 is_newest = file.rank > self._ranks.get(file.name, -NO_END << 20)
                 if is_newest and not (gone and range_at(gone, one.partition, file.begin)):
                     self.identities[file.name] = file.identity if file.is_whole else ""
                     self._ranks[file.name] = file.rank
+                    if file.content:
+                        self.found_us[file.name] = file.found_us
         self._blocks = {block for one in source.partitions for block in one.blocks}
 
 
@@ -110,9 +120,9 @@ def reopened_ranges(entries: Iterable[Entry], new: Collection[str], now_us: int)
 def new_ranks(
     names: Iterable[str], found_us: int, rank_max: int, inherited: Mapping[str, int]
 ) -> dict[str, int]:
-    """Ranks files above all earlier ones, by name, or else just above what they replace.
+    """Ranks files above all earlier ones, by name, or else just above an ``inherited`` rank.
 
-    ``inherited`` is the result of :func:`inherited_ranks`.
+    That has the ranks of some files, and of the folders that files were found in before.
     """
     first = max(found_us // 1_000, (rank_max >> _REVISION_BITS) + 1)
     last, ranks = dict(inherited), {}
@@ -125,18 +135,44 @@ def new_ranks(
 
 
 def inherited_ranks(
-    entries: Iterable[Entry], changed: Collection[str], missing: Collection[str]
+    entries: Collection[Entry], new: Collection[ListedFile], missing: Collection[str]
 ) -> dict[str, int]:
-    """The highest rank of each changed file, and of each folder whose files are being replaced.
+    """For new files that replace others, the highest rank of those.
 
-    So neither a corrected export nor the compaction of an old partition undoes newer files.
+    So no corrected, renamed, compressed, compacted or restored export undoes newer files.
     """
-    ranks, in_use = dict[str, int](), set[str]()
-    for entry in entries:
-        name, folder = entry.file.name, folder_of(entry.file.name)
-        for owner in (folder, name) if name in changed else (folder,):
-            ranks[owner] = max(ranks.get(owner, 0), entry.file.rank)
-        if entry.gone is None:
-            in_use.add(folder)
-    in_use.difference_update(map(folder_of, missing))
-    return {owner: rank for owner, rank in ranks.items() if owner not in in_use}
+    folders = defaultdict[str, dict[str, ListedFile]](dict)
+    for entry in sorted((one for one in entries if not one.gone), key=lambda one: one.file.rank):
+        folders[folder_of(entry.file.name)][entry.file.name] = entry.file
+    gone = sorted((folders[folder_of(name)][name] for name in missing), key=lambda one: one.rank)
+    by_content = {file.content: file.rank for file in gone if file.content}
+    restored = {(one.file.name, one.file.content): one.file.rank for one in entries if one.gone}
+    by_stem = {_stem(file.name): file.rank for file in gone}
+    last_gone = {folder_of(file.name): file.rank for file in gone}
+    by_name = {folder: _ranks_by_name(folders[folder].values()) for folder in last_gone}
+    ranks = {}
+    for file in new:
+        folder = folder_of(file.name)
+        rank = folders[folder][file.name].rank if file.name in folders[folder] else None
+        rank = rank or by_content.get(file.content) or by_stem.get(_stem(file.name))
+        if rank is None and file.content:
+            rank = restored.get((file.name, file.content))
+        if rank is None and (named := by_name.get(folder)):
+            # It follows the gone files, and those that precede it by name.
+            before = bisect_left(named, (name_order(file.name),))
+            rank = max(named[before - 1][1] if before else 0, last_gone[folder])
+            rank = None if rank == named[-1][1] else rank
+        if rank is not None:
+            ranks[file.name] = rank
+    return ranks
+
+
+def _ranks_by_name(files: Iterable[ListedFile]) -> list[tuple[str, int]]:
+    """The sorted names of a folder with their ranks; empty if names say nothing about age."""
+    named = sorted((name_order(file.name), file.rank) for file in files)
+    return named if all(one[1] <= other[1] for one, other in pairwise(named)) else []
+
+
+def _stem(name: str) -> tuple[str, str]:
+    """Equal for ``a.csv``, ``a.csv.gz`` and ``a.parquet``, but not for ``a.1.csv``."""
+    return folder_of(name), _SUFFIXES.sub("", name.rpartition("/")[2])

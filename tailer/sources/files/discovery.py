@@ -48,6 +48,7 @@ class _Search:
     differing: dict[str, str] = field(default_factory=dict)
     """The identities of the new and changed files."""
     missing: set[str] = field(default_factory=set)
+    touched_us: dict[str, int] = field(default_factory=dict)
     error: str = ""
     warnings: list[str] = field(default_factory=list)
     table: Table | None = None
@@ -67,15 +68,23 @@ class Discovery:
         self.collection = collection.name
         self.errors: dict[int, str] = {}
         self.warning = ""
-        self.source = source
+        self.follow(collection, source)
         self._catalog = catalog
+        self._serving_name = collection.log_topic
         self._is_one_sequence = collection.builds_on_earlier
         self._settings = settings
         self._lister = Lister(source.url, settings.files_listed_max, Links.of(source))
         self._known = KnownFiles()
         self._redated: dict[str, str] = {}
+        self._checked_us: dict[str, int] = {}
+        """For files whose bytes turned out to be the same, the change that was checked."""
         self._since_s: dict[str, float] = {}
         self._table_warning: str | None = None
+
+    def follow(self, collection: Collection, source: Source) -> None:
+        """Takes note of a change in the catalog."""
+        self.source = source
+        self._erases_offsets = bool(collection.erasures) and not collection.keyed
 
     async def run(self) -> None:
         """Looks for changes until cancelled. An exception from this method means a bug."""
@@ -130,6 +139,12 @@ class Discovery:
                 source.paused or same_version(now, known[name]) or now == self._redated.get(name)
             )
         }
+        # Tools such as `cp -p` can replace a file without changing its size or its date.
+        for name, touched_us in () if source.paused else listing.touched_us.items():
+            if touched_us > self._known.found_us.get(name, touched_us):
+                search.touched_us[name] = touched_us
+                if touched_us != self._checked_us.get(name) and name in listing.files:
+                    search.differing[name] = listing.files[name]
         if listing.is_cut:
             search.error = (
                 f"{source.url} has more than {self._settings.files_listed_max} files to list, and "
@@ -178,7 +193,7 @@ class Discovery:
                 await self._switch_to_table(source, search.table)
                 search.error = ""
             missing = search.missing & missed_before
-            if listed or missing or source.changes.is_partial:
+            if listed or missing or source.changes.is_partial or source.changes.ambiguity:
                 await self._register(source, search, listed, settled, missing)
         except AlderError as error:
             # A conflict means that the next search will see a newer catalog.
@@ -219,26 +234,41 @@ class Discovery:
         work = Registration(
             source, self._reader, intake, self._known, self._is_one_sequence, search.begun_us
         )
+        work.erases_offsets = self._erases_offsets
         await asyncio.to_thread(work.plan, listed, settled, missing)
         self._redated = {name: now for name, now in self._redated.items() if name not in listed}
         self._redated |= work.redated
+        self._checked_us |= {name: search.touched_us.get(name, 0) for name in work.redated}
         request = partial(
             catalog_pb2.RegisterPartitionsRequest,
             collection=self.collection,
             source=source.name,
             searched_us=search.begun_us,
         )
-        gone = ranges_to_proto(work.gone)
-        while work.waiting or gone or source.changes.is_partial:
+        gone, is_first = ranges_to_proto(work.gone), True
+        while work.waiting or is_first:
             files = await asyncio.to_thread(work.next_files)
             if unsaved := self._reader.conventions.take_unsaved(self.collection):
                 await self._catalog.add_conventions(unsaved, _TIMEOUT_S)
             sent = request(files=list_of(files), gone=gone, is_partial=bool(work.waiting))
             sent.known_files, sent.round = source.file_count, source.changes.round
-            response = await self._catalog.register_partitions(sent, _TIMEOUT_S)
-            self.source = source = Source.from_proto(response.source)
-            gone = []
+            # A file that was ambiguous may still be waiting.
+            sent.ambiguity = self._refusal(work.ambiguity)
+            sent.ambiguity = sent.ambiguity or (source.changes.ambiguity if work.waiting else "")
+            state = source.changes.is_partial, source.changes.ambiguity
+            sent.renamed.update(work.renamed if is_first else {})
+            if files or gone or sent.renamed or state != (sent.is_partial, sent.ambiguity):
+                response = await self._catalog.register_partitions(sent, _TIMEOUT_S)
+                self.source = source = Source.from_proto(response.source)
+            gone, is_first = [], False
         search.error = search.error or work.error
+
+    def _refusal(self, ambiguity: str) -> str:
+        name = self._serving_name
+        return ambiguity and (
+            f"{name} can't be queried, because it lacks the rows of a file: {ambiguity}. Correct "
+            f"the file, or run `alder source {name} set OPTION` for dates or decimal"
+        )
 
     @cached_property
     def _reader(self) -> FileReader:

@@ -10,7 +10,7 @@ import itertools
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
-from pathlib import PurePath
+from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote
 
@@ -39,17 +39,12 @@ class Links:
 
     def allowed_folders(self) -> tuple[str, ...]:
         """The real paths of the source's folder and of the option ``links``, each ending in /."""
-        url = FileUrl.parse(self.url)
-        path = unquote(url.pattern.removeprefix(FILE_SCHEME))
-        *parents, name = path.split("/")
-        fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parents))
-        folder = os.path.realpath("/".join([*fixed, ""]))
+        fixed, name, targets = _parts_of(self.url)
+        folder = os.path.realpath(fixed)
         # The last name is never resolved, because the folder's writers can replace it with a link.
-        if fixed == parents and os.path.isdir(named := os.path.join(folder, name)):
+        if name is not None and os.path.isdir(named := os.path.join(folder, name)):
             folder = os.path.normpath(named)
-        folders = [
-            os.path.join(one, "") for one in (folder, *map(os.path.realpath, url.link_targets))
-        ]
+        folders = [os.path.join(one, "") for one in (folder, *map(os.path.realpath, targets))]
         limits = tuple(os.path.join(one, "") for one in self.within or ["/"])
         return tuple(one for one in folders if one.startswith(limits))
 
@@ -57,16 +52,16 @@ class Links:
         """Opens a file, and returns its descriptor. Raises OSError."""
         if not self.is_enforced:
             return os.open(path, flags)
-        real = PurePath(os.path.realpath(path))
-        if not str(real).startswith(self.allowed_folders()):
+        if not (real := os.path.realpath(path)).startswith(self.allowed_folders()):
             raise OSError(errno.EACCES, "a link leads out of the source's folder", path)
         # A part of the path may have been replaced with a link since the check.
-        folder = os.open(real.root, _FOLDER_FLAGS)
+        *parents, name = real[1:].split("/")
+        folder = os.open("/", _FOLDER_FLAGS)
         try:
-            for part in real.parts[1:-1]:
+            for part in parents:
                 outer, folder = folder, os.open(part, _FOLDER_FLAGS, dir_fd=folder)
                 os.close(outer)
-            return os.open(real.name, flags | os.O_NOFOLLOW, dir_fd=folder)
+            return os.open(name, flags | os.O_NOFOLLOW, dir_fd=folder)
         finally:
             os.close(folder)
 
@@ -80,6 +75,15 @@ class Links:
             "skipped; remove the link, or add the source again, with the option links=FOLDER for "
             "each target that you trust"
         )
+
+
+@lru_cache(maxsize=256)
+def _parts_of(url: str) -> tuple[str, str | None, list[str]]:
+    """The folder before any wildcard, the last name if it follows directly, and ``links``."""
+    parsed = FileUrl.parse(url)
+    *parents, name = unquote(parsed.pattern.removeprefix(FILE_SCHEME)).split("/")
+    fixed = list(itertools.takewhile(lambda part: not glob.has_magic(part), parents))
+    return "/".join([*fixed, ""]), name if fixed == parents else None, parsed.link_targets
 
 
 ANY_LINKS: Final = Links()

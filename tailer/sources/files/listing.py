@@ -35,7 +35,8 @@ class Listing:
     ``is_cut`` is true if the listing stopped at its limit, so that more files may exist.
     ``warning`` describes the links that lead out of the source's folder. ``pattern`` is None if the
     URL names a single file. ``markers`` has the subfolders that may belong to a table. ``failure``
-    says why a local file or folder that exists was left out.
+    says why a local file or folder that exists was left out. ``touched_us`` has the time of the
+    last change of each local file whose modification time does not show that change.
     """
 
     files: dict[str, str]
@@ -44,6 +45,7 @@ class Listing:
     pattern: Pattern | None = field(default=None, compare=False)
     markers: frozenset[str] = frozenset()
     failure: str = ""
+    touched_us: dict[str, int] = field(default_factory=dict, compare=False)
 
     def tables(self) -> Tables | None:
         """Finds the tables that the files belong to; None if the URL names a single file."""
@@ -65,6 +67,7 @@ class _Folder:
     scanned_s: float
     time_ns: int | None = None
     files: dict[str, str] = field(default_factory=dict)
+    touched_us: dict[str, int] = field(default_factory=dict)
     subfolders: list[tuple[str, States]] = field(default_factory=list)
     markers: list[str] = field(default_factory=list)
     outside: list[str] = field(default_factory=list)
@@ -105,7 +108,8 @@ class Lister:
         if not is_folder and not glob.has_magic(path):
             alone = _Folder(0.0)
             self._add(alone, path, "", self._links.allowed_folders())
-            return Listing(alone.files, warning=self._links.warning(alone.outside))
+            warning = self._links.warning(alone.outside)
+            return Listing(alone.files, warning=warning, touched_us=alone.touched_us)
         pattern = Pattern(path, is_folder=is_folder, is_growing=self._is_growing)
         files, folders = dict[str, str](), dict[str, _Folder]()
         for name, folder in self._walk(pattern):
@@ -119,7 +123,9 @@ class Lister:
         outside = [name for folder in folders.values() for name in folder.outside]
         markers = frozenset(name for folder in folders.values() for name in folder.markers)
         failure = max((folder.failure for folder in folders.values()), default="")
-        return Listing(files, is_cut, self._links.warning(outside), pattern, markers, failure)
+        touched_us = {name: at for one in folders.values() for name, at in one.touched_us.items()}
+        warning = self._links.warning(outside)
+        return Listing(files, is_cut, warning, pattern, markers, failure, touched_us)
 
     def _walk(self, pattern: Pattern) -> Iterator[tuple[str, _Folder]]:
         waiting = [(pattern.folder, pattern.start)]
@@ -172,6 +178,8 @@ class Lister:
             return status.st_mtime_ns
         if is_read:
             folder.files[name] = identity_of(status)
+            if status.st_ctime_ns != status.st_mtime_ns:
+                folder.touched_us[name] = status.st_ctime_ns // 1_000
         return status.st_mtime_ns
 
     def _objects(self) -> Listing:

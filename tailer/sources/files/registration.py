@@ -14,6 +14,7 @@ from alder.errors import AlderError, Reason
 from tailer.sources.files import differences
 from tailer.sources.files.contents import Intake
 from tailer.sources.files.differences import Entry, KnownFiles
+from tailer.sources.files.formats import Format
 from tailer.sources.files.reader import FileReader
 from tailer.sources.files.storage import fetched_ahead
 from tailer.sources.model import RawBatch
@@ -32,6 +33,7 @@ class Registration:
     """Call :meth:`plan`, and then :meth:`next_files` while files are ``waiting``.
 
     ``is_one_sequence``: each record may build on earlier ones, so the files share one partition.
+    ``erases_offsets``: new types don't make a grown file be read again, with its erased rows.
     """
 
     source: Source
@@ -40,11 +42,14 @@ class Registration:
     known: KnownFiles
     is_one_sequence: bool
     searched_us: int
+    erases_offsets: bool = False
     gone: list[GoneRange] = field(default_factory=list)
     waiting: deque[ListedFile] = field(default_factory=deque)
     redated: dict[str, str] = field(default_factory=dict)
     """The new identities of files whose bytes are the same."""
+    renamed: dict[str, str] = field(default_factory=dict)
     error: str = ""
+    ambiguity: str = ""
     _uncounted: set[str] = field(default_factory=set)
 
     def plan(self, listed: Mapping[str, str], settled: set[str], missing: set[str]) -> None:
@@ -53,17 +58,21 @@ class Registration:
         is_simple = not (changed or missing or source.changes.gone)
         entries = [] if is_simple else list(differences.entries_of(source))
         current = differences.current_entries(entries, changed | missing)
-        self.gone = [one.marked(Gone.MISSING) for name in missing for one in current[name]]
         taken = (self._take(*one, one[0] in settled, current.get(one[0])) for one in listed.items())
         files = {file.name: file for file in taken if file}
+        self._find_renamed({name: current[name][-1].file for name in missing}, files, changed)
+        missing = missing - self.renamed.keys()
+        self.gone += [one.marked(Gone.MISSING) for name in missing for one in current[name]]
         whole = {name for name, file in files.items() if not file.first_record}
         self.gone += differences.reopened_ranges(entries, whole, self.searched_us)
         self.gone = list(overlay((), self.gone))
-        inherited = {}
+        inherited = dict[str, int]()
         if not self.is_one_sequence:
-            inherited = differences.inherited_ranks(entries, changed, missing)
+            inherited = differences.inherited_ranks(entries, files.values(), missing)
+            inherited |= self.known.folder_ranks
         found_us = max(self.searched_us, source.changes.found_us + 1)
-        ranks = differences.new_ranks(files, found_us, self.known.rank_max, inherited)
+        rank_max = max(self.known.folder_ranks.values(), default=0)
+        ranks = differences.new_ranks(files, found_us, rank_max, inherited)
         is_change = bool(self.gone or source.changes.opened_us)
         ends_us = (one.blocks[-1].time_us for one in source.partitions if one.blocks)
         last_us, dated = max(ends_us, default=0), []
@@ -89,7 +98,10 @@ class Registration:
             try:
                 files.append(prepared())
             except AlderError as error:
-                self.error = self.error or error.message
+                if error.reason is Reason.INVALID_ARGUMENT:
+                    self.ambiguity = self.ambiguity or error.message
+                else:
+                    self.error = self.error or error.message
             if time.monotonic() > until_s:
                 break
         for _ in range(taken):
@@ -122,6 +134,23 @@ class Registration:
         self.gone += [one.marked(state) for one in earlier]
         return file
 
+    def _find_renamed(
+        self, missing: Mapping[str, ListedFile], files: dict[str, ListedFile], changed: set[str]
+    ) -> None:
+        """Takes the files that only have a new name out of ``files``.
+
+        The rows of another folder, and those that have the file's name, are different ones.
+        """
+        names = {
+            (differences.folder_of(name), file.content): name
+            for name, file in missing.items()
+            if file.content and not (self.reader.options.origin or _is_log(file))
+        }
+        for name in sorted(files.keys() - changed) if names else ():
+            if old := names.pop((differences.folder_of(name), files[name].content), None):
+                self.renamed[old] = name
+                del files[name]
+
     def _unchanged_records(self, old: ListedFile, new: ListedFile) -> int:
         """The number of a file's old records if they stay the same; otherwise 0.
 
@@ -136,6 +165,8 @@ class Registration:
             again = next(self.reader.batches(new, last.begin), None)
         except AlderError:
             return 0
+        if self.erases_offsets and old.is_whole:
+            return last.end
         return last.end if again and _is_same(last, again.before(last.end)) else 0
 
     def _choose_uncounted(self, files: list[ListedFile]) -> None:
@@ -165,6 +196,10 @@ def count_records(reader: FileReader, file: ListedFile) -> ListedFile:
 def _is_same(one: RawBatch, other: RawBatch) -> bool:
     is_alike = type(one.records) is type(other.records) and one.quarantined == other.quarantined
     return is_alike and bool(one.records.equals(other.records))
+
+
+def _is_log(file: ListedFile) -> bool:
+    return Format.parse(file.format).kind == "log"
 
 
 def _is_large_text(file: ListedFile) -> bool:

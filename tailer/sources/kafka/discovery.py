@@ -10,6 +10,7 @@ import asyncio
 from dataclasses import dataclass, field
 
 from alder.catalog.kafka_url import TopicUrl
+from alder.catalog.model import Collection
 from alder.catalog.sources import Source
 from alder.common_errors import ignoring
 from alder.errors import AlderError, Reason
@@ -34,6 +35,10 @@ class TopicDiscovery:
     errors: dict[int, str] = field(default_factory=dict, init=False)
     warning: str = field(default="", init=False)
     _listed: list[str] | None = field(default=None, init=False)
+
+    def follow(self, collection: Collection, source: Source) -> None:
+        """Takes note of a change in the catalog."""
+        self.source = source
 
     async def run(self) -> None:
         """Looks for new partitions until cancelled. An exception from this method means a bug."""

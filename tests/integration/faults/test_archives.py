@@ -118,6 +118,8 @@ def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_arch
         assert rows("SELECT count(_doc.userid) FROM {}") == [(2,)]
         columns = connection.execute(f"SELECT * FROM {name}").description
         assert sorted(column[0] for column in columns) == ["Price", "seenAt", "userId"]
+        rows("UPDATE {} SET userId = userId + 10 WHERE userid <> 2")
+        assert rows("SELECT userid FROM {} ORDER BY 1") == [(2,), (11,), (13,)]
 
         # A document that has both shows that they are two fields.
         connection.append(name, [{"userId": 4, "userid": 5}])
@@ -125,6 +127,8 @@ def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_arch
         for table in ("{}", "(SELECT * FROM {})"):
             with pytest.raises(Error, match="differ only in letter case"):
                 rows(f"SELECT count(userId) FROM {table}")
+        rows("UPDATE {} SET userId = 0")
+        assert rows("SELECT sum(_doc.userid) FROM {}") == [(2 + 5,)]
 
 
 def test_columns_in_lower_case_get_their_spelling(server, tmp_path):

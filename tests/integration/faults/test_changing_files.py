@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import deltalake
 import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import volume
 from changing_files import KINDS, Scenario
@@ -167,7 +168,12 @@ def test_earlier_times_and_deleted_rows_stay_through_a_compaction(folder):
     folder.put("merged", {"id": 3, "new": None}, 2, 2, 1, time_s=1e9)
     folder.settles(lambda: folder.remove("a", "b"))
     folder.has([2, 2, 4])
-    assert folder.run(f"SELECT sum(id) FROM {{}} AS OF TIMESTAMP '{before}'") == [(8,)]
+    earlier = f"SELECT sum(id) FROM {{}} AS OF TIMESTAMP '{before}'"
+    assert folder.run(earlier) == [(8,)]
+    assert folder.server.alder("rebuild", folder.name).returncode == 0
+    with pytest.raises(Error, match="rebuilt without files"):
+        folder.run(earlier)
+    assert folder.run(f"SELECT sum(id) FROM {{}} AS OF TIMESTAMP '{datetime.now(UTC)}'") == [(8,)]
 
 
 def test_a_growing_file_adds_only_its_new_records(folder):
@@ -180,6 +186,78 @@ def test_a_growing_file_adds_only_its_new_records(folder):
         assert not folder.source().changes.gone
         file.write("4,unknown\n")
         folder.has(["100", "200", "300", "unknown"], "total::VARCHAR")
+
+
+def test_rows_are_the_same_however_a_tool_writes_their_values(folder):
+    first = {"id": 1, "at": "2026-01-01T10:00:00Z", "n": 3, "ok": "t", "userId": "7"}
+    folder.put("a", first, first | {"id": 2}, {"id": 3, "at": "2026-01-01T11:00:00+01:00"})
+    folder.create()
+    folder.has([1, 2, 3])
+    folder.run("DELETE FROM {} WHERE id = 2")
+    columns = {"id": [1, 2, 3], "at": [datetime(2026, 1, 1, 10)] * 3, "n": [3.0, 3.0, None]}
+    columns |= {"ok": [True, True, None], "userid": [7, 7, None]}
+    pq.write_table(pa.table(columns), folder.path / "all.parquet")
+    folder.settles(lambda: folder.remove("a"))
+    folder.has([1, 3])
+
+
+def test_a_replacement_with_the_same_size_and_date_is_read(folder):
+    folder.put("a", {"id": 1, "v": 1}, time_s=1e9)
+    folder.create(key_path="id")
+    folder.has([1], "v")
+    folder.put("a", {"id": 1, "v": 2}, time_s=1e9)
+    folder.has([2], "v")
+
+
+@pytest.mark.parametrize("merge", [False, True])
+def test_a_renamed_file_undoes_no_newer_one(folder, merge):
+    folder.put("a", {"id": 1, "v": 1}), folder.put("b", {"id": 1, "v": 2})
+    folder.create(key_path="id", merge=merge)
+    folder.has([2], "v")
+    folder.settles(lambda: (folder.path / "a").rename(folder.path / "z"))
+    assert folder.server.alder("rebuild", folder.name).returncode == 0
+    folder.has([2], "v")
+
+
+def test_a_renamed_file_brings_back_no_erased_row(folder):
+    for number in range(20):
+        folder.put(f"{number}", number, 100 + number)
+    folder.create()
+    folder.has([40], "count(*)")
+    folder.run("ERASE FROM {} WHERE id = 7")
+    folder.settles(lambda: (folder.path / "7").rename(folder.path / "done"))
+    assert folder.server.alder("rebuild", folder.name).returncode == 0
+    folder.has([39], "count(*)")
+
+
+def test_a_growing_file_brings_back_no_erased_row(folder):
+    (path := folder.path / "a.csv").write_text("id,zip\n1,10115\n2,20095\n")
+    folder.create()
+    folder.has([1, 2])
+    folder.run("ERASE FROM {} WHERE id = 1")
+    with path.open("a") as file:
+        file.write("3,01067\n")
+    folder.has([(2, "20095"), (3, "01067")], "id, zip::VARCHAR")
+
+
+def test_a_restored_file_undoes_no_newer_one(folder):
+    old = {"id": 1, "v": 1}, {"id": 2, "v": 1}
+    folder.put("a", *old), folder.put("b", {"id": 1, "v": 2})
+    folder.create("?removed=keep", key_path="id")
+    folder.has([1, 2], "v")
+    folder.settles(lambda: folder.remove("a"))
+    folder.settles(lambda: folder.put("a", *old))
+    folder.has([1, 2], "v")
+
+
+def test_an_ambiguous_file_is_refused_until_an_option_settles_it(folder):
+    (folder.path / "a.csv").write_text("id,day\n1,02/03/2026\n")
+    folder.create()
+    assert "dates=day-first" in eventually(lambda: folder.source().changes.ambiguity, "the refusal")
+    with pytest.raises(Error, match="lacks the rows of a file"):
+        eventually(lambda: not folder.run("SELECT count(*) FROM {}"), "the error")
+    assert folder.server.alder("source", folder.name, "set", "dates=day-first").returncode == 0
+    folder.has(["2026-03-02"], "day::VARCHAR")
 
 
 def test_a_corrected_file_takes_its_records_out_of_quarantine(folder):

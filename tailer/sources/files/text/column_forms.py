@@ -54,6 +54,11 @@ class ColumnForms:
                 if len(values):
                     self._add(values)
 
+    @property
+    def symbol(self) -> str:
+        """The currency or percent sign of a column of numbers; empty if it has none."""
+        return max(self._symbols, default="")
+
     def readings(self) -> list[Form]:
         """The formats that match the column, in order of preference."""
         return [form for form, is_proven in self._forms.items() if is_proven]

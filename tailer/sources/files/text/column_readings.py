@@ -62,7 +62,9 @@ class Rules:
             return ColumnForms(candidates)
         # Only an integer has one notation: 1.1 and 1.10 are two keys, and NA is a key too.
         kinds = ("date", "time", "text")
-        exact = (form for form in candidates if form is INTEGER or form.kind in kinds)
+        exact = [form for form in candidates if form is INTEGER or form.kind in kinds]
+        if INTEGER in exact and f"integer={name}" in self.conventions.decisions:
+            exact.append(forms.WHOLE_FLOAT)
         return ColumnForms((form for form in exact if not form.proof), nulls=pa.array([""]))
 
     def choose(self, columns: Mapping[str, ColumnForms], delimiter: str) -> Readings:
@@ -82,6 +84,8 @@ class Rules:
                 if column.first and column.readings():
                     form = self._settle(name, column, delimiter, shown, readings)
                 note = _note_on_values(name, column, form, self.options.types.get(name, "text"))
+            if form.kind == "number" and column.symbol and name not in self.options.types:
+                form = self._with_one_symbol(name, column.symbol, form, readings)
             readings.forms[name] = form
             if note:
                 readings.notes.append(f"column {name!r}: {note}")
@@ -91,6 +95,17 @@ class Rules:
             elif form is INTEGER:
                 readings.decisions.add(f"integer={name}")
         return readings
+
+    def _with_one_symbol(self, name: str, symbol: str, form: Form, readings: Readings) -> Form:
+        """Amounts keep a currency sign that differs from the one that earlier files have lost."""
+        others = (f"sign={one}{name}" for one in forms.SYMBOLS if one != symbol)
+        if not self.conventions.decisions.isdisjoint(others):
+            readings.notes.append(
+                f"column {name!r}: read as text, since earlier files lack {symbol}"
+            )
+            return TEXT
+        readings.decisions.add(f"sign={symbol}{name}")
+        return form
 
     def _is_typed(self, name: str) -> bool:
         return self.texts is not None and name not in self.texts

@@ -16,7 +16,7 @@ from tailer.sources.files.damage import damaged_rest
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
 from tailer.sources.files.text.column_readings import Rules
-from tailer.sources.files.text.csv_cells import BLOCK_BYTES, Block, RowParser, without_empty_rows
+from tailer.sources.files.text.csv_cells import BLOCK_BYTES, Block, RowParser, data_rows
 from tailer.sources.files.text.csv_survey import Survey, Surveyor
 from tailer.sources.files.text.table_layout import Layout, read_layout
 from tailer.sources.files.text.value_forms import form_named, read_column
@@ -76,7 +76,7 @@ class CsvRows:
                 for block in parser.blocks(utf8_blocks(stream, BLOCK_BYTES, layout.encoding)):
                     if stream.broken and parser.is_at_end:
                         value = block.take_last_row()[: self.limits.prefix_bytes_max]
-                    block.cells, end = without_empty_rows(block.cells), block.cells.end
+                    block.cells, end = data_rows(block.cells), block.cells.end
                     yield block
                 broken = stream.broken or layout.problem
             except pa.ArrowInvalid as error:

@@ -171,9 +171,14 @@ def _read_csv(text: bytes, layout: Layout) -> tuple[pa.Table, dict[int, int]]:
     return table, ragged
 
 
-def without_empty_rows(cells: RawBatch) -> RawBatch:
-    """Leaves out the rows that have only delimiters, as spreadsheets write them."""
-    columns = cells.records.columns
+def data_rows(cells: RawBatch) -> RawBatch:
+    """Leaves out rows with only delimiters, and the header of a file that was appended."""
+    columns, names = cells.records.columns, cells.records.column_names
+    if len(names) > 1 and pc.any(is_header := pc.equal(columns[1], names[1])).as_py():
+        for column, name in zip(columns, names, strict=True):
+            is_header = pc.and_(is_header, pc.equal(pc.utf8_ltrim(column, "\ufeff"), name))
+        cells = cells.where(~is_header.fill_null(False).to_numpy())
+        columns = cells.records.columns
     if not all(column.null_count for column in columns):
         return cells
     return cells.where(np.any([column.is_valid().to_numpy() for column in columns], axis=0))

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from tailer.sources.files.storage import MemoryText
 from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import typed_batches
-from tailer.sources.files.text.csv_cells import BLOCK_BYTES, Block, RowParser, without_empty_rows
+from tailer.sources.files.text.csv_cells import BLOCK_BYTES, Block, RowParser, data_rows
 from tailer.sources.files.text.csv_survey import Survey, Surveyor
 from tailer.sources.files.text.table_layout import read_layout
 from tailer.sources.files.text_encoding import WINDOWS_NOTE
@@ -75,7 +75,7 @@ class CsvParts:
         pieces = (bytes(text[at : at + BLOCK_BYTES]) for at in range(0, len(text), BLOCK_BYTES))
         decoded = codecs.iterdecode(pieces, self._encoding, "surrogateescape")
         for block in parser.blocks(piece.encode(errors="surrogateescape") for piece in decoded):
-            block.cells = without_empty_rows(block.cells)
+            block.cells = data_rows(block.cells)
             yield block
 
     def _note(self, *notes: str) -> None:

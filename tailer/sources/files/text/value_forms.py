@@ -131,6 +131,13 @@ EXACT_NUMBERS: Final = {
 }
 INTEGER_OR_TEXT: Final = Form("int or text", "text", ".*", _integers_or_texts)
 """For text in a column that had integers in earlier files. Its integers must equal those."""
+WHOLE_FLOAT: Final = Form(
+    "whole float",
+    "number",
+    r"(?:0|-?[1-9][0-9]{0,14})\.0",
+    lambda texts: pc.utf8_slice_codeunits(texts, 0, -2).cast(pa.int64()),
+)
+"""How pandas writes integers beside a missing value. No two of these are the same integer."""
 _CLOCK: Final = (
     f"(?:,? +|T){DIRECTIVES['H']}:{DIRECTIVES['M']}"
     rf"(?::{DIRECTIVES['S']}(?:[.,]{DIRECTIVES['f']})?)?(?:[{SPACES}]?{DIRECTIVES['p']})?"
@@ -227,7 +234,7 @@ SERIAL_DATES: Final = (
     Form("days and time", "time", r"[2-6][0-9]{4}(?:\.[0-9]{1,12})?", _from_days),
 )
 """These are read as numbers, unless the option ``types`` says otherwise."""
-_UNDETECTED: Final = (TEXT, INTEGER_OR_TEXT, *EXACT_NUMBERS.values(), *SERIAL_DATES)
+_UNDETECTED: Final = (TEXT, INTEGER_OR_TEXT, WHOLE_FLOAT, *EXACT_NUMBERS.values(), *SERIAL_DATES)
 _BY_NAME: Final = {form.name: form for form in (*FORMS, *_UNDETECTED)}
 
 

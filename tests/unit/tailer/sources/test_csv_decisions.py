@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+from dataclasses import replace
 from datetime import date
 from decimal import Decimal
 from random import Random
@@ -186,3 +187,23 @@ def test_rows_and_their_lines_do_not_depend_on_where_blocks_end(seed, monkeypatc
     monkeypatch.setattr(csv_cells, "_SEARCHED_BYTES", random.randrange(40))
     reasons = [f"line {line} of a.csv: 3 fields where the header has 2" for line in lines]
     assert load(text) == (rows, reasons)
+
+
+def test_keys_that_pandas_writes_as_floats_equal_the_earlier_integers():
+    keyed = Collection("c", 1, key_path="c")
+    assert column(["1.0", "-2.0"], Conventions.of(keyed)) == ["1.0", "-2.0"]
+    later = replace(Conventions.of(keyed), decisions=frozenset(["integer=c"]))
+    assert column(["1.0", "-2.0"], later) == [1, -2]
+    assert column(["1.0", "1.00"], later) == ["1.0", "1.00"]
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+def test_the_header_of_an_appended_file_is_no_row(mark):
+    documents, reasons = load(f"{mark}id,v\n1,2\n" * 2)
+    assert (documents, reasons) == ([{"id": 1, "v": 2}] * 2, [])
+
+
+def test_amounts_keep_another_sign_than_that_of_earlier_files():
+    dollars = Conventions(decisions=frozenset(["sign=$c"]))
+    assert column(["$5", "$6"], dollars) == [5, 6]
+    assert column(["€5", "€6"], dollars) == ["€5", "€6"]

@@ -12,7 +12,7 @@ from alder.errors import AlderError
 from alder_common.file_identity import identity_of
 from tailer.sources.files import contents
 from tailer.sources.files.contents import Content, Intake
-from tailer.sources.files.differences import Entry, inherited_ranks, new_ranks
+from tailer.sources.files.differences import Entry, folder_of, inherited_ranks, new_ranks
 from tailer.sources.files.links import ANY_LINKS
 from tailer.sources.files.reader import FileReader
 
@@ -84,19 +84,26 @@ def test_a_version_is_read_while_the_file_begins_with_it(tmp_path):
         read()
 
 
-def ranked(new, known=(), changed=(), missing=()):
-    """The names from the lowest rank to the highest."""
-    ranks = new_ranks(known, 10**15, 0, {})
-    entries = [Entry(0, ListedFile(name, "1:1", stored_rank=ranks[name]), None) for name in known]
-    inherited = inherited_ranks(entries, changed, missing)
-    ranks |= new_ranks(new, 10**15, max(ranks.values(), default=0), inherited)
+def ranked(new, *searches, missing=()):
+    """The names from the lowest rank to the highest, after earlier searches that found files."""
+    ranks, folders = {}, {}
+    for number, names in enumerate([*searches, new]):
+        entries = [Entry(0, ListedFile(n, "1:1", stored_rank=r), None) for n, r in ranks.items()]
+        files = [ListedFile(name, "1:1") for name in names]
+        inherited = inherited_ranks(entries, files, missing if number == len(searches) else ())
+        ranks |= new_ranks(names, 10**15, max(ranks.values(), default=0), inherited | folders)
+        folders = {folder_of(name): ranks[name] for name in sorted(ranks, key=ranks.get)}
     return sorted(ranks.keys() - set(missing), key=ranks.get)
 
 
-def test_files_rank_by_arrival_then_by_name_and_keep_the_rank_of_what_they_replace():
+def test_files_rank_by_arrival_and_then_by_name():
     assert ranked(["/d/10", "/d/9"], ["/d/z"]) == ["/d/z", "/d/9", "/d/10"]
-    assert ranked(["/d/1"], ["/d/1", "/d/2"], changed=["/d/1"]) == ["/d/1", "/d/2"]
     assert ranked(["/d/3"], ["/d/1", "/d/2"], missing=["/d/1"]) == ["/d/2", "/d/3"]
-    days = ["/day=1/a", "/day=2/a"]
-    assert ranked(["/day=1/merged"], days, missing=days[:1]) == ["/day=1/merged", "/day=2/a"]
-    assert ranked(["/day=1/late"], days) == [*days, "/day=1/late"]
+    assert ranked(["/d/b"], ["/d/x"], ["/d/c"], missing=["/d/x"]) == ["/d/c", "/d/b"]
+
+
+def test_a_file_keeps_the_rank_of_what_it_replaces():
+    assert ranked(["/d/1"], ["/d/1", "/d/2"]) == ["/d/1", "/d/2"]
+    assert ranked(["/d/x.csv.gz"], ["/d/x.csv"], ["/d/c"], missing=["/d/x.csv"])[1] == "/d/c"
+    assert ranked(["/d/all"], ["/d/p1", "/d/p2", "/d/p3"], missing=["/d/p1", "/d/p2"])[1] == "/d/p3"
+    assert ranked(["/day=1/merged"], ["/day=1/a", "/day=2/a"])[1:] == ["/day=1/merged", "/day=2/a"]
