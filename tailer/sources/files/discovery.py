@@ -99,7 +99,7 @@ class Discovery:
                 failures += 1
                 await asyncio.sleep(settings.listing_delay_s(failures))
                 continue
-            failures, busy_s = 0, time.monotonic() - begun_s
+            failures, rest_s = 0, _REST_FACTOR * (time.monotonic() - begun_s)
             settled = {name for name, _ in search.differing.items() & before.differing.items()}
             self._since_s = {
                 name: self._since_s[name] if name in settled else begun_s
@@ -113,10 +113,11 @@ class Discovery:
                 names = settled if listings else search.differing.keys()
                 listed = {name: search.differing[name] for name in names}
                 await self._try_register(source, search, listed, settled, before.missing)
-                busy_s = time.monotonic() - begun_s if has_changed else busy_s
+                if has_changed:  # A large file that keeps growing gets half of a thread at most.
+                    rest_s = max(rest_s, time.monotonic() - begun_s)
             self.errors = {WHOLE_SOURCE: search.error} if search.error else {}
             self.warning, before = "; ".join(filter(None, search.warnings)), search
-            rest_s = min(_REST_FACTOR * busy_s, settings.listing_delay_s(99))
+            rest_s = min(rest_s, settings.listing_delay_s(99))
             await asyncio.sleep(
                 settings.discovery_settle_s
                 if listings
@@ -157,8 +158,10 @@ class Discovery:
             )
         elif source.removed == DELETE and not listing.files and _lacks_folder(listing):
             search.error = f"the folder of {source.url} is missing; no row is deleted meanwhile"
-        elif not (listing.failure or source.paused):
+        elif not listing.failure:
             search.missing = known.keys() - listing.files.keys()
+        if source.paused and search.missing:  # New files may replace them, in the same step.
+            search.differing, search.missing = {}, set()
         if FileUrl.parse(source.url).options.get("tables", "").lower() != "ignore":
             self._leave_out_tables(source, listing, search)
         return search

@@ -250,6 +250,18 @@ def test_a_restored_file_undoes_no_newer_one(folder):
     folder.has([1, 2], "v")
 
 
+def test_a_file_that_is_renamed_during_a_pause_never_counts_twice(folder):
+    folder.put("a", 1, 2)
+    folder.create()
+    folder.has([1, 2])
+    assert folder.server.alder("source", folder.name, "pause", "file1").returncode == 0
+    (folder.path / "a").rename(folder.path / "b")
+    assert folder.server.alder("status").stdout  # Takes longer than a search.
+    assert folder.source().file_count == 1
+    folder.settles(lambda: folder.server.alder("source", folder.name, "resume", "file1"))
+    folder.has([1, 2])
+
+
 def test_an_ambiguous_file_is_refused_until_an_option_settles_it(folder):
     (folder.path / "a.csv").write_text("id,day\n1,02/03/2026\n")
     folder.create()

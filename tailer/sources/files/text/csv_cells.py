@@ -23,6 +23,7 @@ _SEARCHED_BYTES: Final = 1 << 14
 _NOT_UTF_8: Final = (
     "the row is not valid UTF-8; if the whole file has another encoding, use encoding=NAME"
 )
+_STRAY_QUOTE: Final = "a quote joins several lines, but closes in the middle of a field"
 
 
 @dataclass
@@ -76,6 +77,10 @@ class RowParser:
         row = rf'(?:[^"\r\n]++|(?<=[^{delimiter}\r\n])"|"(?:{quoted})*+")*+'
         self._row = re.compile(rf"{row}(?:\r\n?|\n)|.+".encode(), re.DOTALL)
         self._whole_rows = re.compile(rf"(?:{row}(?:\r?\n|\r(?!\Z)))*+".encode(), re.DOTALL)
+        closed = rf'"(?:{quoted})*+"(?= *(?:[{delimiter}\r\n]|\Z))'
+        self._well_quoted = re.compile(
+            rf'(?:[^"]++|(?<=[^{delimiter}\r\n])"|{closed})*+'.encode(), re.DOTALL
+        )
         self._field_end = re.compile(rf'[^"\\{delimiter}\r\n]"(?=[{delimiter}\r\n])'.encode())
 
     def rows_end(self, text: bytes | memoryview, begin: int) -> int:
@@ -126,10 +131,18 @@ class RowParser:
         block = Block(RawBatch(begin, end, table, offsets, offsets), text, line, self._row)
         for row, count in ragged.items():
             block.refused[begin + row] = f"{count} fields where the header has {len(layout.names)}"
+        damaged = {}
         if not is_valid:
-            damaged = [offset for offset, (_, row) in block.rows.items() if not _is_utf_8(row)]
-            block.refused = dict.fromkeys(damaged, _NOT_UTF_8) | block.refused
-            block.cells = block.cells.where(~np.isin(offsets, damaged))
+            damaged = {at: _NOT_UTF_8 for at, (_, row) in block.rows.items() if not _is_utf_8(row)}
+        if self._line - line > end - begin and not self._well_quoted.fullmatch(text):
+            damaged |= {
+                offset: _STRAY_QUOTE
+                for offset, (_, row) in block.rows.items()
+                if len(row.splitlines()) > 1 and not self._well_quoted.fullmatch(row)
+            }
+        if damaged:
+            block.refused = damaged | block.refused
+            block.cells = block.cells.where(~np.isin(offsets, list(damaged)))
         return block
 
 

@@ -207,3 +207,11 @@ def test_amounts_keep_another_sign_than_that_of_earlier_files():
     dollars = Conventions(decisions=frozenset(["sign=$c"]))
     assert column(["$5", "$6"], dollars) == [5, 6]
     assert column(["€5", "€6"], dollars) == ["€5", "€6"]
+
+
+@pytest.mark.parametrize("end", ["\n", ""])
+def test_lines_that_a_stray_quote_joins_go_to_quarantine(end):
+    good = "".join(f'{number}\t"two\nlines"\n' for number in range(9))
+    documents, reasons = load(f'id\tt\n{good}10\t"hello\n11\tworld\n12\t5" disk{end}')
+    assert [one["t"] for one in documents] == ["two\nlines"] * 9
+    assert ["closes in the middle of a field" in one for one in reasons] == [True]
