@@ -30,7 +30,8 @@ def _compared(call: Call, *operands: Value) -> Value:
         # Drivers such as node-postgres send numbers as untyped strings.
         return call.native(*map(_number_if_numeral, operands))
     if "float4" in given and "unknown" not in given:
-        return call.native(*(call.cast(one, "DOUBLE") for one in operands))
+        narrowed = (call.cast(one, "FLOAT") if one.type.is_real else one for one in operands)
+        return call.native(*(call.cast(one, "DOUBLE") for one in narrowed))
     return call.native(*map(_stored_number, operands))
 
 

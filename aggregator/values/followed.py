@@ -15,7 +15,7 @@ from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
-from alder.catalog.table_copy import BYTES, CITEXT, LOCAL_TIME, PADDED, UUID, TableColumn
+from alder.catalog.table_copy import BYTES, CITEXT, LOCAL_TIME, PADDED, REAL, UUID, TableColumn
 from alder.common_errors import invalid
 from alder_common.sql import text_times
 from alder_common.syntax import tree
@@ -57,6 +57,8 @@ def typed(value: Value, column: TableColumn) -> Value:
     def with_rules(known: Type) -> Type:
         if known.kind is Kind.LIST and known.element:
             return replace(known, element=with_rules(known.element))
+        if column.source_type == REAL:
+            return replace(known, is_real=True)
         if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "DATE", "TIMESTAMP"}:
             return known
         if is_text:  # The database compares strings as text, even if they look like times.

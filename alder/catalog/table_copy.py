@@ -14,7 +14,8 @@ DATE, LOCAL_TIME, INSTANT = "date", "timestamp", "timestamptz"
 _LIMITS = {"infinity": "9999-12-31 23:59:59.999999", "-infinity": "0001-01-01"}
 INFINITE_TIMES = {DATE: _LIMITS | {"infinity": "9999-12-31"}, LOCAL_TIME: _LIMITS, INSTANT: _LIMITS}
 """For each type of time, what is stored for its infinities. Clients can read no later time."""
-SPECIAL_TYPES = frozenset({PADDED, UUID, BYTES, CITEXT, *INFINITE_TIMES})
+REAL = "float4"
+SPECIAL_TYPES = frozenset({PADDED, UUID, BYTES, CITEXT, REAL, *INFINITE_TIMES})
 """The types that have their own rules for literals or comparisons."""
 
 

@@ -11,7 +11,8 @@ TABLE = """
 CREATE EXTENSION citext;
 CREATE TABLE @ (
     id int PRIMARY KEY, email citext, other citext, emails citext[], plain text, ip inet, net cidr,
-    ts timestamp, tz timestamptz, day date, clash date, p numeric(38,2), ps numeric[], f float8
+    ts timestamp, tz timestamptz, day date, clash date, p numeric(38,2), ps numeric[], f float8,
+    r real DEFAULT 1.1
 );
 INSERT INTO @ VALUES
     (1, 'Ann-x.org', 'ANN-x.org', '{Ann,bob}', 'ann-x.org', '10.0.0.9', '10.0.0.9/32', 'infinity',
@@ -39,6 +40,7 @@ EQUAL_CONDITIONS = """
     coalesce(tz, 'infinity') = tz; nullif(day, 'infinity') IS NULL; clash > '2030-01-01'
     p = 'NaN'; p <> 'NaN'; p IS NULL; id < 3 AND p > 12345678901234567.88; ps IS NULL
     CAST(p AS DOUBLE PRECISION) > 1; f = 'NaN'; f > 1e300; f < 'Infinity'; f = f; f IN ('NaN')
+    r = 1.1::real; r > 1.1::real; r <= 1.1::real; r IN (1.1::real, 2::real)
 """
 EQUAL_QUERIES = """
     SELECT id FROM @ ORDER BY email, id DESC
