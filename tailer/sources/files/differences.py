@@ -17,6 +17,8 @@ from alder.catalog.sources import Source
 
 _REVISION_BITS: Final = 19
 """A rank is the millisecond in which a file was found, followed by a number for its successors."""
+_FILE_STEP: Final = 1 << 8
+"""The gap between the later files of a folder, which leaves room for their own replacements."""
 _REWRITE_US: Final = 3_600_000_000
 """For so long, a new file in the folder of a gone one may be its rewritten form."""
 _SUFFIXES: Final = re.compile(r"(\.[a-zA-Z]+\d?)+$")
@@ -128,7 +130,7 @@ def new_ranks(
     last, ranks = dict(inherited), {}
     for number, name in enumerate(sorted(names, key=name_order)):
         if owner := next((one for one in (name, folder_of(name)) if one in last), None):
-            ranks[name] = last[owner] = last[owner] + 1
+            ranks[name] = last[owner] = last[owner] + (1 if owner == name else _FILE_STEP)
         else:
             ranks[name] = (first + number) << _REVISION_BITS
     return ranks

@@ -8,6 +8,7 @@ from controller_scenario import LEAF, Clock, beat, create, drop, use
 from log_scenario import refused
 from waiting import WAIT_S_MAX
 
+from alder.catalog.file_blocks import ListedFile, list_of
 from alder.catalog.model import RULES_NEWEST, Collection, Snapshot, next_name
 from alder.errors import AlderError, Reason
 from alder.protocol import PROTOCOL
@@ -26,8 +27,13 @@ async def rebuild(
 
 
 async def register(controller: Controller, **files: str) -> dict[str, int]:
-    found = [catalog_pb2.SourcePartition(name=k, identity=v) for k, v in files.items()]
-    request = catalog_pb2.RegisterPartitionsRequest(collection="x", source="file1", found=found)
+    collection = controller.snapshot.collections.get("x")
+    request = catalog_pb2.RegisterPartitionsRequest(
+        collection="x",
+        source="file1",
+        files=list_of([ListedFile(name, f"{size}:1") for name, size in files.items()]),
+        known_files=collection.source("file1").file_count if collection else 0,
+    )
     source = (await controller.register_partitions(request)).source
     return {entry.name: entry.partition for entry in source.partitions}
 
@@ -188,19 +194,14 @@ def test_files_keep_their_numbers(tmp_path: Path) -> None:
         await create(controller, "x", source_urls=["file:///a"])
         assert await register(controller, b="1", a="1") == {"b": 0, "a": 1}
         revision = controller.snapshot.revision
-        assert await register(controller, a="1") == {"b": 0, "a": 1}
+        assert await register(controller) == {"b": 0, "a": 1}
         assert controller.snapshot.revision == revision, "nothing was new"
-        both = await asyncio.gather(register(controller, c="1"), register(controller, d="1"))
-        merged = both[0] | both[1]
-        assert sorted(merged.values()) == [0, 1, 2, 3]
-        await refused(register(controller, a="2", e="1"), Reason.IDENTITY_CHANGED)
-        assert await register(controller) == merged
+        outdated = refused(register(controller, d="1"), Reason.CONFLICT)
+        await asyncio.gather(register(controller, c="1"), outdated)
+        assert await register(controller, d="1") == {"b": 0, "a": 1, "c": 2, "d": 3}
         no_files = catalog_pb2.RegisterPartitionsRequest(collection="x", source="log")
         await refused(controller.register_partitions(no_files), Reason.INVALID_ARGUMENT)
-        request = catalog_pb2.RegisterPartitionsRequest(
-            collection="x", source="file1", found=[catalog_pb2.SourcePartition(identity="1")]
-        )
-        await refused(controller.register_partitions(request), Reason.INVALID_ARGUMENT)
+        await refused(register(controller, **{"": "1"}), Reason.INVALID_ARGUMENT)
 
     use(tmp_path, scenario)
 
