@@ -104,7 +104,7 @@ def test_files_rank_by_arrival_and_then_by_name():
 
 def test_a_file_keeps_the_rank_of_what_it_replaces():
     assert ranked(["/d/1"], ["/d/1", "/d/2"]) == ["/d/1", "/d/2"]
-    assert ranked(["/d/1"], ["/d/1"], ["/d/1"], ["/d/2"], ["/d/1"]) == ["/d/1", "/d/2"]
-    assert ranked(["/d/x.csv.gz"], ["/d/c"], ["/d/x.csv"], missing=["/d/x.csv"])[1] == "/d/c"
+    assert ranked(["/d/1"], ["/d/1"], ["/d/2"], ["/d/1"], ["/d/1"]) == ["/d/1", "/d/2"]
+    assert ranked(["/d/x.csv.gz"], ["/d/x.csv"], ["/d/c"], missing=["/d/x.csv"])[1] == "/d/c"
     assert ranked(["/d/all"], ["/d/p1", "/d/p2", "/d/p3"], missing=["/d/p1", "/d/p2"])[1] == "/d/p3"
     assert ranked(["/day=1/merged"], ["/day=1/a", "/day=2/a"])[1:] == ["/day=1/merged", "/day=2/a"]
