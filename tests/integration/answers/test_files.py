@@ -16,6 +16,7 @@ from deployment import Deployment, standalone
 from s3_server import SECRET_ACCESS_KEY, S3Server
 from waiting import eventually
 
+from alder import Error
 from alder.catalog.file_blocks import ListedFile
 from alder.errors import AlderError, Reason
 from tailer.sources.files.listing import list_files
@@ -150,7 +151,7 @@ def serving(store: S3Server, tmp_path: Path) -> Iterator[Deployment]:
         deployment.stop()
 
 
-def test_objects_are_discovered_read_once_and_refused_by_name_when_they_change(
+def test_objects_are_discovered_and_followed_when_they_change(
     serving: Deployment, store: S3Server, bucket: Bucket, tmp_path: Path
 ) -> None:
     bucket.put("in/0.parquet", parquet(0, 10_000))
@@ -175,9 +176,13 @@ def test_objects_are_discovered_read_once_and_refused_by_name_when_they_change(
         bucket.put("in/3.parquet", parquet(11_000, 4_000))
         eventually(lambda: rows() == [(15_000, 15_000, 0, 14_999)], "reading what came")
         bucket.put("in/0.parquet", parquet(50_000, 10_000))
-        changed = bucket.url("in/0.parquet")
-        eventually(lambda: any(f"{changed} changed" in e for e in errors()), "telling it")
+        eventually(
+            lambda: bucket.url("in/0.parquet") in serving.alder("status").stdout, "saying so"
+        )
         serving.restart("serve")
+        with pytest.raises(Error, match="removed=keep"):
+            rows()
+        connection.change_sources("c", removed="delete")
         bucket.put("in/4.jsonl", b'{"n":15000}')
-        eventually(lambda: rows() == [(15_001, 15_001, 0, 15_000)], "reading on")
+        eventually(lambda: rows() == [(15_001, 15_001, 10_000, 59_999)], "reading on", Error)
     assert SECRET_ACCESS_KEY not in (tmp_path / "serve.log").read_text()

@@ -27,6 +27,7 @@ NOT_SUPERVISED = {
     # These end with one request, connection or command.
     "aggregator/commands/writes/appending.py: _keep_renewing",
     "aggregator/gather/hedging.py: _hedge",
+    "aggregator/gone_files/settler.py: _keep_claim",
     "aggregator/subscriptions/feeds.py: run",
     "alder_common/rpc/append_server.py: _read",
     "alder_common/rpc/append_socket.py: _serve",

@@ -195,9 +195,10 @@ def test_a_shard_of_stored_files_is_rebuilt_while_the_files_exist(
     bucket = Bucket(s3_server)
     for part in range(2):
         bucket.put(f"{part}.jsonl", "\n".join(generated(1_500, seed=part)).encode())
-    target, gone = place.deployment.target, f"{bucket.url('0.jsonl')} can't be read"
+    target, gone = place.deployment.target, f"file {bucket.url('0.jsonl')}"
     with place.deployment.connect() as connection:
         connection.create_collection("stored", shards=1, source_urls=[bucket.url("*.jsonl")])
+        connection.change_sources("stored", removed="keep")
         sql = "SELECT count(*) FROM stored"
         eventually(lambda: connection.execute(sql).fetchone() == (3_000,), "reading both")
         settled(connection)
