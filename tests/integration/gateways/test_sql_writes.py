@@ -815,6 +815,8 @@ def test_refused_changes(ask, root):
     os.utime(file, (4e9, 4e9))
     ask(f"CREATE TABLE f WITH (source = 'file://{file}', key = 'id')")
     eventually(lambda: ask("FROM f"), "the file")
+    ask("UPDATE f SET n = 1")
+    assert ask("SELECT id, n FROM f") == [(1, 1)], "the date of a file decides nothing"
     for sql, message in {
         "UPDATE t SET id = 2": "can't change id",
         "UPDATE t SET n = NULL": "a value for n",
@@ -824,7 +826,6 @@ def test_refused_changes(ask, root):
         "UPDATE t SET n = 2 FROM x": "can't be parsed",
         "UPDATE x SET n = 2": "transformation",
         "DELETE FROM many": "several from one record",
-        "UPDATE f SET n = 1": "future log time",
         "UPDATE t SET z = COLUMNS('n|id'), y = 1": "COLUMNS",
         "UPDATE t SET n = unnest([1, 2])": "returns rows",
         "DELETE FROM t WHERE": "expected an expression",
