@@ -20,7 +20,7 @@ from aggregator.execution.changing_files import settled_cut, slow_change_warning
 from aggregator.execution.database_cut import database_cut
 from aggregator.execution.first_loads import NotLoaded
 from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
-from aggregator.execution.recent_inserts import Needs, RecentInserts
+from aggregator.execution.recent_inserts import Needs, RecentInserts, has_reached
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.execution.table_copies import check_in_copy, check_snapshot_loaded
 from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
@@ -35,7 +35,7 @@ from aggregator.statement.table_name import STORED, TIMESTAMP, TableName
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
-from alder.common_errors import forbidden
+from alder.common_errors import forbidden, unavailable
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2, query_pb2
 from alder_common.interfaces.tiers import LogClient
@@ -181,6 +181,8 @@ class CutSelector:
         for one in unique.values():
             run.coverage.leave_out_diverged(one)
         routes = self.scatter.router.routes(unique.values(), run.coverage)
+        for key, end in ends.items():
+            await self._check_log_end_reachable(run, routes[key], end)
         responses = await gather(
             [
                 self._state(
@@ -289,6 +291,20 @@ class CutSelector:
             raise AlderError(Reason.IDENTITY_CHANGED, f"{collection.name} is being replaced")
         ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
         return LogEnd(PositionVector(ends), log.statement_number)
+
+    async def _check_log_end_reachable(self, run: Run, route: Route, end: LogEnd) -> None:
+        """Raises AlderError(UNAVAILABLE) if a write would wait for records of a paused log."""
+        collection = route.collection
+        if run.settles_files or not collection.source(LOG_SOURCE).paused:
+            return
+        left = left_s(run, self.settings.margin_s)
+        _, state = await self.scatter.state(route, PositionVector(), left)
+        if not has_reached(state, end.positions):
+            raise unavailable(
+                f"nothing was changed, because the statement must read the earlier writes to "
+                f"{collection.name}, whose log is paused; run `alder source {collection.name} "
+                "resume` first"
+            )
 
     async def _as_of_cuts(
         self, run: Run, collections: Mapping[str, Collection]

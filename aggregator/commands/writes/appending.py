@@ -313,11 +313,17 @@ async def _messages(
 
 
 async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer:
-    """The result of a write, once the next query on this server is sure to see its rows."""
+    """The result of a write, once the next query on this server is sure to see its rows.
+
+    While the log is paused, waiting would be in vain, so the result has a warning instead.
+    """
     rows, at, warnings, may_be_outdated = stored
+    answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}) if rows else None)])
+    collection = server.follower.snapshot.collections.get(name)
+    if rows and collection and collection.source(LOG_SOURCE).paused:
+        return replace(answer, warnings=[*warnings, _paused_warning(name, may_be_outdated)])
     if may_be_outdated and rows:
         return await _with_current_rows(run, server, name, stored, sets=1)
-    answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}) if rows else None)])
     if not rows or run.request.return_when_stored:
         return replace(answer, warnings=warnings)
     request = query_pb2.ExecuteRequest(sql=f"SELECT 1 FROM {quote(name)}")
@@ -330,6 +336,16 @@ async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer
         # An error would make the client repeat a statement that has succeeded.
         warnings = [*warnings, _NOT_VISIBLE]
     return replace(answer, warnings=warnings)
+
+
+def _paused_warning(name: str, has_versions: bool) -> str:
+    warning = (
+        f"the change is committed, but the log of {name} is paused, so queries may not see it "
+        f"until you run `alder source {name} resume`"
+    )
+    if has_versions:
+        warning += "; rows with a lower version than their key will be ignored"
+    return warning
 
 
 async def _with_current_rows(
@@ -374,8 +390,8 @@ async def inserted(
         warnings = (await written(run, server, collection.name, Stored(*stored[:3]))).warnings
     else:
         if is_paused:
-            has_versions = collection.settings.version_path
-            warnings = [*warnings, _MAY_BE_OUTDATED if has_versions else _NOT_VISIBLE]
+            has_versions = bool(collection.settings.version_path)
+            warnings = [*warnings, _paused_warning(collection.name, has_versions)]
         run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
         if run.request.inserted_replaces_result:
             return Answer(_NO_RESULT, warnings=warnings)

@@ -7,6 +7,7 @@ import math
 import os
 import re
 import shutil
+import time
 import urllib.request
 from dataclasses import replace
 from datetime import UTC, date, datetime, timedelta
@@ -723,11 +724,39 @@ def test_a_write_waits_for_acknowledged_appends_or_changes_nothing(server, ask):
         other.change_sources("t", paused=True)
         eventually(lambda: is_behind(other), "the pause")
         for sql in ("UPDATE t SET n = 0", "TRUNCATE t", "INSERT INTO u FROM t"):
-            with pytest.raises(alder.Error, match="did not reach"):
-                other.execute(sql, timeout_s=0.4)
+            with pytest.raises(alder.Error, match=r"nothing was changed.*alder source t resume"):
+                other.execute(sql)
         other.change_sources("t", paused=False)
         appended = other.log_end("t").positions["t"].offsets
     assert ask("INSERT INTO u FROM t WHERE n = 1")[0][0] == sum(appended.values())
+
+
+@pytest.mark.parametrize(
+    ("sql", "count", "after"),
+    [
+        ("DELETE FROM t WHERE n = 1", 1, [(2,)]),
+        ("UPDATE t SET n = 3 WHERE n = 1", 1, [(2,), (3,)]),
+        ("INSERT INTO t SELECT 3 AS n", 1, [(1,), (2,), (3,)]),
+        ("TRUNCATE t", 2, []),
+    ],
+)
+def test_a_write_to_a_paused_collection_says_at_once_that_it_is_committed(
+    server, ask, sql, count, after
+):
+    ask("CREATE TABLE t AS SELECT unnest([1, 2]) AS n")
+    with server.connect() as db:
+        db.change_sources("t", paused=True)
+        eventually(lambda: any(one.paused for one in db.status().progress()), "the pause")
+        begun_s = time.monotonic()
+        cursor = db.execute(sql, timeout_s=60)
+        [(rows, _)] = cursor.fetchall()
+        assert time.monotonic() - begun_s < 20
+        assert rows == count
+        [warning] = cursor.trailer.warnings
+        assert "is committed" in warning
+        assert "alder source t resume" in warning
+        db.change_sources("t", paused=False)
+        eventually(lambda: ask("SELECT n FROM t ORDER BY n") == after, "the change")
 
 
 def is_behind(connection):
