@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from tailer.sources.files.damage import broken_reason
 from tailer.sources.files.storage import StoredFile
 from tailer.sources.files.streams import ByteStream
-from tailer.sources.files.text_encoding import utf8_blocks
+from tailer.sources.files.text_encoding import count_line_feeds, utf8_blocks
 from tailer.sources.model import Quarantined, RawBatch, ReadLimits, oversize_reason
 
 _WHITESPACE: Final = (b" ", b"\t", b"\r", b"\x0b", b"\x0c")
@@ -104,7 +104,7 @@ class LineSplitter:
         """
         if self._oversize_bytes or self.next_line >= offset:
             return False
-        feeds = int(np.count_nonzero(np.frombuffer(block, np.uint8) == ord("\n")))
+        feeds = count_line_feeds(block)
         if not feeds or self.next_line + feeds > offset:
             return False
         self._begin_line(block[block.rfind(b"\n") + 1 :])

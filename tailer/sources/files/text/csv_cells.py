@@ -15,7 +15,7 @@ import pyarrow.compute as pc
 import pyarrow.csv as pcsv
 
 from tailer.sources.files.text.table_layout import Layout, with_doubled_quotes
-from tailer.sources.files.text_encoding import WINDOWS, begins_as_windows
+from tailer.sources.files.text_encoding import WINDOWS, begins_as_windows, count_line_feeds
 from tailer.sources.model import RawBatch, ReadLimits
 
 BLOCK_BYTES: Final = 4 << 20
@@ -114,7 +114,7 @@ class RowParser:
 
     def _parse(self, text: bytes) -> Block:
         layout, line = self._layout, self._line
-        self._line += text.count(b"\n") or text.count(b"\r")
+        self._line += count_line_feeds(text) or text.count(b"\r")
         if line <= layout.lines_above:
             above = re.match(rb"(?:[^\r\n]*+(?:\r\n?|\n)?){%d}" % layout.lines_above, text)
             text, line = text[above.end() if above else 0 :], layout.lines_above + 1
