@@ -19,6 +19,7 @@ from typing import Final, NamedTuple
 
 import zstandard
 
+from alder.catalog.conventions import TIME_KEYS
 from alder.catalog.file_blocks import CSV_WITH_HEADER, EARLIER_FORMAT, time_us_of
 from alder.catalog.file_changes import NO_END, Gone, GoneRange, overlay, ranges_to_proto
 from alder.catalog.file_url import FileUrl
@@ -79,6 +80,12 @@ def keep_earlier_versions(message: catalog_pb2.Collection) -> None:
         ]
         if replaced and not stored.HasField("changes"):
             stored.changes.gone.extend(ranges_to_proto(overlay((), replaced)))
+
+
+def keep_time_keys(message: catalog_pb2.Collection) -> None:
+    """Makes later CSV files replace the rows whose keys earlier ones have stored as times."""
+    if (message.key_path or message.shard_by_path) and TIME_KEYS not in message.file_decisions:
+        message.file_decisions.append(TIME_KEYS)
 
 
 def future_date_faults(message: catalog_pb2.Collection) -> list[str]:

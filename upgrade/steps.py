@@ -41,6 +41,7 @@ def _migrate_keys_and_files(message: catalog_pb2.Collection) -> None:
     key_types.keep_untyped_keys(message)
     sources.keep_earlier_versions(message)
     sources.limit_log_times(message)
+    sources.keep_time_keys(message)
 
 
 def _migrate_keys_and_ranks(replica: StoredReplica) -> None:

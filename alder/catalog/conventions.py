@@ -17,8 +17,11 @@ DAY: Final = "dates=day-first"
 MONTH: Final = "dates=month-first"
 POINT: Final = "decimal=point"
 COMMA: Final = "decimal=comma"
-FILE_WIDE: Final = (DAY, MONTH, POINT, COMMA)
+HEADER: Final = "header=yes"
+FILE_WIDE: Final = (DAY, MONTH, POINT, COMMA, HEADER)
 """The decisions that apply to all columns. Each is written like the option that makes it."""
+TIME_KEYS: Final = "keys=time"
+"""The collection may have stored the ISO times of CSV files as keys in another notation."""
 DECISIONS_MAX: Final = 4_000
 DECISION_CHARACTERS_MAX: Final = 300
 
@@ -43,7 +46,7 @@ class Conventions:
         """The conventions that the catalog has for a collection."""
         keys = _top_level([collection.key_path, collection.shard_by_path])
         settings = collection.settings
-        others = _top_level([collection.time_path, settings.version_path, settings.deleted_path])
+        others = _top_level([collection.time_path, settings.version_path, collection.deletion_flag])
         return cls(keys, keys + others, set(collection.file_decisions))
 
     @classmethod
@@ -59,6 +62,10 @@ class Conventions:
     def is_key(self, column: str) -> bool:
         """True if a file's column is the key or the shard key, in any letter case."""
         return column.lower() in map(str.lower, self.keys)
+
+    def for_keys(self) -> "Conventions":
+        """Only those that no file can change."""
+        return Conventions(self.keys, decisions=self.decisions & {TIME_KEYS})
 
     def add(self, decisions: Iterable[str]) -> None:
         """Adds what a file has shown."""

@@ -158,7 +158,7 @@ def resume(name: str, sources: tuple[str, ...], server: str | None) -> None:
 def set_(name: str, sources: tuple[str, ...], choice: str, server: str | None) -> None:
     """Make a choice for the files of SOURCES (default: all).
 
-    `removed=keep` and `removed=delete` are for rows that leave the files. `dates=` and `decimal=`
+    `removed=keep` and `removed=delete` are for rows that leave the files. The other options
     settle ambiguous files of the whole collection.
     """
     with connect(server) as connection:

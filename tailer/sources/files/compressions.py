@@ -49,8 +49,8 @@ def _streams(
 ) -> Iterator[bytes]:
     """Decompresses concatenated streams with zlib, bz2 or lzma.
 
-    pyarrow refuses zeros between streams, and ``bz2.open`` and ``lzma.open`` silently end at one
-    whose start is damaged.
+    pyarrow refuses zeros between streams, and xopen, ``bz2.open`` and ``lzma.open`` silently end at
+    them, or at a stream whose start is damaged.
     """
     engine, waiting = new_engine(), b""
     while True:

@@ -270,7 +270,7 @@ class Discovery:
         name = self._serving_name
         return ambiguity and (
             f"{name} can't be queried, because it lacks the rows of a file: {ambiguity}. Correct "
-            f"the file, or run `alder source {name} set OPTION` for dates or decimal"
+            f"the file, or run `alder source {name} set OPTION`"
         )
 
     @cached_property

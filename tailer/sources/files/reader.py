@@ -155,7 +155,7 @@ class FileReader:
         # A table without a stored survey must also be read in the same way every time, so later
         # decisions don't apply. If an earlier release has read it, it is too late to refuse it.
         may_guess = file.format != UNDETECTED_FORMAT
-        rules = Rules(self.options, Conventions(self.conventions.keys), may_guess=may_guess)
+        rules = Rules(self.options, self.conventions.for_keys(), may_guess=may_guess)
         return open_format(stored, found, file.time_us, self.limits, rules)
 
     @contextmanager

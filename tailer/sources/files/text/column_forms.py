@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable
 from typing import Final
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -103,7 +104,11 @@ def _all_match(values: pa.Array, form: Form) -> bool:
             numbers = form.read(values)
             is_short = pc.max(pc.abs_checked(numbers)).as_py() < 10**18
             return is_short and bool(numbers.cast(pa.string()).equals(values))
-        if _matches(values, form.pattern).false_count:
+        # One match of the joined values is several times as fast as one match for each.
+        joined = pc.binary_join(pa.ListArray.from_arrays([0, len(values)], values), "\0")
+        if np.count_nonzero(np.frombuffer(joined[0].as_buffer(), np.uint8) == 0) >= len(values):
+            return False
+        if _matches(joined, rf"(?:(?:{form.pattern})(?:\x00|$))*").false_count:
             return False
         if form.kind in ("date", "time"):
             form.read(values)

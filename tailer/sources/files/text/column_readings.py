@@ -11,7 +11,7 @@ from typing import Final
 
 import pyarrow as pa
 
-from alder.catalog.conventions import COMMA, DAY, MONTH, POINT, Conventions
+from alder.catalog.conventions import COMMA, DAY, MONTH, POINT, TIME_KEYS, Conventions
 from alder.catalog.read_options import ReadOptions
 from tailer.sources.files.text import value_forms as forms
 from tailer.sources.files.text.column_forms import ColumnForms
@@ -59,10 +59,16 @@ class Rules:
         if f"text={name}" in self.conventions.decisions:
             candidates = [form for form in candidates if form.kind != "number"]
         if not self.conventions.is_key(name):
-            return ColumnForms(candidates)
+            # A version or a flag must be an integer, also if pandas has written it as a float.
+            is_named = name.lower() in map(str.lower, self.conventions.names)
+            is_whole = is_named and INTEGER in candidates
+            return ColumnForms([forms.WHOLE_FLOAT, *candidates] if is_whole else candidates)
         # Only an integer has one notation: 1.1 and 1.10 are two keys, and NA is a key too.
         kinds = ("date", "time", "text")
         exact = [form for form in candidates if form is INTEGER or form.kind in kinds]
+        if TIME_KEYS not in self.conventions.decisions and not self._is_typed(name):
+            # The same text in JSON must be the same key.
+            exact = [forms.KEY_TIME, *(one for one in exact if one.name not in forms.ISO_TIMES)]
         if INTEGER in exact and f"integer={name}" in self.conventions.decisions:
             exact.append(forms.WHOLE_FLOAT)
         return ColumnForms((form for form in exact if not form.proof), nulls=pa.array([""]))

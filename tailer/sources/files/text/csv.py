@@ -92,11 +92,11 @@ def typed_batches(
 ) -> Iterator[RawBatch]:
     """Converts the cells of a block, and splits it into batches that fit the limits of a read."""
     cells, reasons, refused = block.cells, block.refused, []
-    if cells.begin <= survey.totals < cells.end:
-        cells = cells.where(cells.offsets != survey.totals)
-        if survey.is_doubtful:
-            advice = "use totals=yes to leave it out, or totals=no to keep it"
-            reasons[survey.totals] = f"the last row may have totals; {advice}"
+    if survey.totals >= 0:
+        cells = cells.where(~np.isin(cells.offsets, [survey.totals, *survey.subtotals]))
+    if survey.is_doubtful and cells.begin <= survey.totals < cells.end:
+        advice = "use totals=yes to leave it out, or totals=no to keep it"
+        reasons[survey.totals] = f"the last row may have totals; {advice}"
     for offset, reason in sorted(reasons.items()):
         line, text = block.rows[offset]
         if text.strip():

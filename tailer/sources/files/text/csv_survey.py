@@ -3,27 +3,24 @@
 It sees all rows, so a column has the same type in all batches.
 """
 
-import math
-import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple
 
+import numpy as np
 import orjson
-import pyarrow as pa
 import pyarrow.compute as pc
 
+from alder.catalog.conventions import HEADER
 from alder.common_errors import invalid
 from tailer.sources.files.text.column_readings import Readings, Rules
 from tailer.sources.files.text.csv_cells import Block
-from tailer.sources.files.text.table_header import is_value
 from tailer.sources.files.text.table_layout import Layout
-from tailer.sources.files.text.value_forms import FORMS, read_column
+from tailer.sources.files.text.totals import find_subtotals, totals_label
+from tailer.sources.files.text.value_forms import TEXT
 from tailer.sources.model import RawBatch
 
-_TOTAL: Final = re.compile(
-    "(?:(?:grand |sub)?totals?|sum|(?:gesamt)?summe|(?:ins)?gesamt|somme|totale|suma) *:?",
-    re.IGNORECASE,
-)
+_SUBTOTALS_MAX: Final = 10_000
+"""The catalog stores their offsets."""
 
 
 class Survey(NamedTuple):
@@ -31,13 +28,15 @@ class Survey(NamedTuple):
 
     ``forms`` names the format of each column, and is empty for one without name and values.
     ``totals`` is the offset of a last row that is not data, which goes to quarantine if
-    ``is_doubtful``. ``end`` is the offset after the last row.
+    ``is_doubtful``. ``subtotals`` has those of the other sums. ``end`` is the offset after the last
+    row.
     """
 
     forms: list[str]
     end: int
     totals: int = -1
     is_doubtful: bool = False
+    subtotals: Sequence[int] = ()
 
     @classmethod
     def parse(cls, text: str) -> Survey:
@@ -65,6 +64,7 @@ class Surveyor:
         """That row, which must not influence the types yet."""
         self._block: Block
         self._end = 0
+        self._subtotals: Sequence[int] = ()
 
     def add(self, block: Block) -> None:
         """Takes the next rows into account."""
@@ -73,7 +73,10 @@ class Surveyor:
             return
         self.keep_last_row()
         self._block, last = block, int(cells.offsets[-1])
-        self.label = self._totals_label(cells.records.slice(len(cells.offsets) - 1))
+        if (totals := self._rules.options.totals) is None:
+            self.label = totals_label(cells.records.slice(len(cells.offsets) - 1).to_pylist()[0])
+        else:
+            self.label = "totals" if totals else None
         if self.label is not None:
             cells, self._last = cells.before(last), cells.since(last)
         self._examine(cells)
@@ -90,13 +93,10 @@ class Surveyor:
 
     def result(self, read_again: Callable[[], Iterable[Block]]) -> Survey:
         """Decides by the rows so far. Raises AlderError(INVALID_ARGUMENT) if they are ambiguous."""
-        readings = self.readings()
-        is_totals = self._last is not None and (
-            self._rules.options.totals or self._has_sums(self._last, read_again(), readings)
-        )
+        is_totals = self._last is not None and self._find_totals(self._last, read_again)
         if self.label == "" and not is_totals:
             self.keep_last_row()
-            readings = self.readings()
+        readings = self.readings()
         for name, options in () if self._rules.may_guess else readings.ambiguous.items():
             block, example = self._examples[name], self._columns[name].example
             row = pc.index(pc.ascii_trim(block.cells.records[name], " "), example).as_py()
@@ -105,19 +105,22 @@ class Surveyor:
                 f"line {line} of {self._name}: {example} in column {name!r} is ambiguous, and "
                 f"neither other values nor earlier files settle it; use the option {options}"
             )
+        self._check_header(readings)
         self._rules.conventions.add(readings.decisions)
         self.notes = readings.notes
         if is_totals:
             self.notes.append(
                 "the last row has totals, and was left out; to keep it, use totals=no"
             )
+        if self._subtotals:
+            self.notes.append(f"{len(self._subtotals):,} rows of subtotals were left out too")
         forms = [
             "" if name in self._layout.unnamed and not self._columns[name].first else form.name
             for name, form in readings.forms.items()
         ]
         if self._last is None:
             return Survey(forms, self._end)
-        return Survey(forms, self._end, self._last.begin, is_doubtful=not is_totals)
+        return Survey(forms, self._end, self._last.begin, not is_totals, self._subtotals)
 
     def _examine(self, cells: RawBatch) -> None:
         for name, column in self._columns.items():
@@ -126,34 +129,35 @@ class Surveyor:
             if column.example:
                 self._examples.setdefault(name, self._block)
 
-    def _totals_label(self, row: pa.Table) -> str | None:
-        """Returns a word such as Total, or "" if the row has only numbers after an empty cell."""
-        if self._rules.options.totals is not None:
-            return "totals" if self._rules.options.totals else None
-        cells = [(column[0].as_py() or "").strip() for column in row.columns]
-        filled = [cell for cell in cells if cell]
-        if any(map(is_value, filled)) and _TOTAL.fullmatch(filled[0]):
-            return filled[0]
-        return "" if not cells[0] and all(map(is_value, filled)) else None
+    def _find_totals(self, last: RawBatch, read_again: Callable[[], Iterable[Block]]) -> bool:
+        """True if the last row has totals. Examines the table again without its subtotals."""
+        above = (block.cells.before(last.begin) for block in read_again())
+        subtotals = find_subtotals(last.records.to_pylist()[0], above, self.readings().forms)
+        if subtotals and len(subtotals) > _SUBTOTALS_MAX:
+            raise invalid(
+                f"{self._name} has over {_SUBTOTALS_MAX:,} rows of subtotals; remove them"
+            )
+        if subtotals:
+            self._subtotals, self._examples = subtotals, {}
+            self._columns = {name: self._rules.new_column(name) for name in self._columns}
+            for self._block in read_again():
+                cells = self._block.cells.before(last.begin)
+                self._examine(cells.where(~np.isin(cells.offsets, subtotals)))
+        return subtotals is not None or bool(self._rules.options.totals)
 
-    def _has_sums(self, last: RawBatch, blocks: Iterable[Block], readings: Readings) -> bool:
-        """True if the last row has the sum of a column, or without a label, only such sums."""
-        forms = {name: form for name, form in readings.forms.items() if form.kind == "number"}
-        sums = {name: 0.0 for name in forms if last.records[name][0].as_py()}
-        rows = 0
-        for block in blocks if sums else ():
-            above = block.cells.before(last.begin).records
-            rows += len(above)
-            for name in sums:
-                numbers = read_column(above[name].combine_chunks(), forms[name])
-                sums[name] += pc.sum(numbers.cast(pa.float64(), safe=False), min_count=0).as_py()
-        are_sums = [rows and _may_mean(last.records[name][0].as_py(), sums[name]) for name in sums]
-        return any(are_sums) if self.label else rows > 2 and all(are_sums) and any(sums.values())
-
-
-def _may_mean(text: str, number: float) -> bool:
-    """A total may have a thousands separator or a fraction that no value above it has."""
-    cells = pa.array([text.strip()])
-    forms = (form for form in FORMS if form.kind == "number")
-    values = (form.read(cells)[0] for form in forms if re.fullmatch(form.pattern, text.strip()))
-    return any(math.isclose(value.as_py(), number, rel_tol=1e-9, abs_tol=0.005) for value in values)
+    def _check_header(self, readings: Readings) -> None:
+        """Above text alone, only the earlier files of a collection can show a missing header."""
+        names, earlier = self._layout.names, self._rules.conventions.decisions
+        if not names or self._layout.unnamed.issuperset(names):
+            return
+        prefix = f"header of {len(names)}="
+        own = [prefix + name.lower() for name in names]
+        is_declared = self._rules.options.header or HEADER in earlier
+        is_text = all(form is TEXT for form in readings.forms.values())
+        is_new = earlier.isdisjoint(own) and any(one.startswith(prefix) for one in earlier)
+        if is_text and is_new and not is_declared:
+            raise invalid(
+                f"the first row of {self._name} is ambiguous, since it has only text, and none of "
+                f"the column names of earlier files; add these, or use the option {HEADER}"
+            )
+        readings.decisions |= {own[0], own[-1]}

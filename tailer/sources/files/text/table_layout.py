@@ -2,8 +2,8 @@
 
 Python's csv module parses the file's start with each possible delimiter, and the most regular table
 wins. The sniffers of DuckDB and Python are no alternative: one row with a missing field misleads
-them, and DuckDB's splits ``1,5;2,5`` at the commas. The layout decides the offsets of the rows, so
-for the files that sources have registered, it must never change.
+them, and DuckDB's splits ``1,5;2,5`` at the commas. CleverCSV takes 44 ms for a file. The layout
+decides the offsets of the rows, which must never change for the files that sources have registered.
 """
 
 import csv
@@ -140,6 +140,14 @@ class _Table:
         self.header = find_header(rows, options)
         self._below = rows[self.header.values :]
         self.cells = [] if self.header.names is None else rows[self.header.names]
+        # R's write.table quotes all names, and has none for the column of row names.
+        are_longer = {len(row) for row in self._below} == {len(self.cells) + 1}
+        if are_longer and self.quotes_names(lines):
+            starts = self.ends[self.header.values : -1]
+            if all(lines[at].startswith('"') for at in starts) and all(
+                row[-1] for row in self._below
+            ):
+                self.cells = ["", *self.cells]
         # Rows may end with a delimiter that the header lacks.
         if not self.cells or all(filled(row) <= len(self.cells) for row in self._below):
             self.cells += [""] * (commonest([len(row) for row in self._below]) - len(self.cells))

@@ -138,6 +138,8 @@ WHOLE_FLOAT: Final = Form(
     lambda texts: pc.utf8_slice_codeunits(texts, 0, -2).cast(pa.int64()),
 )
 """How pandas writes integers beside a missing value. No two of these are the same integer."""
+KEY_TIME: Final = replace(_TIME, pattern=f"{_ISO_DAY} [0-9]{{2}}:[0-9]{{2}}:[0-9]{{2}}")
+"""The only ISO notation in which a time is the same key as its text."""
 _CLOCK: Final = (
     f"(?:,? +|T){DIRECTIVES['H']}:{DIRECTIVES['M']}"
     rf"(?::{DIRECTIVES['S']}(?:[.,]{DIRECTIVES['f']})?)?(?:[{SPACES}]?{DIRECTIVES['p']})?"
@@ -226,7 +228,12 @@ FORMS: Final = (
         partial(pc.match_substring_regex, pattern=f"^(?:{_TRUE})$"),
     ),
     # This notation keeps spreadsheets from converting a code to a number.
-    Form("formula", "text", '="[^"]*"', lambda t: pc.replace_substring_regex(t, '^ *="|" *$', "")),
+    Form(
+        "formula",
+        "text",
+        r'="[^"\x00]*"',
+        lambda t: pc.replace_substring_regex(t, '^ *="|" *$', ""),
+    ),
 )
 """All formats that are detected, in order of preference."""
 SERIAL_DATES: Final = (
@@ -234,6 +241,7 @@ SERIAL_DATES: Final = (
     Form("days and time", "time", r"[2-6][0-9]{4}(?:\.[0-9]{1,12})?", _from_days),
 )
 """These are read as numbers, unless the option ``types`` says otherwise."""
+ISO_TIMES: Final = {_TIME.name, _UTC_TIME.name, "zoned", "%Y-%m-%d clock"}
 _UNDETECTED: Final = (TEXT, INTEGER_OR_TEXT, WHOLE_FLOAT, *EXACT_NUMBERS.values(), *SERIAL_DATES)
 _BY_NAME: Final = {form.name: form for form in (*FORMS, *_UNDETECTED)}
 

@@ -14,7 +14,7 @@ from text_files import LIMITS
 from alder.catalog.conventions import DECISIONS_MAX, Conventions
 from alder.catalog.file_blocks import UNDETECTED_FORMAT, ListedFile
 from alder.catalog.file_url import FileUrl
-from alder.catalog.model import Collection, Snapshot
+from alder.catalog.model import Collection, CollectionSettings, Snapshot
 from alder.catalog.read_options import ReadOptions
 from alder.errors import AlderError
 from alder_common.file_identity import identity_of
@@ -26,6 +26,7 @@ from tailer.sources.files.text import csv as csv_module
 from tailer.sources.files.text import csv_cells
 from tailer.sources.files.text.column_readings import Rules
 from tailer.sources.files.text.csv import CsvRows
+from upgrade.catalog import read_collection
 
 FEBRUARY = "day\tkg\n25/02/2026\t1,5\n"
 MARCH = "day\tkg\n02/03/2026\t1,250\n"
@@ -215,3 +216,62 @@ def test_lines_that_a_stray_quote_joins_go_to_quarantine(end):
     documents, reasons = load(f'id\tt\n{good}10\t"hello\n11\tworld\n12\t5" disk{end}')
     assert [one["t"] for one in documents] == ["two\nlines"] * 9
     assert ["closes in the middle of a field" in one for one in reasons] == [True]
+
+
+@pytest.mark.parametrize(
+    "key",
+    ["2026-01-01T10:00:00Z", "2026-01-01T10:00:00", "2026-01-01 10:00:00.500", "2026-01-01 10:00"],
+)
+def test_an_iso_time_is_the_same_key_as_its_text(key):
+    keyed = Collection("c", 1, key_path="c")
+    assert column([key], Conventions.of(keyed)) == [key] != column([key])
+    assert column([key], Conventions.of(keyed), types="c:time") == column([key])
+    upgraded = read_collection(replace(keyed, rules=9).to_proto())
+    assert column([key], Conventions.of(upgraded)) == column([key])
+    assert column([key], Conventions.of(upgraded).for_keys()) == column([key])
+
+
+@pytest.mark.parametrize("settings", [{"version_path": "c"}, {"deleted_path": "c"}])
+def test_versions_and_flags_that_pandas_writes_as_floats_are_integers(settings):
+    keyed = Collection("c", 1, key_path="d", settings=CollectionSettings(**settings))
+    assert list(map(repr, column(["1.0", "", "6.0"], Conventions.of(keyed)))) == ["1", "None", "6"]
+
+
+def test_the_row_names_of_r_are_a_column():
+    documents, _ = load('"a","b"\n"1",10,"x"\n"2",11,"y"\n')
+    assert documents == [{"column0": 1, "a": 10, "b": "x"}, {"column0": 2, "a": 11, "b": "y"}]
+    assert load('"a","b"\n"x",10,\n"y",11,\n')[0] == [{"a": "x", "b": 10}, {"a": "y", "b": 11}]
+
+
+def test_a_later_file_of_text_does_not_lose_its_first_row_as_a_header():
+    conventions = Conventions()
+    load("name,city\nAda,Rome\n", conventions)
+    assert load("City,nick\nOslo,Bo\n", conventions)[0] == [{"City": "Oslo", "nick": "Bo"}]
+    assert load("item,price\nmug,5\n", conventions)[0] == [{"item": "mug", "price": 5}]
+    with pytest.raises(AlderError, match=r"first row of a\.csv is ambiguous.*header=yes"):
+        load("Cy,Bern\nDi,Riga\n", conventions)
+    assert len(load("Cy,Bern\nDi,Riga\n", conventions, header="no")[0]) == 2
+    conventions.add(["header=yes"])
+    assert load("who,where\nDi,Riga\n", conventions)[0] == [{"who": "Di", "where": "Riga"}]
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_subtotals_are_not_data(seed, monkeypatch):
+    random, clean, total = Random(seed), "id;firm;n\n", 0
+    report, label = clean, random.choice(["Subtotal;", "Total;", ";North Total"])
+    for _ in range(random.randrange(2, 6)):
+        numbers = random.sample(range(100, 199), random.randrange(1, 5))
+        rows = "".join(f"{n % 7};{random.choice(['Total', 'Eni'])};{n}\n" for n in numbers)
+        clean, total = clean + rows, total + sum(numbers)
+        report += f"{rows}{label};{sum(numbers)}\n"
+    if label.startswith(";") or seed % 2:
+        report += f"Grand total;;{total}\n"
+    for module in (csv_module, csv_cells):
+        monkeypatch.setattr(module, "BLOCK_BYTES", random.randrange(20, 200))
+    assert load(report) == load(clean, totals="no")
+    assert len(load(report, totals="no")[0]) == report.count("\n") - 1
+
+
+def test_no_format_matches_across_values():
+    assert column(["1.5", "2\x003"]) == ["1.5", "2\x003"]
+    assert column(['="a"', '="b', 'c"']) == ['="a"', '="b', 'c"']
