@@ -35,11 +35,11 @@ from alder.catalog.file_changes import (
     range_at,
 )
 from alder.catalog.model import Collection
-from alder.catalog.paths import ORIGIN_FIELD
 from alder.catalog.sources import Source
 from alder.v1 import query_pb2
 from alder.v1.erasure_pb2 import WithdrawnRange
 from alder_common.records.erasures import RecordSet
+from alder_common.sql.document_hash import document_hash_sql
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Select
 
@@ -47,20 +47,7 @@ TIMEOUT_S: Final = 3_600.0
 _COMPACTION_US: Final = 86_400_000_000
 """Only files that were found this recently are compared, or each removal would read all rows."""
 _SYSTEM: Final = quote(SYSTEM)
-_PLAIN_VALUE: Final = (
-    r"CASE WHEN regexp_matches(e.value, '^\d{4}-\d\d-\d\d') "
-    "THEN coalesce(epoch_us(TRY_CAST(e.value AS TIMESTAMPTZ))::VARCHAR, e.value) "
-    "WHEN lower(e.value) IN ('t', 'true', 'f', 'false') THEN lower(left(e.value, 1)) "
-    r"ELSE regexp_replace(e.value, '^(-?\d+)\.0+$|^(-?\d+\.\d*?)0+$', '\1\2') END"
-)
-"""One text for the ways in which formats and tools write a time, a boolean or a number."""
-_DOCUMENT_HASH: Final = (
-    "hash(list_sort(list_transform(list_filter(map_entries(CAST(json_normalize(json_strip_nulls("
-    f"{_SYSTEM}._doc::JSON))::JSON AS MAP(VARCHAR, VARCHAR))), "
-    f"lambda e: e.key <> '{ORIGIN_FIELD}'), "
-    f"lambda e: lower(e.key) || chr(0) || {_PLAIN_VALUE})))"
-)
-"""A job may reorder fields and add empty columns, and it changes the name of the file."""
+_DOCUMENT_HASH: Final = document_hash_sql(f"{_SYSTEM}._doc")
 _OFFSET_BITS: Final = 40
 Locations = NDArray[np.int64]
 """The partitions of records in the high bits, and their offsets in the low ones."""

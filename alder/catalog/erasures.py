@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+from alder.catalog.positions import PositionVector
 from alder.catalog.proto_fields import from_message, to_message
 from alder.v1 import erasure_pb2
 
@@ -20,14 +21,21 @@ class Erasure:
     waits_for: str = ""
     remaining: tuple[str, ...] = ()
     key_hashes: bytes = field(default=b"", repr=False)
+    document_hashes: bytes = field(default=b"", repr=False)
+    searched: PositionVector = field(default_factory=PositionVector, hash=False)
 
     @classmethod
     def from_proto(cls, message: erasure_pb2.Erasure) -> "Erasure":
         """Converts a protobuf message to an erasure."""
         return from_message(
-            cls, message, log_ends=tuple(message.log_ends), remaining=tuple(message.remaining)
+            cls,
+            message,
+            log_ends=tuple(message.log_ends),
+            remaining=tuple(message.remaining),
+            searched=PositionVector.from_proto(message.searched),
         )
 
     def to_proto(self) -> erasure_pb2.Erasure:
         """The erasure as a protobuf message."""
-        return to_message(erasure_pb2.Erasure, self)
+        searched = self.searched.to_proto() if self.document_hashes else None
+        return to_message(erasure_pb2.Erasure, self, searched=searched)

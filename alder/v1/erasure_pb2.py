@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/erasure.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/common.proto\";\n\tRecordSet\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.alder.v1.PartitionRecords\"D\n\x10PartitionRecords\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\r\n\x05steps\x18\x03 \x03(\x03\"\xbc\x01\n\x07\x45rasure\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x12\n\nstarted_us\x18\x03 \x01(\x03\x12\x13\n\x0b\x66inished_us\x18\x04 \x01(\x03\x12\r\n\x05\x63ount\x18\x05 \x01(\x03\x12\x0f\n\x07records\x18\x06 \x01(\x0c\x12\x10\n\x08log_ends\x18\x07 \x03(\x03\x12\x11\n\twaits_for\x18\x08 \x01(\t\x12\x11\n\tremaining\x18\t \x03(\t\x12\x12\n\nkey_hashes\x18\n \x01(\x0c\"\xe3\x02\n\x0c\x45raseRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12$\n\x07records\x18\x03 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x13\n\x0bquarantined\x18\x04 \x01(\x03\x12\x18\n\x10has_removed_rows\x18\x05 \x01(\x08\x12\x17\n\x0fnames_only_keys\x18\x06 \x01(\x08\x12\x14\n\x0ckept_matches\x18\x07 \x01(\x03\x12\x1b\n\x13\x63onditional_patches\x18\x08 \x01(\x03\x12\x1f\n\x17has_untested_tombstones\x18\t \x01(\x08\x12\x34\n\x17repeated_member_matches\x18\n \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x1c\n\x14has_untested_members\x18\x0b \x01(\x08\x12\x12\n\nkey_hashes\x18\x0c \x01(\x0c\"1\n\rEraseResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x10\n\x08revision\x18\x02 \x01(\x03\"r\n\rTextCondition\x12\x0f\n\x07pattern\x18\x01 \x01(\t\x12\'\n\x06\x61ll_of\x18\x02 \x03(\x0b\x32\x17.alder.v1.TextCondition\x12\'\n\x06\x61ny_of\x18\x03 \x03(\x0b\x32\x17.alder.v1.TextCondition\"\xac\x02\n\x12\x46indRecordsRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12$\n\x02\x61t\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12,\n\x0bquarantined\x18\x05 \x01(\x0b\x32\x17.alder.v1.TextCondition\x12\x0e\n\x06shards\x18\x06 \x03(\x05\x12\'\n\nkey_search\x18\x07 \x01(\x0b\x32\x13.alder.v1.KeySearch\x12#\n\x06newest\x18\x14 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12+\n\twithdrawn\x18\x15 \x03(\x0b\x32\x18.alder.v1.WithdrawnRange\"G\n\tKeySearch\x12$\n\x07records\x18\x01 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x14\n\x0conly_deleted\x18\x02 \x01(\x08\"\xfe\x01\n\x13\x46indRecordsResponse\x12$\n\x07records\x18\x01 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12$\n\x07\x63urrent\x18\x02 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x13\n\x0bquarantined\x18\x03 \x01(\x03\x12\x18\n\x10has_removed_rows\x18\x04 \x01(\x08\x12+\n\tforgotten\x18\x05 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0c\n\x04keys\x18\x06 \x03(\t\x12\x1d\n\x15has_keys_without_rows\x18\x07 \x01(\x08\x12\x12\n\nhides_rows\x18\x08 \x01(\x08\"O\n\x0eWithdrawnRange\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\r\n\x05\x62\x65gin\x18\x03 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x03\"r\n\rShardErasures\x12\x15\n\rapplied_until\x18\x01 \x01(\x03\x12\x14\n\x0cpurged_until\x18\x02 \x01(\x03\x12$\n\x07records\x18\x03 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x0e\n\x06hidden\x18\x04 \x03(\x03\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/erasure.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/common.proto\";\n\tRecordSet\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.alder.v1.PartitionRecords\"D\n\x10PartitionRecords\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\r\n\x05steps\x18\x03 \x03(\x03\"\x81\x02\n\x07\x45rasure\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x12\n\nstarted_us\x18\x03 \x01(\x03\x12\x13\n\x0b\x66inished_us\x18\x04 \x01(\x03\x12\r\n\x05\x63ount\x18\x05 \x01(\x03\x12\x0f\n\x07records\x18\x06 \x01(\x0c\x12\x10\n\x08log_ends\x18\x07 \x03(\x03\x12\x11\n\twaits_for\x18\x08 \x01(\t\x12\x11\n\tremaining\x18\t \x03(\t\x12\x12\n\nkey_hashes\x18\n \x01(\x0c\x12\x17\n\x0f\x64ocument_hashes\x18\x0b \x01(\x0c\x12*\n\x08searched\x18\x0c \x01(\x0b\x32\x18.alder.v1.PositionVector\"\xa8\x03\n\x0c\x45raseRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12$\n\x07records\x18\x03 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x13\n\x0bquarantined\x18\x04 \x01(\x03\x12\x18\n\x10has_removed_rows\x18\x05 \x01(\x08\x12\x17\n\x0fnames_only_keys\x18\x06 \x01(\x08\x12\x14\n\x0ckept_matches\x18\x07 \x01(\x03\x12\x1b\n\x13\x63onditional_patches\x18\x08 \x01(\x03\x12\x1f\n\x17has_untested_tombstones\x18\t \x01(\x08\x12\x34\n\x17repeated_member_matches\x18\n \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x1c\n\x14has_untested_members\x18\x0b \x01(\x08\x12\x12\n\nkey_hashes\x18\x0c \x01(\x0c\x12\x17\n\x0f\x64ocument_hashes\x18\r \x01(\x0c\x12*\n\x08searched\x18\x0e \x01(\x0b\x32\x18.alder.v1.PositionVector\"1\n\rEraseResponse\x12\x0e\n\x06number\x18\x01 \x01(\x03\x12\x10\n\x08revision\x18\x02 \x01(\x03\"r\n\rTextCondition\x12\x0f\n\x07pattern\x18\x01 \x01(\t\x12\'\n\x06\x61ll_of\x18\x02 \x03(\x0b\x32\x17.alder.v1.TextCondition\x12\'\n\x06\x61ny_of\x18\x03 \x03(\x0b\x32\x17.alder.v1.TextCondition\"\xac\x02\n\x12\x46indRecordsRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12$\n\x02\x61t\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0c\n\x04keys\x18\x04 \x03(\t\x12,\n\x0bquarantined\x18\x05 \x01(\x0b\x32\x17.alder.v1.TextCondition\x12\x0e\n\x06shards\x18\x06 \x03(\x05\x12\'\n\nkey_search\x18\x07 \x01(\x0b\x32\x13.alder.v1.KeySearch\x12#\n\x06newest\x18\x14 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12+\n\twithdrawn\x18\x15 \x03(\x0b\x32\x18.alder.v1.WithdrawnRange\"G\n\tKeySearch\x12$\n\x07records\x18\x01 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x14\n\x0conly_deleted\x18\x02 \x01(\x08\"\xfe\x01\n\x13\x46indRecordsResponse\x12$\n\x07records\x18\x01 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12$\n\x07\x63urrent\x18\x02 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x13\n\x0bquarantined\x18\x03 \x01(\x03\x12\x18\n\x10has_removed_rows\x18\x04 \x01(\x08\x12+\n\tforgotten\x18\x05 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0c\n\x04keys\x18\x06 \x03(\t\x12\x1d\n\x15has_keys_without_rows\x18\x07 \x01(\x08\x12\x12\n\nhides_rows\x18\x08 \x01(\x08\"O\n\x0eWithdrawnRange\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\r\n\x05\x62\x65gin\x18\x03 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x03\"r\n\rShardErasures\x12\x15\n\rapplied_until\x18\x01 \x01(\x03\x12\x14\n\x0cpurged_until\x18\x02 \x01(\x03\x12$\n\x07records\x18\x03 \x01(\x0b\x32\x13.alder.v1.RecordSet\x12\x0e\n\x06hidden\x18\x04 \x03(\x03\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,21 +37,21 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PARTITIONRECORDS']._serialized_start=120
   _globals['_PARTITIONRECORDS']._serialized_end=188
   _globals['_ERASURE']._serialized_start=191
-  _globals['_ERASURE']._serialized_end=379
-  _globals['_ERASEREQUEST']._serialized_start=382
-  _globals['_ERASEREQUEST']._serialized_end=737
-  _globals['_ERASERESPONSE']._serialized_start=739
-  _globals['_ERASERESPONSE']._serialized_end=788
-  _globals['_TEXTCONDITION']._serialized_start=790
-  _globals['_TEXTCONDITION']._serialized_end=904
-  _globals['_FINDRECORDSREQUEST']._serialized_start=907
-  _globals['_FINDRECORDSREQUEST']._serialized_end=1207
-  _globals['_KEYSEARCH']._serialized_start=1209
-  _globals['_KEYSEARCH']._serialized_end=1280
-  _globals['_FINDRECORDSRESPONSE']._serialized_start=1283
-  _globals['_FINDRECORDSRESPONSE']._serialized_end=1537
-  _globals['_WITHDRAWNRANGE']._serialized_start=1539
-  _globals['_WITHDRAWNRANGE']._serialized_end=1618
-  _globals['_SHARDERASURES']._serialized_start=1620
-  _globals['_SHARDERASURES']._serialized_end=1734
+  _globals['_ERASURE']._serialized_end=448
+  _globals['_ERASEREQUEST']._serialized_start=451
+  _globals['_ERASEREQUEST']._serialized_end=875
+  _globals['_ERASERESPONSE']._serialized_start=877
+  _globals['_ERASERESPONSE']._serialized_end=926
+  _globals['_TEXTCONDITION']._serialized_start=928
+  _globals['_TEXTCONDITION']._serialized_end=1042
+  _globals['_FINDRECORDSREQUEST']._serialized_start=1045
+  _globals['_FINDRECORDSREQUEST']._serialized_end=1345
+  _globals['_KEYSEARCH']._serialized_start=1347
+  _globals['_KEYSEARCH']._serialized_end=1418
+  _globals['_FINDRECORDSRESPONSE']._serialized_start=1421
+  _globals['_FINDRECORDSRESPONSE']._serialized_end=1675
+  _globals['_WITHDRAWNRANGE']._serialized_start=1677
+  _globals['_WITHDRAWNRANGE']._serialized_end=1756
+  _globals['_SHARDERASURES']._serialized_start=1758
+  _globals['_SHARDERASURES']._serialized_end=1872
 # @@protoc_insertion_point(module_scope)

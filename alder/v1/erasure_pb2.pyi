@@ -24,7 +24,7 @@ class PartitionRecords(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., steps: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Erasure(_message.Message):
-    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining", "key_hashes")
+    __slots__ = ("number", "user", "started_us", "finished_us", "count", "records", "log_ends", "waits_for", "remaining", "key_hashes", "document_hashes", "searched")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     STARTED_US_FIELD_NUMBER: _ClassVar[int]
@@ -35,6 +35,8 @@ class Erasure(_message.Message):
     WAITS_FOR_FIELD_NUMBER: _ClassVar[int]
     REMAINING_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
+    DOCUMENT_HASHES_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_FIELD_NUMBER: _ClassVar[int]
     number: int
     user: str
     started_us: int
@@ -45,10 +47,12 @@ class Erasure(_message.Message):
     waits_for: str
     remaining: _containers.RepeatedScalarFieldContainer[str]
     key_hashes: bytes
-    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[bytes] = ...) -> None: ...
+    document_hashes: bytes
+    searched: _common_pb2.PositionVector
+    def __init__(self, number: _Optional[int] = ..., user: _Optional[str] = ..., started_us: _Optional[int] = ..., finished_us: _Optional[int] = ..., count: _Optional[int] = ..., records: _Optional[bytes] = ..., log_ends: _Optional[_Iterable[int]] = ..., waits_for: _Optional[str] = ..., remaining: _Optional[_Iterable[str]] = ..., key_hashes: _Optional[bytes] = ..., document_hashes: _Optional[bytes] = ..., searched: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class EraseRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members", "key_hashes")
+    __slots__ = ("collection", "collection_id", "records", "quarantined", "has_removed_rows", "names_only_keys", "kept_matches", "conditional_patches", "has_untested_tombstones", "repeated_member_matches", "has_untested_members", "key_hashes", "document_hashes", "searched")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -61,6 +65,8 @@ class EraseRequest(_message.Message):
     REPEATED_MEMBER_MATCHES_FIELD_NUMBER: _ClassVar[int]
     HAS_UNTESTED_MEMBERS_FIELD_NUMBER: _ClassVar[int]
     KEY_HASHES_FIELD_NUMBER: _ClassVar[int]
+    DOCUMENT_HASHES_FIELD_NUMBER: _ClassVar[int]
+    SEARCHED_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     records: RecordSet
@@ -73,7 +79,9 @@ class EraseRequest(_message.Message):
     repeated_member_matches: RecordSet
     has_untested_members: bool
     key_hashes: bytes
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ..., repeated_member_matches: _Optional[_Union[RecordSet, _Mapping]] = ..., has_untested_members: _Optional[bool] = ..., key_hashes: _Optional[bytes] = ...) -> None: ...
+    document_hashes: bytes
+    searched: _common_pb2.PositionVector
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., records: _Optional[_Union[RecordSet, _Mapping]] = ..., quarantined: _Optional[int] = ..., has_removed_rows: _Optional[bool] = ..., names_only_keys: _Optional[bool] = ..., kept_matches: _Optional[int] = ..., conditional_patches: _Optional[int] = ..., has_untested_tombstones: _Optional[bool] = ..., repeated_member_matches: _Optional[_Union[RecordSet, _Mapping]] = ..., has_untested_members: _Optional[bool] = ..., key_hashes: _Optional[bytes] = ..., document_hashes: _Optional[bytes] = ..., searched: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
 
 class EraseResponse(_message.Message):
     __slots__ = ("number", "revision")

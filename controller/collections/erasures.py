@@ -7,6 +7,7 @@ from typing import Final
 
 from alder.catalog.erasures import Erasure
 from alder.catalog.model import LOG_SOURCE, Collection, Snapshot, next_name
+from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, invalid, over_limit
 from alder.v1 import common_pb2, erasure_pb2, log_pb2
 from alder_common.cluster.work_states import ERASURE_PART, WorkState
@@ -15,11 +16,12 @@ from controller.changes import Change, PutCollection
 from controller.collections import rebuild
 
 KEPT_MAX: Final = 1_000
-KEPT_BYTES_MAX: Final = 8 << 20
+KEPT_BYTES_MAX: Final = 16 << 20
 """Beyond these limits, a collection forgets its oldest receipts. Every snapshot has all of them."""
 USUAL_US_MAX: Final = 60_000_000
 """An erasure that takes longer is reported as a problem."""
 _NAMED_MAX: Final = 100
+_POSITION_BYTES: Final = 16
 _STORES_MAX: Final = 16
 _STORE_CHARACTERS_MAX: Final = 1_024
 
@@ -45,9 +47,14 @@ def requested(
         unchecked.append("not checked: records whose rows retention or history had already removed")
     unchecked += _without_rows(collection, request)
     erasure = Erasure(0, user, now_us, len(records), records.encode(), remaining=tuple(unchecked))
-    if len(request.key_hashes) % 8:
-        raise invalid("each hash of an erased key must have 8 bytes")
-    return replace(erasure, key_hashes=request.key_hashes)
+    if len(request.key_hashes) % 8 or len(request.document_hashes) % 8:
+        raise invalid("each hash of an erased key or document must have 8 bytes")
+    return replace(
+        erasure,
+        key_hashes=request.key_hashes,
+        document_hashes=request.document_hashes,
+        searched=PositionVector.from_proto(request.searched),
+    )
 
 
 def begun(
@@ -136,7 +143,9 @@ def readers_of(snapshot: Snapshot, collection: Collection) -> list[Collection]:
 
 
 def _size_bytes(erasure: Erasure) -> int:
-    return len(erasure.records) + len(erasure.key_hashes) + sum(map(len, erasure.remaining))
+    hashes = len(erasure.key_hashes) + len(erasure.document_hashes)
+    positions = len(erasure.searched.offsets) * _POSITION_BYTES
+    return len(erasure.records) + hashes + positions + sum(map(len, erasure.remaining))
 
 
 def _without_rows(collection: Collection, request: erasure_pb2.EraseRequest) -> Iterator[str]:

@@ -9,6 +9,7 @@ from alder_common.catalog.sharding import Sharding
 from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
 from tailer.decode.key_forms import unconverted_column
+from tailer.rows.erased_file_documents import WithoutErasedDocuments
 from tailer.rows.erased_records import WithoutErased, erased_records
 from tailer.rows.failing_records import QuarantiningBuilder
 from tailer.rows.file_rows import FileRows
@@ -80,8 +81,11 @@ def builder_of(
     builder: Builder = QuarantiningBuilder(make_builder, paths, name, settings)
     if kept.envelope and source == LOG_SOURCE:
         builder = OfOneCopy(builder, collection.copy_begin)
-    if collection.keyed and source.startswith((FILES, HISTORY)):
-        builder = FileRows(builder, current or (lambda: collection))
+    if source.startswith((FILES, HISTORY)):
+        current = current or (lambda: collection)
+        builder = WithoutErasedDocuments(builder, current, (source, partition))
+        if collection.keyed:
+            builder = FileRows(builder, current)
     return _of_source(collection, source, partition, builder)
 
 

@@ -13,6 +13,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.commands.erasure.conditions import named_keys, text_condition
+from aggregator.commands.erasure.file_documents import hash_file_documents
 from aggregator.commands.erasure.originals import Originals
 from aggregator.commands.erasure.repeated_members import report_repeated_members
 from aggregator.commands.model import Server
@@ -95,6 +96,11 @@ class Search:
             staying = {key for one in owners for key in one.keys}
             erased = (key.encode() for key in self.keys if key not in staying)
             erasing.key_hashes = hash_keys(erased).tobytes()
+        if not collection.keyed:
+            hashes = await hash_file_documents(self.run, self.server, collection, matched, at)
+            if hashes:
+                erasing.document_hashes = hashes
+                erasing.searched.CopyFrom(at.to_proto())
         await report_repeated_members(
             self.run, self.server, collection, at, request.quarantined, erasing
         )

@@ -8,6 +8,7 @@ from datetime import UTC, datetime
 
 import deltalake
 import pyarrow as pa
+import pyarrow.csv
 import pyarrow.parquet as pq
 import pytest
 import volume
@@ -228,6 +229,49 @@ def test_a_renamed_file_brings_back_no_erased_row(folder):
     folder.settles(lambda: (folder.path / "7").rename(folder.path / "done"))
     assert folder.server.alder("rebuild", folder.name).returncode == 0
     folder.has([39], "count(*)")
+
+
+@pytest.mark.parametrize("first", ["a.jsonl", "a.csv", "a.parquet"])
+def test_a_rewritten_file_brings_back_no_erased_row(folder, first):
+    def save(name, *emails):
+        table = pa.table({"email": emails, "at": [datetime(2026, 1, 1, 10)] * len(emails)})
+        if name.endswith(".jsonl"):
+            return folder.put(name, *({"at": "2026-01-01T10:00:00Z", "email": e} for e in emails))
+        write = pq.write_table if name.endswith(".parquet") else pyarrow.csv.write_csv
+        write(table, folder.path / ".new")
+        return (folder.path / ".new").rename(folder.path / name)
+
+    save(first, "ann", "bob")
+    folder.create()
+    folder.has(["ann", "bob"], "email")
+    with folder.server.connect() as connection:
+        connection.execute("SET TimeZone = 'Asia/Tokyo'")
+        connection.execute(f"ERASE FROM {folder.name} WHERE email = 'ann'")
+    folder.settles(lambda: save(first, "cy", "bob", "ann"))
+    folder.has(["bob", "cy"], "email")
+    save("all.parquet", "ann", "bob", "cy")
+    folder.has(["bob", "bob", "cy", "cy"], "email")
+    folder.settles(lambda: folder.remove(first))
+    (folder.path / "done").mkdir()
+    folder.settles(lambda: (folder.path / "all.parquet").rename(folder.path / "done/all.parquet"))
+    folder.has(["bob", "cy"], "email")
+    assert folder.server.alder("rebuild", folder.name).returncode == 0
+    assert folder.run("EXPLAIN ERASE FROM {} WHERE email = 'ann'") == folder.run(
+        "EXPLAIN ERASE FROM {} WHERE email = 'eve'"
+    )
+    folder.settles(lambda: save("done/all.parquet", "bob", "cy"))
+    folder.has(["bob", "cy"], "email")
+
+
+def test_an_equal_row_that_was_not_erased_stays_in_a_rebuild(folder):
+    folder.put("a", 1, 1, 2)
+    folder.create()
+    folder.has([1, 1, 2])
+    folder.run("ERASE FROM {} WHERE _offset = 0")
+    assert folder.server.alder("rebuild", folder.name).returncode == 0
+    folder.put("b", 1, 3)
+    folder.has([1, 2, 3])
+    assert folder.server.alder("verify", folder.name).returncode == 0
 
 
 def test_a_growing_file_brings_back_no_erased_row(folder):
