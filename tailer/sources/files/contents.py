@@ -7,14 +7,13 @@ file begins with these bytes, whatever its size and date.
 
 import errno
 import glob
-import io
 import os
 import re
 import stat
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Final, NamedTuple
 
 import numpy as np
@@ -25,6 +24,7 @@ import xxhash
 from alder.catalog.file_blocks import ListedFile, time_us_of
 from alder_common.file_identity import identity_of
 from tailer.sources.files.links import Links
+from tailer.sources.files.range_reader import RangeReader
 from tailer.sources.files.storage import LocalFile, StoredFile, stored_file
 
 UNFINISHED_S: Final = 3.0
@@ -99,40 +99,15 @@ class _FirstBytes:
     def open(self) -> pa.NativeFile:
         opened, size_bytes = self.file.open(), self.content.size_bytes
         if self.content.is_text or opened.size() != size_bytes:
-            return pa.PythonFile(_Bounded(opened, size_bytes), "r")
+            # This hides what has been appended.
+            return pa.PythonFile(RangeReader(size_bytes, partial(_read_registered, opened)), "r")
         return opened
 
 
-class _Bounded(io.RawIOBase):
-    """Hides what has been appended to an open file."""
-
-    def __init__(self, file: pa.NativeFile, size_bytes: int) -> None:
-        self._file = file
-        self._size_bytes = size_bytes
-        self._position = 0
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def read(self, size: int = -1, /) -> bytes:
-        left = max(self._size_bytes - self._position, 0)
-        wanted = left if size < 0 else min(size, left)
-        if wanted and self._position + wanted > self._file.size():
-            raise OSError(errno.ESTALE, "the file has shrunk")
-        data: bytes = self._file.read_at(wanted, self._position) if wanted else b""
-        self._position += len(data)
-        return data
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET, /) -> int:
-        self._position = (0, self._position, self._size_bytes)[whence] + offset
-        return self._position
-
-    def close(self) -> None:
-        self._file.close()
-        super().close()
+def _read_registered(file: pa.NativeFile, size: int, position: int) -> bytes:
+    if position + size > file.size():
+        raise OSError(errno.ESTALE, "the file has shrunk")
+    return bytes(file.read_at(size, position))
 
 
 class Taken(NamedTuple):

@@ -5,9 +5,9 @@ returns bytes of another version.
 """
 
 import functools
-import io
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 import obstore
@@ -16,6 +16,7 @@ from obstore.exceptions import InvalidPathError
 from obstore.store import S3Store
 
 from alder_common.s3.access import as_os_error, open_s3
+from tailer.sources.files.range_reader import RangeReader
 from tailer.sources.files.s3 import odd_keys
 from tailer.sources.files.s3.identity import is_empty, object_identity, same_version
 
@@ -56,56 +57,35 @@ class StoredObject:
 
     def open(self) -> pa.NativeFile:
         """Opens this version of the object; reads raise ESTALE if the store no longer has it."""
-        return pa.PythonFile(
-            _ObjectReader(self._bucket, self._key, int(self._size), self._tag), "r"
-        )
+        blocks = _Blocks(self._bucket, self._key, int(self._size), self._tag)
+        return pa.PythonFile(RangeReader(blocks.size, blocks.read_at), "r")
 
 
-class _ObjectReader(io.RawIOBase):
+@dataclass(slots=True)
+class _Blocks:
     """Reads an object in blocks. Its errors are OSErrors with an errno."""
 
-    def __init__(self, bucket: str, key: str, size: int, tag: str) -> None:
-        super().__init__()
-        self._bucket = bucket
-        self._key, self._size, self._tag = key, size, tag
-        self._at = 0
-        self._block_at = 0
-        self._block = memoryview(b"")
+    bucket: str
+    key: str
+    size: int
+    tag: str
+    _begin: int = 0
+    _block: bytes | memoryview = b""
 
-    def readable(self) -> bool:
-        return True
+    def read_at(self, size: int, position: int) -> bytes:
+        if not self._begin <= position <= self._begin + len(self._block) - size:
+            end = min(position + max(size, _BLOCK_BYTES), self.size)
+            self._begin, self._block = position, self._fetch(position, end)
+        return bytes(self._block[position - self._begin : position - self._begin + size])
 
-    def seekable(self) -> bool:
-        return True
-
-    def tell(self) -> int:
-        return self._at
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        bases = {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._size}
-        self._at = bases[whence] + offset
-        return self._at
-
-    def read(self, size: int = -1) -> bytes:
-        """Reads ``size`` bytes, or fewer at the end of the object."""
-        end = self._size if size < 0 else min(self._at + size, self._size)
-        if end <= self._at:
-            return b""
-        if not self._block_at <= self._at <= end <= self._block_at + len(self._block):
-            self._block = self._fetch(max(end, min(self._at + _BLOCK_BYTES, self._size)))
-            self._block_at = self._at
-        first = self._at - self._block_at
-        self._at = end
-        return bytes(self._block[first : end - self._block_at])
-
-    def _fetch(self, end: int) -> memoryview:
-        if odd_keys.is_odd(self._key):
-            return memoryview(odd_keys.read(self._bucket, self._key, self._tag, self._at, end))
-        options: GetOptions = {"range": (self._at, end)}
-        if self._tag:
-            options["if_match"] = self._tag
+    def _fetch(self, begin: int, end: int) -> memoryview:
+        if odd_keys.is_odd(self.key):
+            return memoryview(odd_keys.read(self.bucket, self.key, self.tag, begin, end))
+        options: GetOptions = {"range": (begin, end)}
+        if self.tag:
+            options["if_match"] = self.tag
         with as_os_error():
-            return memoryview(obstore.get(_store(self._bucket), self._key, options=options).bytes())
+            return memoryview(obstore.get(_store(self.bucket), self.key, options=options).bytes())
 
 
 def list_objects(bucket: str, prefix: str) -> Iterator[tuple[str, str]]:

@@ -1,6 +1,5 @@
 """Reads ORC files, one stripe at a time."""
 
-import io
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import BinaryIO, cast
@@ -8,6 +7,7 @@ from typing import BinaryIO, cast
 import pyarrow as pa
 from pyarrow import orc
 
+from tailer.sources.files.range_reader import RangeReader
 from tailer.sources.files.storage import is_damage
 from tailer.sources.files.typed.orc_calendar import rebase_stripe
 from tailer.sources.files.typed.typed_files import Openable, Run
@@ -20,23 +20,23 @@ def orc_runs(file: Openable, limits: ReadLimits) -> Iterator[Run]:
     Values in the legacy calendar and Spark's local times are converted.
     """
     with file.open() as opened:
-        watched = _Watched(opened)
-        stripes = watched.checked(partial(orc.ORCFile, pa.PythonFile(watched, "r")))
+        watched = RangeReader(opened.size(), opened.read_at)
+        stripes = _unmasked(watched, partial(orc.ORCFile, pa.PythonFile(watched, "r")))
         for index in range(stripes.nstripes):
             yield Run(None, partial(_read, watched, stripes, index))
 
 
-def _read(watched: _Watched, stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
+def _read(watched: RangeReader, stripes: orc.ORCFile, index: int) -> Iterator[pa.RecordBatch]:
     file = cast(BinaryIO, watched)
     try:
-        batch = watched.checked(partial(stripes.read_stripe, index))
+        batch = _unmasked(watched, partial(stripes.read_stripe, index))
     except pa.ArrowInvalid as error:
         if "out of range for nanosecond" not in str(error):
             raise
         from tailer.sources.files.typed.orc_far_times import read_far_stripe  # Rarely needed.
 
-        batch = watched.checked(partial(read_far_stripe, file, stripes, index))
-    batch = watched.checked(partial(rebase_stripe, batch, file, stripes, index))
+        batch = _unmasked(watched, partial(read_far_stripe, file, stripes, index))
+    batch = _unmasked(watched, partial(rebase_stripe, batch, file, stripes, index))
     yield _with_local_times(batch, stripes.schema)
 
 
@@ -49,44 +49,11 @@ def _with_local_times(batch: pa.RecordBatch, stored: pa.Schema) -> pa.RecordBatc
     return batch
 
 
-class _Watched(io.RawIOBase):
-    """Wraps a file and remembers its I/O errors.
-
-    The ORC reader replaces an I/O error by an error of its own. Without the original error, an
-    unreachable file would look like a damaged one.
-    """
-
-    def __init__(self, file: pa.NativeFile) -> None:
-        super().__init__()
-        self._file = file
-        self._failure: OSError | None = None
-
-    def checked[T](self, work: Callable[[], T]) -> T:
-        """Calls ``work``. If it fails after an I/O error, raises that original I/O error."""
-        try:
-            return work()
-        except (OSError, pa.ArrowInvalid) as error:
-            raise self._failure or error from error
-
-    def read(self, size: int = -1) -> bytes:
-        """Reads the next bytes. Remembers an I/O error, because the ORC reader would mask it."""
-        try:
-            data: bytes = self._file.read(size)
-        except OSError as error:
-            self._failure = None if is_damage(error) else error
-            raise
-        return data
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        place: int = self._file.seek(offset, whence)
-        return place
-
-    def tell(self) -> int:
-        place: int = self._file.tell()
-        return place
+def _unmasked[T](file: RangeReader, work: Callable[[], T]) -> T:
+    """The ORC reader replaces an I/O error, which would make an unreachable file look damaged."""
+    try:
+        return work()
+    except (OSError, pa.ArrowInvalid) as error:
+        if file.failure and not is_damage(file.failure):
+            raise file.failure from error
+        raise
