@@ -10,11 +10,13 @@ import os
 import signal
 import sys
 import threading
+import time
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
+from functools import partial
 from itertools import accumulate, islice
 from typing import Final
 from weakref import ref
@@ -51,6 +53,7 @@ _OVERHEAD_BYTES: Final = 48
 """The memory that Python needs for a buffered document, besides its text."""
 _IDLE_S: Final = 1.0
 """An idle thread ends after this time, so that an unused writer can be garbage collected."""
+_REPEAT_S: Final = 0.1
 
 
 def serialize(document: Document) -> Serialized:
@@ -338,13 +341,40 @@ class _Exit:
             and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
         ):
             signal.signal(signal.SIGTERM, self._terminate)
+            self._watch_signals()
         else:
             self.may_lose_documents = True
 
     def _terminate(self, number: int, _: object) -> None:
-        signal.signal(number, signal.SIG_DFL)
-        self.flush_all()
-        signal.raise_signal(number)
+        signal.signal(number, signal.SIG_IGN)
+        try:
+            self.flush_all()
+        finally:
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+
+    def _watch_signals(self) -> None:
+        """Repeats SIGTERM until its handler runs.
+
+        Python runs no handler for a signal that arrives just before a wait, until that wait ends.
+        A worker's wait for its next task never ends once its pool terminates.
+        """
+        reading, writing = os.pipe()
+        os.set_blocking(writing, False)
+        if (earlier := signal.set_wakeup_fd(writing)) >= 0:  # An event loop watches signals.
+            signal.set_wakeup_fd(earlier)
+            return
+        os.register_at_fork(after_in_child=partial(signal.set_wakeup_fd, -1))
+        main_thread = threading.get_ident()
+
+        def repeat() -> None:
+            while True:
+                if signal.SIGTERM in os.read(reading, 1):
+                    time.sleep(_REPEAT_S)
+                    if signal.getsignal(signal.SIGTERM) == self._terminate:
+                        signal.pthread_kill(main_thread, signal.SIGTERM)
+
+        threading.Thread(target=repeat, name="alder-signals", daemon=True).start()
 
 
 def _reset_after_fork() -> None:

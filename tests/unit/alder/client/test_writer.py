@@ -248,3 +248,38 @@ else:
 
 def test_after_a_fork_only_the_parent_sends_what_was_buffered() -> None:
     assert run_program(FORKING, "").stdout.split() == ["child", "before"]
+
+
+MISSING_THE_SIGNAL = """
+import multiprocessing, signal, threading
+from alder.client import Token, Writer
+from alder.client.write_buffer import WriteBuffer
+from alder.conversion.documents import Target
+
+written = threading.Event()
+
+def append(collection, docs, partition, timeout_s):
+    if docs == [b"last"]:
+        written.wait()
+        # Like a signal just before a wait, one that another thread gets interrupts nothing.
+        signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+    print(*map(bytes.decode, docs), flush=True)
+    return Token()
+
+def work():
+    writer, lock = Writer(WriteBuffer(append, Target("events", 0), 1000, 100)), threading.Lock()
+    lock.acquire()
+    writer.write("first")
+    writer.write("last")
+    written.set()
+    lock.acquire(timeout=60)
+
+worker = multiprocessing.get_context("fork").Process(target=work, daemon=True)
+worker.start()
+worker.join(30)
+print(worker.exitcode)
+"""
+
+
+def test_a_worker_ends_although_sigterm_has_not_interrupted_its_wait() -> None:
+    assert run_program(MISSING_THE_SIGNAL, "").stdout.split() == ["first", "last", "-15"]
