@@ -1,0 +1,1 @@
+"""The handlers of requests about collections. The modules above compute their changes."""
