@@ -18,7 +18,8 @@ from numpy.typing import NDArray
 from aggregator.commands.erasure.search import Search
 from aggregator.commands.model import Server
 from aggregator.execution.model import Run
-from aggregator.gone_files.twins import find_twins
+from aggregator.gone_files.twins import pair_rows
+from aggregator.gone_files.unmatched import Locations, are_unmatched, replace_unmatched
 from aggregator.statement.names import SYSTEM
 from aggregator.statement.table_name import STORED, AsOf, TableName
 from alder.auth.model import UNRESTRICTED
@@ -44,13 +45,11 @@ from alder_common.syntax import tree
 from alder_common.syntax.nodes import Select
 
 TIMEOUT_S: Final = 3_600.0
-_COMPACTION_US: Final = 86_400_000_000
+COMPACTION_US: Final = 86_400_000_000
 """Only files that were found this recently are compared, or each removal would read all rows."""
 _SYSTEM: Final = quote(SYSTEM)
-_DOCUMENT_HASH: Final = document_hash_sql(f"{_SYSTEM}._doc")
-_OFFSET_BITS: Final = 40
-Locations = NDArray[np.int64]
-"""The partitions of records in the high bits, and their offsets in the low ones."""
+DOCUMENT_HASH: Final = document_hash_sql(f"{_SYSTEM}._doc")
+OFFSET_BITS: Final = 40
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +57,14 @@ class Outcome:
     """The visible rows of gone files, and the new copies of rows that were deleted before.
 
     ``replaced`` rows have a newer copy, or are from a file that has grown. ``vanished`` ones don't.
+    ``unmatched`` rows await a copy in a later file; the bitmap has those of the whole source.
     """
 
     replaced: RecordSet = field(default_factory=RecordSet)
     vanished: RecordSet = field(default_factory=RecordSet)
     revived: RecordSet = field(default_factory=RecordSet)
+    unmatched: RecordSet = field(default_factory=RecordSet)
+    unmatched_bitmap: bytes = b""
 
 
 def own_run(sql: str, request: query_pb2.ExecuteRequest | None = None) -> Run:
@@ -83,18 +85,27 @@ class Comparison:
     async def compare(self) -> Outcome:
         """Reads the rows of the gone files, and if necessary those of newer ones."""
         ranges = self.settlement.ranges
-        visible, _ = await self._read(ranges, "NULL")
+        visible, _ = await self.read(ranges, "NULL")
         replaced = visible[_inside(visible, [one for one in ranges if one.state is Gone.OUTGROWN])]
-        revived = visible[:0]
-        if not self.collection.keyed and (newer := await asyncio.to_thread(self._newer_files)):
-            old, old_hashes = await self._read(ranges, _DOCUMENT_HASH, is_stored=True)
-            new, new_hashes = await self._read(newer, _DOCUMENT_HASH, is_stored=True)
-            matched, revived = await asyncio.to_thread(
-                self._pair, visible, old, old_hashes, new, new_hashes
-            )
+        revived = unmatched = visible[:0]
+        if not self.collection.keyed:
+            matched, revived, unmatched = await self._match_documents(visible)
             replaced = np.concatenate([replaced, matched])
+            visible, replaced = (rows[~np.isin(rows, revived)] for rows in (visible, replaced))
         vanished = visible[~np.isin(visible, replaced)]
-        return Outcome(*map(self._records, (replaced, vanished, revived)))
+        deleted_now = visible if self.source.removed == DELETE else replaced
+        unmatched = unmatched[~np.isin(unmatched, deleted_now)]
+        spans = [(_location(one, one.begin), _location(one, one.end)) for one in ranges]
+        bitmap = await asyncio.to_thread(
+            replace_unmatched, self.source.changes.unmatched, spans, unmatched
+        )
+        return Outcome(
+            replaced=self._records(replaced),
+            vanished=self._records(vanished),
+            revived=self._records(revived),
+            unmatched=self._records(unmatched),
+            unmatched_bitmap=bitmap,
+        )
 
     async def hides_other_rows(self) -> bool:
         """True if gone files have replaced rows that a source still has. Only a rebuild helps."""
@@ -108,6 +119,14 @@ class Comparison:
         ]
         return await Search(own_run(""), self.server, self.collection).hides_rows(withdrawn)
 
+    async def _match_documents(self, visible: Locations) -> tuple[Locations, Locations, Locations]:
+        """The visible old rows with a twin, the twins of deleted ones, and the rows without one."""
+        newer = await asyncio.to_thread(self._newer_files)
+        old_value = DOCUMENT_HASH if newer or self._short_lived_files() else "0::UBIGINT"
+        old, old_hashes = await self.read(self.settlement.ranges, old_value, is_stored=True)
+        new, new_hashes = await self.read(newer, DOCUMENT_HASH, is_stored=True)
+        return await asyncio.to_thread(self._pair, visible, old, old_hashes, new, new_hashes)
+
     def _pair(
         self,
         visible: Locations,
@@ -115,22 +134,35 @@ class Comparison:
         old_hashes: pa.ChunkedArray,
         new: Locations,
         new_hashes: pa.ChunkedArray,
-    ) -> tuple[Locations, Locations]:
-        """The visible old rows that have a twin, and the twins of the deleted ones."""
+    ) -> tuple[Locations, Locations, Locations]:
         is_visible = np.isin(old, visible)
-        # In a range that was settled before, a row may be deleted just because it has a twin.
+        # In a range that was settled before, the settlement itself may have deleted a row.
         reopened = [one for one in self.settlement.ranges if one.state is Gone.REOPENED]
-        counts = np.flatnonzero(is_visible | ~_inside(old, reopened))
-        rows = counts[np.argsort(~is_visible[counts], kind="stable")]
-        twins = find_twins(old_hashes.to_numpy()[rows], new_hashes.to_numpy())
-        has_twin, is_visible = twins >= 0, is_visible[rows]
-        return old[rows[has_twin & is_visible]], new[twins[has_twin & ~is_visible]]
+        is_unmatched = are_unmatched(self.source.changes.unmatched, old)
+        counts = np.flatnonzero(is_visible | is_unmatched | ~_inside(old, reopened))
+        old, is_visible = old[counts], is_visible[counts]
+        steps = np.zeros(len(old), np.int64)
+        for gone in self._short_lived_files():
+            first, last = old.searchsorted([_location(gone, gone.begin), _location(gone, gone.end)])
+            steps[first:last] = gone.since_us
+        has_twin, is_revived = pair_rows(
+            old_hashes.to_numpy()[counts], steps, is_visible, new_hashes.to_numpy()
+        )
+        return old[has_twin & is_visible], np.concatenate([old, new])[is_revived], old[~has_twin]
+
+    def _short_lived_files(self) -> list[GoneRange]:
+        """The gone files that were found after the change began, and so may replace the others."""
+        return [
+            gone
+            for gone in self.settlement.ranges
+            if gone.state is not Gone.REOPENED and gone.since_us >= self.source.changes.opened_us
+        ]
 
     def _newer_files(self) -> Ranges:
         """The offsets of the files that may have the rows of the gone ones."""
         settlement, changes = self.settlement, self.source.changes
         since_us = min(one.since_us for one in settlement.ranges)
-        since_us = max(since_us, settlement.found_us - _COMPACTION_US)
+        since_us = max(since_us, settlement.found_us - COMPACTION_US)
         # A file that has gone since still counts. The next settlement deals with its rows.
         settled = (one for one in changes.gone if one.state > Gone.OUTGROWN)
         excluded = overlay(settlement.ranges, settled)
@@ -146,7 +178,7 @@ class Comparison:
             ),
         )
 
-    async def _read(
+    async def read(
         self, ranges: Ranges, value: str, is_stored: bool = False
     ) -> tuple[Locations, pa.ChunkedArray]:
         """The ascending locations of the rows in some ranges, and an expression for each.
@@ -162,7 +194,7 @@ class Comparison:
                 f"AND {_SYSTEM}._offset >= {begin} AND {_SYSTEM}._offset < {end}"
             )
             rows = (await self._run(sql, is_stored)).sort_by([("_offset", "ascending")])
-            found = partition << _OFFSET_BITS | rows["_offset"].to_numpy()
+            found = partition << OFFSET_BITS | rows["_offset"].to_numpy()
             is_inside = _inside(found, ranges)
             locations.append(found[is_inside])
             values.append(rows["v"].combine_chunks().filter(is_inside))
@@ -181,7 +213,7 @@ class Comparison:
         return (await self.server.queries.answer(run)).result
 
     def _records(self, locations: Locations) -> RecordSet:
-        partitions, offsets = np.divmod(locations, 1 << _OFFSET_BITS)
+        partitions, offsets = np.divmod(locations, 1 << OFFSET_BITS)
         return RecordSet.of(
             ((self.source.name, number), offsets[partitions == number])
             for number in np.unique(partitions).tolist()
@@ -195,8 +227,12 @@ def _spans(ranges: Ranges) -> Iterator[tuple[int, int, int]]:
         yield partition, own[0].begin, own[-1].end
 
 
+def _location(gone: GoneRange, offset: int) -> int:
+    return (gone.partition << OFFSET_BITS) + offset
+
+
 def _inside(locations: Locations, ranges: Sequence[GoneRange]) -> NDArray[np.bool_]:
     """A mask of the locations that are in one of some sorted ranges."""
-    bounds = [(one.partition << _OFFSET_BITS) + at for one in ranges for at in (one.begin, one.end)]
+    bounds = [_location(one, at) for one in ranges for at in (one.begin, one.end)]
     mask: NDArray[np.bool_] = np.searchsorted(bounds, locations, "right") % 2 == 1
     return mask

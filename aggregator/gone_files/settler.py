@@ -136,7 +136,9 @@ class _Attempt:
         log_end = await self._delete(RecordSet.union(deleted))
         await self._drop_quarantined(settlement)
         closed = (one._replace(state=self._new_state(outcome, one)) for one in settlement.ranges)
-        finish = catalog_pb2.SettledFiles(ranges=ranges_to_proto(closed), log_end=log_end)
+        finish = catalog_pb2.SettledFiles(
+            ranges=ranges_to_proto(closed), log_end=log_end, unmatched=outcome.unmatched_bitmap
+        )
         await self._step(finish=finish)
 
     async def _begin(self, comparison: Comparison, outcome: Outcome) -> bool:
@@ -162,8 +164,12 @@ class _Attempt:
     def _new_state(self, outcome: Outcome, gone: GoneRange) -> Gone:
         key = self.source.name, gone.partition
         had_rows = len(outcome.vanished.between(key, gone.begin, gone.end)) > 0
+        if self.source.removed == KEEP and (had_rows or self._had_patches(gone)):
+            return Gone.KEPT
+        if len(outcome.unmatched.between(key, gone.begin, gone.end)):
+            return Gone.WITHDRAWN
         if self.source.removed == KEEP:
-            return Gone.KEPT if had_rows or self._had_patches(gone) else Gone.DELETED
+            return Gone.DELETED
         is_withdrawn = self.collection.settings.version_path and (had_rows or gone.settled_us)
         return Gone.WITHDRAWN if is_withdrawn else Gone.DELETED
 

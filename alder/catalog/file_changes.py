@@ -13,6 +13,9 @@ three steps:
    (:mod:`controller.collections.gone_files`). Queries then read the new offsets.
 
 Step 3 depends only on the stored settlement, so it can be repeated after a crash.
+
+A file may return, and a job may delete its input before it writes its output. So a range whose rows
+still matter is *reopened* by new files that may replace it, and is then compared again.
 """
 
 from bisect import bisect_right
@@ -20,6 +23,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from itertools import pairwise
+from posixpath import dirname
 from typing import Final, NamedTuple
 
 from alder.catalog.positions import PositionVector
@@ -29,6 +33,8 @@ from alder.v1 import catalog_pb2
 KEEP, DELETE = CHOICES = "keep", "delete"
 NO_END: Final = 1 << 40
 """The end of the range of a file that was not counted."""
+_REWRITE_US: Final = 3_600_000_000
+"""For so long, a new file in the folder of a gone one may be its rewritten form."""
 
 
 class Gone(IntEnum):
@@ -45,7 +51,7 @@ class Gone(IntEnum):
     DELETED = 5
     """None of their rows is left."""
     WITHDRAWN = 6
-    """The same, but their keys still have their versions, which may hide the rows of new files."""
+    """The same, but they affect new files: their keys have versions, or a user has deleted rows."""
 
 
 class GoneRange(NamedTuple):
@@ -65,6 +71,22 @@ class GoneRange(NamedTuple):
 
 
 Ranges = tuple[GoneRange, ...]
+
+
+class NewFiles:
+    """The names of some files that have just been found."""
+
+    def __init__(self, names: Iterable[str], now_us: int) -> None:
+        self._names = set(names)
+        self._folders = set(map(dirname, self._names))
+        self._now_us = now_us
+
+    def reopens(self, gone: GoneRange, name: str) -> bool:
+        """True if they may replace the settled file ``name``, and must be compared with it."""
+        if gone.state not in (Gone.KEPT, Gone.WITHDRAWN):
+            return False
+        is_recent = self._now_us - gone.settled_us < _REWRITE_US
+        return name in self._names or (is_recent and dirname(name) in self._folders)
 
 
 def ranges_from_proto(messages: Iterable[catalog_pb2.GoneRange]) -> Ranges:
@@ -143,6 +165,7 @@ class FileChanges:
     spans_us: tuple[int, ...] = ()
     ambiguity: str = ""
     unread_us: int = 0
+    unmatched: bytes = field(default=b"", repr=False)
 
     @property
     def open_ranges(self) -> Ranges:

@@ -180,7 +180,7 @@ class FileSettlement(_message.Message):
     def __init__(self, at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ...) -> None: ...
 
 class FileChanges(_message.Message):
-    __slots__ = ("removed", "gone", "unread", "found_us", "is_partial", "round", "held", "refusal", "is_awaited", "settlement", "opened_us", "spans_us", "ambiguity", "unread_us")
+    __slots__ = ("removed", "gone", "unread", "found_us", "is_partial", "round", "held", "refusal", "is_awaited", "settlement", "opened_us", "spans_us", "ambiguity", "unread_us", "unmatched")
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     GONE_FIELD_NUMBER: _ClassVar[int]
     UNREAD_FIELD_NUMBER: _ClassVar[int]
@@ -195,6 +195,7 @@ class FileChanges(_message.Message):
     SPANS_US_FIELD_NUMBER: _ClassVar[int]
     AMBIGUITY_FIELD_NUMBER: _ClassVar[int]
     UNREAD_US_FIELD_NUMBER: _ClassVar[int]
+    UNMATCHED_FIELD_NUMBER: _ClassVar[int]
     removed: str
     gone: _containers.RepeatedCompositeFieldContainer[GoneRange]
     unread: _containers.RepeatedCompositeFieldContainer[GoneRange]
@@ -209,7 +210,8 @@ class FileChanges(_message.Message):
     spans_us: _containers.RepeatedScalarFieldContainer[int]
     ambiguity: str
     unread_us: int
-    def __init__(self, removed: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., unread: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., held: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., refusal: _Optional[str] = ..., is_awaited: _Optional[bool] = ..., settlement: _Optional[_Union[FileSettlement, _Mapping]] = ..., opened_us: _Optional[int] = ..., spans_us: _Optional[_Iterable[int]] = ..., ambiguity: _Optional[str] = ..., unread_us: _Optional[int] = ...) -> None: ...
+    unmatched: bytes
+    def __init__(self, removed: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., unread: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., found_us: _Optional[int] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., held: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., refusal: _Optional[str] = ..., is_awaited: _Optional[bool] = ..., settlement: _Optional[_Union[FileSettlement, _Mapping]] = ..., opened_us: _Optional[int] = ..., spans_us: _Optional[_Iterable[int]] = ..., ambiguity: _Optional[str] = ..., unread_us: _Optional[int] = ..., unmatched: _Optional[bytes] = ...) -> None: ...
 
 class SkippedRange(_message.Message):
     __slots__ = ("begin", "end")
@@ -412,7 +414,7 @@ class TableCopy(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[TableColumn, _Mapping]]] = ..., version: _Optional[int] = ..., is_outdated: _Optional[bool] = ...) -> None: ...
 
 class TableColumn(_message.Message):
-    __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "comparison_warning")
+    __slots__ = ("name", "sql_type", "labels", "source_type", "default", "added_at", "comparison_warning", "has_shifted_arrays")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SQL_TYPE_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
@@ -420,6 +422,7 @@ class TableColumn(_message.Message):
     DEFAULT_FIELD_NUMBER: _ClassVar[int]
     ADDED_AT_FIELD_NUMBER: _ClassVar[int]
     COMPARISON_WARNING_FIELD_NUMBER: _ClassVar[int]
+    HAS_SHIFTED_ARRAYS_FIELD_NUMBER: _ClassVar[int]
     name: str
     sql_type: str
     labels: _containers.RepeatedScalarFieldContainer[str]
@@ -427,7 +430,8 @@ class TableColumn(_message.Message):
     default: str
     added_at: int
     comparison_warning: str
-    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., source_type: _Optional[str] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., comparison_warning: _Optional[str] = ...) -> None: ...
+    has_shifted_arrays: bool
+    def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., labels: _Optional[_Iterable[str]] = ..., source_type: _Optional[str] = ..., default: _Optional[str] = ..., added_at: _Optional[int] = ..., comparison_warning: _Optional[str] = ..., has_shifted_arrays: _Optional[bool] = ...) -> None: ...
 
 class DeclareTableRequest(_message.Message):
     __slots__ = ("collection", "topic_id", "source", "table", "swap_id")
@@ -950,12 +954,14 @@ class SettleFilesRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., source: _Optional[str] = ..., worker: _Optional[str] = ..., round: _Optional[int] = ..., refusal: _Optional[str] = ..., begin: _Optional[_Union[FileSettlement, _Mapping]] = ..., finish: _Optional[_Union[SettledFiles, _Mapping]] = ...) -> None: ...
 
 class SettledFiles(_message.Message):
-    __slots__ = ("ranges", "log_end")
+    __slots__ = ("ranges", "log_end", "unmatched")
     RANGES_FIELD_NUMBER: _ClassVar[int]
     LOG_END_FIELD_NUMBER: _ClassVar[int]
+    UNMATCHED_FIELD_NUMBER: _ClassVar[int]
     ranges: _containers.RepeatedCompositeFieldContainer[GoneRange]
     log_end: int
-    def __init__(self, ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., log_end: _Optional[int] = ...) -> None: ...
+    unmatched: bytes
+    def __init__(self, ranges: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., log_end: _Optional[int] = ..., unmatched: _Optional[bytes] = ...) -> None: ...
 
 class RegisterPartitionsResponse(_message.Message):
     __slots__ = ("source",)

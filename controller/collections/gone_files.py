@@ -10,6 +10,7 @@ from alder.catalog.file_changes import (
     FileChanges,
     Gone,
     GoneRange,
+    NewFiles,
     Settlement,
     overlay,
     ranges_from_proto,
@@ -150,7 +151,7 @@ class Settling:
         elif step == "begin":
             changes = replace(changes, refusal="", settlement=Settlement.from_proto(request.begin))
         else:
-            changes = _finish(changes, request.finish, now_us)
+            changes = _finish(source, request.finish, now_us)
         after = replace(source, changes=changes)
         return put_files(snapshot, collection, source, after, request.finish.log_end)
 
@@ -161,18 +162,20 @@ class Settling:
         self._claims[key] = worker, now_s + CLAIM_S
 
 
-def _finish(changes: FileChanges, outcome: catalog_pb2.SettledFiles, now_us: int) -> FileChanges:
-    settlement = changes.settlement
+def _finish(source: Source, outcome: catalog_pb2.SettledFiles, now_us: int) -> FileChanges:
+    changes, settlement = source.changes, source.changes.settlement
     assert settlement is not None
-    closed = (
+    closed = [
         _deleted(one)
         if one.state is Gone.DELETED
         else one._replace(since_us=settlement.found_us, settled_us=one.settled_us or now_us)
         for one in ranges_from_proto(outcome.ranges)
-    )
+    ]
+    reopened = _reopened_by_late_files(source, settlement, closed, now_us)
     changes = replace(
         changes,
-        gone=overlay(changes.gone, closed),
+        gone=overlay(overlay(changes.gone, closed), reopened),
+        unmatched=outcome.unmatched,
         round=changes.round + 1,
         settlement=None,
         is_awaited=False,
@@ -183,6 +186,35 @@ def _finish(changes: FileChanges, outcome: catalog_pb2.SettledFiles, now_us: int
     begin_us = max([changes.opened_us, *changes.spans_us[-1:]])
     spans_us = (*changes.spans_us, begin_us, max(now_us, begin_us))[-2 * _SPANS_MAX :]
     return replace(changes, held=PositionVector(), opened_us=0, spans_us=spans_us)
+
+
+def _reopened_by_late_files(
+    source: Source, settlement: Settlement, closed: Sequence[GoneRange], now_us: int
+) -> list[GoneRange]:
+    """The closed ranges that files may replace which were found during the comparison.
+
+    The tailer could not reopen them, because they were still open when it registered these files.
+    """
+    closed = [gone for gone in closed if gone.state is not Gone.DELETED]
+    if not closed or source.changes.found_us <= settlement.found_us:
+        return []
+    partitions = {entry.partition: entry for entry in source.partitions}
+    names = (
+        file.name
+        for entry in source.partitions
+        for file in entry.files()
+        if file.found_us > settlement.found_us and not file.first_record
+    )
+    late = NewFiles(names, now_us)
+    reopened = []
+    for gone in closed:
+        for file in partitions[gone.partition].files(gone.begin):
+            if file.begin >= gone.end:
+                break
+            if late.reopens(gone, file.name):
+                reopened.append(gone._replace(state=Gone.REOPENED))
+                break
+    return reopened
 
 
 def _deleted(gone: GoneRange) -> GoneRange:

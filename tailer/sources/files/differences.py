@@ -12,15 +12,13 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from alder.catalog.file_blocks import UNCOUNTED, FileBlock, ListedFile, decoded
-from alder.catalog.file_changes import NO_END, Gone, GoneRange, Ranges, range_at
+from alder.catalog.file_changes import NO_END, Gone, GoneRange, NewFiles, Ranges, range_at
 from alder.catalog.sources import Source
 
 _REVISION_BITS: Final = 19
 """A rank is the millisecond in which a file was found, followed by a number for its successors."""
 _FILE_STEP: Final = 1 << 8
 """The gap between the later files of a folder, which leaves room for their own replacements."""
-_REWRITE_US: Final = 3_600_000_000
-"""For so long, a new file in the folder of a gone one may be its rewritten form."""
 _SUFFIXES: Final = re.compile(r"(\.[a-zA-Z]+\d?)+$")
 _DIGITS: Final = re.compile(r"(\d{1,40})")
 
@@ -109,13 +107,11 @@ def current_entries(entries: Iterable[Entry], names: Collection[str]) -> dict[st
 
 def reopened_ranges(entries: Iterable[Entry], new: Collection[str], now_us: int) -> list[GoneRange]:
     """The settled files that new ones may replace, as when a job deletes first and then writes."""
-    folders = set(map(folder_of, new))
+    found = NewFiles(new, now_us)
     return [
         entry.marked(Gone.REOPENED)
         for entry in entries
-        if entry.gone is not None and entry.gone.state in (Gone.KEPT, Gone.WITHDRAWN)
-        if entry.file.name in new
-        or (folder_of(entry.file.name) in folders and now_us - entry.gone.settled_us < _REWRITE_US)
+        if entry.gone is not None and found.reopens(entry.gone, entry.file.name)
     ]
 
 

@@ -177,6 +177,31 @@ def test_earlier_times_and_deleted_rows_stay_through_a_compaction(folder):
     assert folder.run(f"SELECT sum(id) FROM {{}} AS OF TIMESTAMP '{datetime.now(UTC)}'") == [(8,)]
 
 
+@pytest.mark.parametrize("choice", ["keep", "delete"])
+def test_a_file_that_returns_undoes_no_statement(folder, choice):
+    folder.put("a", 1, 2, 3, 4), folder.put("b", 9)
+    folder.create()
+    folder.choose(choice)
+    folder.has([1, 2, 3, 4, 9])
+    folder.run("DELETE FROM {} WHERE id = 1"), folder.run("UPDATE {} SET id = 20 WHERE id = 2")
+    folder.settles(lambda: (folder.path / "a").rename(folder.path / ".away"))
+    folder.run("DELETE FROM {} WHERE id = 3")  # Only a kept row is there to delete.
+    folder.settles(lambda: folder.put("c", 10))  # This reopens the gone file, but has none of it.
+    folder.settles(lambda: (folder.path / ".away").rename(folder.path / "a"))
+    folder.has([4, 9, 10, 20] if choice == "keep" else [3, 4, 9, 10, 20])
+    assert not folder.source().changes.unmatched
+
+
+def test_a_job_that_deletes_first_undoes_no_update_of_all_its_rows(folder):
+    folder.put("a", 1), folder.put("b", 9)
+    folder.create()
+    folder.has([1, 9])
+    folder.run("UPDATE {} SET id = 2 WHERE id = 1")
+    folder.settles(lambda: folder.remove("a"))
+    folder.settles(lambda: folder.put("merged", 1, 3))
+    folder.has([2, 3, 9])
+
+
 def test_a_growing_file_adds_only_its_new_records(folder):
     with (folder.path / "orders.csv").open("w", buffering=1) as file:
         file.write("id,total\n1,100\n2,2"), file.flush()

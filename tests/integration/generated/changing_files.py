@@ -138,8 +138,7 @@ class Scenario:
         rows = [row for path in inputs for row in self.files.pop(path)]
         self.rng.shuffle(rows)
         steps = [path.unlink for path in inputs]
-        # Without a key, a row that DELETE has removed is known only while one of its files exists.
-        position = 0 if self.deleted and self.kind == "no key" else self.rng.randint(0, len(steps))
+        position = self.rng.randint(0, len(steps))
         steps.insert(position, lambda: self.put(self.new_path(), rows))
         for step in steps:
             step()
