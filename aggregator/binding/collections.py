@@ -32,7 +32,7 @@ from alder.catalog import paths, sql_types
 from alder.catalog.field_types import EMPTY_LIST, single_sql_type
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.sql_types import SqlType
-from alder.catalog.table_copy import INFINITE_TIMES, LOCAL_TIME
+from alder.catalog.table_copy import INFINITE_TIMES, LOCAL_TIME, NUMERIC
 from alder.errors import Reason
 from alder_common.fragments.derived_columns import EVERY_FIELD, Derivation, DerivedColumn
 from alder_common.sql import declared_types
@@ -354,13 +354,15 @@ class CollectionTable(Table):
             if column.source_type in INFINITE_TIMES:
                 self._bindings.reads_followed_times = True
             found = followed.typed(found, column)
+            document = partial(self._column, Field("_doc", "JSON"))
             if not column.sql_type:
                 below = (tag for own, _ in self._names.stored_tags(entry) for tag in own)
-                document = partial(self._column, Field("_doc", "JSON"))
                 found = followed.as_json_column(found, column, below, document)
             if column.default:
                 offset = self._column(Field("_offset", SYSTEM_TYPES["_offset"]))
                 found, is_whole = followed.with_default(found, column, offset), False
+            if column.source_type == NUMERIC:
+                found = followed_limits.with_digits(found, column, document)
         if self._zoned and not (column and column.source_type == LOCAL_TIME):
             found = time_zones.from_utc(found)
         return replace(found, stored=self._subtree(entry, found.node)) if is_whole else found

@@ -79,6 +79,8 @@ class Expressions:
     def __init__(self, outputs: Outputs, query: subqueries.BindQuery) -> None:
         self.outputs = outputs
         self.context = outputs.context
+        self._reals_bound = 0
+        """Counts the bound expressions that are, or are computed from, a table's ``real``."""
         self.query = query
 
     def value(self, node: Expression, scope: Scope) -> Value:
@@ -88,6 +90,7 @@ class Expressions:
     def column(self, node: Expression, scope: Scope) -> Column:
         """The bound expression, with the name of the column if it is one; else the name is ""."""
         self.context.spend(4)
+        reals_before = self._reals_bound
         if isinstance(node, ColumnRef) or tree.operands(node, "MEMBER", "INDEX"):
             found = self._access(node, scope)
         elif isinstance(node, BoundColumn):
@@ -102,6 +105,12 @@ class Expressions:
         if self.context.overrides_zone and reads_clock([found.value.node]):
             in_utc = with_utc_clock(found.value.node)
             found = replace(found, value=Value(in_utc, self.context.engine_type(in_utc)))
+        known = found.value.type
+        if self._reals_bound > reals_before and known.kind is Kind.NUMBER:
+            known = replace(known, is_from_real=True)
+            found = replace(found, value=replace(found.value, type=known))
+        if known.is_from_real or known.innermost.is_table_real:
+            self._reals_bound += 1
         key = _key(found.value, scope)
         return found if key is None else replace(found, value=key)
 
@@ -234,13 +243,16 @@ class Expressions:
 
     def _cast(self, node: Cast, scope: Scope) -> Value:
         value, target = self.value(node.child, scope), casts.type_of(self.context, node.type)
+        if target.kind is Kind.LIST and value.type.shifted_array:
+            target = replace(target, shifted_array=value.type.shifted_array)
         if isinstance(value.node, Instant) and target.sql == value.type.sql:
             return value
         if target.sql == sql_types.JSON and value.literal in _EMPTY_JSON:
             target = replace(target, alternatives=(_EMPTY_JSON[value.literal],))
         if target.kind is Kind.TEXT:
-            target = replace(target, is_stated_text=True)
-        if target.sql.is_float and value.type.sql.is_decimal and value.member:
+            target = casts.stated_text(target, node.type)
+            value = followed_limits.with_own_scale(value)
+        if target.sql.is_float and followed_limits.has_misfits(value):
             value = followed_limits.as_float(value)
         if node.is_try:
             value = _without_checks(value)

@@ -14,6 +14,7 @@ from aggregator.statement.security import Catalog
 from aggregator.values import (
     coercions,
     followed,
+    followed_arrays,
     followed_calls,
     generic_calls,
     ordering,
@@ -88,6 +89,7 @@ def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
     values = [column.value for column in columns]
     for value in values if node.distinct else ():
         followed.check_grouping(context, value.type)
+    followed_arrays.check_call(context, name, values)
     if macro := _macro(expressions, node, values, scope):
         return macro
     labels = [*node.labels] or [""] * len(arguments)
@@ -99,8 +101,10 @@ def bind_call(expressions: Arguments, node: nodes.Call, scope: Scope) -> Value:
         values = [builder.orders[0][1], *values]
     describe = partial(_describe_call, node)
     call = Call(name, values, builder.built, describe, labels, node.distinct)
-    call = call.having(*followed.search_arguments(context, name, values))
-    return followed_calls.bind_call(context, call) or generic_calls.coerce_call(context, call)
+    passed = followed.search_arguments(context, name, values)
+    call = call.having(*map(followed_arrays.without_bounds, passed))
+    result = followed_calls.bind_call(context, call) or generic_calls.coerce_call(context, call)
+    return followed_arrays.inherit_bounds(result, values)
 
 
 def argument_scope(node: Expression, scope: Scope) -> Scope:

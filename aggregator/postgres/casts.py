@@ -43,7 +43,7 @@ def _convert_value(call: Call, value: Value, written: TypeName) -> Value | None:
         return numbers.as_numeric(call, call.cast(exact, target.sql)) if sizes else exact
     if target.kind is Kind.TEXT:
         text = printing.text(call, value)
-        text = replace(text, type=replace(text.type, is_stated_text=True))
+        text = replace(text, type=casts.stated_text(text.type, written))
         return call.sql("left(a0, a1)", text, Value(sizes[0], types.NUMBER)) if sizes else text
     if given == "jsonb" and target.kind is Kind.NUMBER:
         text = _json_number(call, value)

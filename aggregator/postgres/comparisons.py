@@ -29,7 +29,8 @@ def _compared(call: Call, *operands: Value) -> Value:
     if "mixed" in given and is_order:
         # Drivers such as node-postgres send numbers as untyped strings.
         return call.native(*map(_number_if_numeral, operands))
-    if "float4" in given and "unknown" not in given:
+    has_table_real = any(one.type.is_table_real for one in operands)
+    if "float4" in given and "unknown" not in given and not has_table_real:
         narrowed = (call.cast(one, "FLOAT") if one.type.is_real else one for one in operands)
         return call.native(*(call.cast(one, "DOUBLE") for one in narrowed))
     return call.native(*map(_stored_number, operands))
@@ -58,7 +59,7 @@ def _any(call: Call, value: Value, array: Value) -> Value:
         return Value(comparisons.among(context, value, elements), types.BOOLEAN)
     listed = arrays.as_array(call, array, "" if value.type.is_dynamic else value.type.sql)
     is_stored = isinstance(listed.node, ColumnRef) and tree.literal(value.node)
-    has_rules = listed.type.has_column
+    has_rules = listed.type.has_column or listed.type.innermost.is_table_real
     if operator == comparison_keys.EQUAL and is_stored and not has_rules and call.node.is_filter:
         return call.sql("list_contains(a0, a1)", listed, value)
 

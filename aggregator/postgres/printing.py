@@ -4,7 +4,7 @@ from typing import Final
 
 from aggregator.postgres.calls import Call
 from aggregator.postgres.numbers import NUMERIC
-from aggregator.values import coercions, followed, types
+from aggregator.values import coercions, followed, followed_arrays, followed_limits, types
 from aggregator.values.value import Value
 from alder.common_errors import unsupported
 
@@ -39,8 +39,10 @@ _ELEMENT: Final = (
 
 def text(call: Call, value: Value) -> Value:
     """``value::text``."""
+    followed_arrays.check_bounds(call.context, "the text of an array", value.type)
     if followed.is_json(value):
         return call.sql(SPACED_JSON, followed.exact_json(value))
+    value = followed_limits.with_own_scale(value)
     given = call.type_of(value)
     if given in {"unknown", "text", "mixed"}:
         return Value(coercions.text(value), types.TEXT)

@@ -23,7 +23,7 @@ from aggregator.postgres import (
 )
 from aggregator.postgres.calls import Call, Rule
 from aggregator.statement.security import Catalog
-from aggregator.values import coercions, exact_numbers, followed, time_zones, types
+from aggregator.values import coercions, exact_numbers, followed, followed_arrays, time_zones, types
 from aggregator.values.types import Kind
 from aggregator.values.value import Exact, Value
 from alder.catalog import sql_types
@@ -61,7 +61,8 @@ _GROUPS: Final = {
 def apply_rules(call: Call, operands: Sequence[Value]) -> Value:
     """Binds an expression in PostgreSQL's dialect. Raises AlderError."""
     operands = followed.search_arguments(call.context, call.name, operands)
-    result = _apply(call, operands)
+    followed_arrays.check_call(call.context, call.name, operands)
+    result = followed_arrays.inherit_bounds(_apply(call, operands), operands)
     if not coercions.can_repeat(result.node):
         return result
     if call.name in _ARITHMETIC and result.kind is Kind.NUMBER and not result.exact:

@@ -1,5 +1,7 @@
 """Casts that the user wrote. Unlike a coercion, a CAST fails for a value that does not fit."""
 
+from dataclasses import replace
+
 from aggregator.statement import templates
 from aggregator.values import coercions, exact_numbers, nested, time_zones, types
 from aggregator.values.context import Context
@@ -18,6 +20,11 @@ def type_of(context: Context, written: TypeName) -> Type:
     if is_complete and known.kind not in {Kind.OTHER, Kind.STRUCT}:
         return known
     return context.engine_type(Cast(tree.NULL, written))
+
+
+def stated_text(known: Type, written: TypeName) -> Type:
+    """The type of strings after a cast to a string type."""
+    return replace(known, is_stated_text=True, is_varchar=written.name.lower() != "text")
 
 
 def cast(context: Context, value: Value, target: Type, attempt: bool) -> Expression:

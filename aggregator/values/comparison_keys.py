@@ -13,7 +13,9 @@ from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     followed,
+    followed_arrays,
     followed_limits,
+    followed_reals,
     nested,
     ordering,
     time_zones,
@@ -82,6 +84,7 @@ def _as_reals(context: Context, left: Value, right: Value) -> tuple[Value, Value
 def comparison_type(context: Context, left: Type, right: Type, equality: bool) -> Type:
     """The type in which values of two types are compared."""
     followed_limits.check_keys(context, left, right)
+    followed_arrays.check_bounds(context, "a comparison", left, right)
     own = [one.typed if equality else one.ordered for one in (left, right)]
     if own[0].kind is own[1].kind:
         left, right = own
@@ -110,7 +113,12 @@ def comparison_type(context: Context, left: Type, right: Type, equality: bool) -
     definite = [one for one in both if not one.is_dynamic and one.kind is not Kind.TEXT]
     if not definite and any(one.numeric for one in both):
         definite = [types.NUMBER]
+    for real, other in ((left, right), (right, left)):
+        if followed_reals.needs_exact_value(real, other):
+            return replace(types.DOUBLE, column=real.column)
     if definite:
+        if definite[-1].is_table_real:  # Here, its stored digits are compared.
+            definite[-1] = replace(definite[-1], column=None)
         are_numbers = definite[-1].kind is Kind.NUMBER and kinds <= wide_numbers.KINDS
         return (are_numbers and wide_numbers.comparison_type(context, left, right)) or definite[-1]
     origins = left.origins | right.origins if left.origins and right.origins else frozenset()
@@ -146,6 +154,8 @@ def key(context: Context, value: Value, target: Type, equality: bool) -> Value:
         )
     if target.kind is Kind.MIXED and not equality:
         return ordering.sort_key(context, Value(coercions.json(value), types.JSON))
+    if target.is_table_real:
+        return followed_reals.exact_value(value) if value.type.is_table_real else value
     if target.column:
         value = followed.operand(context, value, target.column)
         if not equality and (rank := followed.rank(context, value, target.column)):

@@ -17,7 +17,9 @@ from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     followed,
+    followed_arrays,
     followed_limits,
+    followed_reals,
     mixed_comparisons,
     nested,
     time_zones,
@@ -68,12 +70,18 @@ def compare_values(context: Context, operator: str, left: Value, right: Value) -
     """``left operator right``, where the operator is a sign such as ``<=``."""
     if left.literal is not None and right.literal is not None:
         return tree.comparison(operator, left.node, right.node)
+    followed_arrays.check_bounds(context, "a comparison", left.type, right.type)
     if pairs := _row_pairs(context, operator, left, right):
         return _compare_rows(context, operator, pairs, compare_values)
     if Kind.NUMBER in (left.kind, right.kind):
         left, right = (without_noise(context, coercions.days_of(one)) for one in (left, right))
-    if left.is_string_literal:
+    is_real_on_right = right.type.is_table_real and not left.type.is_table_real
+    if left.is_string_literal or (is_real_on_right and not tree.column_names(left.node)):
         return compare_values(context, _MIRRORED.get(operator, operator), right, left)
+    if left.type.is_table_real:
+        right = followed_reals.round_if_string(right)
+        if indexable := followed_reals.compare_constant(operator, left, right):
+            return indexable
     if operator not in NULL_SAFE and (others := _without_objects(left, [right], operator)):
         found = compare_values(context, operator, others, right)
         return _for_objects(found, left, right, operator)
@@ -253,6 +261,10 @@ def compare_between(context: Context, value: Value, bounds: Sequence[Value]) -> 
 
 def among(context: Context, value: Value, others: Sequence[Value]) -> Expression:
     """``value IN (others)``."""
+    followed_arrays.check_bounds(context, "a comparison", value.type)
+    if value.type.is_table_real:
+        items = followed_reals.round_list(others)
+        return tree.disjunction([compare_values(context, EQUAL, value, item) for item in items])
     if stored := _without_objects(value, others, EQUAL):
         return _for_objects(among(context, stored, others), value, others[0], EQUAL)
     value, *others = _narrow_types([without_noise(context, value), *others], True)
@@ -271,7 +283,7 @@ def among(context: Context, value: Value, others: Sequence[Value]) -> Expression
         with context.unchecked():
             found = _among_literals(context, value, literals, options)
         return check_literals(context, found, value, literals, is_order=False)
-    are_numbers = all(one.kind is Kind.NUMBER for one in others)
+    are_numbers = all(one.kind is Kind.NUMBER and not one.type.is_table_real for one in others)
     if are_numbers and not (value.kind is Kind.NUMBER or coercions.is_flexible(value)):
         return tree.one_of(value.node, options)
     if are_numbers and (listed := wide_numbers.among(context, value, others)):

@@ -10,12 +10,21 @@ from dataclasses import replace
 from typing import Final
 
 from aggregator.statement import placeholders, templates
-from aggregator.values import coercions, types
+from aggregator.values import coercions, followed_arrays, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
 from alder.catalog import paths, sql_types
-from alder.catalog.table_copy import BYTES, CITEXT, LOCAL_TIME, PADDED, REAL, UUID, TableColumn
+from alder.catalog.table_copy import (
+    BYTES,
+    CITEXT,
+    LOCAL_TIME,
+    PADDED,
+    REAL,
+    UUID,
+    VARYING,
+    TableColumn,
+)
 from alder.common_errors import invalid
 from alder_common.sql import text_times
 from alder_common.syntax import tree
@@ -57,15 +66,19 @@ def typed(value: Value, column: TableColumn) -> Value:
     def with_rules(known: Type) -> Type:
         if known.kind is Kind.LIST and known.element:
             return replace(known, element=with_rules(known.element))
-        if column.source_type == REAL:
-            return replace(known, is_real=True)
+        if column.source_type == REAL and known.kind is Kind.NUMBER:
+            return replace(known, is_real=True, column=column)
         if known.kind is not Kind.TEXT and known.sql not in {"BLOB", "DATE", "TIMESTAMP"}:
             return known
         if is_text:  # The database compares strings as text, even if they look like times.
             origins = known.origins or types.UNKNOWN_ORIGIN
             known = replace(known, origins=frozenset(), text_origins=origins, is_stated_text=True)
+        if column.source_type == VARYING:
+            return replace(known, is_varchar=True)
         return replace(known, column=column) if has_rules else known
 
+    if column.has_shifted_arrays:
+        value = replace(value, type=replace(value.type, shifted_array=column.name))
     is_text = sql_types.SqlType(column.sql_type).innermost == sql_types.VARCHAR
     has_rules = column.labels or column.source_type or column.comparison_warning
     return replace(value, type=with_rules(value.type)) if has_rules or is_text else value
@@ -201,7 +214,8 @@ def search_arguments(context: Context, function: str, values: Sequence[Value]) -
 
 
 def check_grouping(context: Context, known: Type) -> None:
-    """Refuses to group by a citext. Each spelling of a value would form a group of its own."""
+    """Refuses to group by values that PostgreSQL would group differently, such as a citext."""
+    followed_arrays.check_bounds(context, "the groups", known)
     if known.column and known.column.source_type == CITEXT:
         _refuse_case(context, known.column, "grouping")
     elif known.has_column:
@@ -267,6 +281,10 @@ def operand(context: Context, value: Value, column: TableColumn) -> Value:
         return value
     if value.is_string_literal:
         return literal(context, value, column, True)
+    # PostgreSQL ignores the trailing spaces of a varchar beside a char(n), but not those of a text.
+    # Strings with origins have no such type: they are in a list of literals, or in another source.
+    if column.source_type == PADDED and not (value.type.is_varchar or value.type.origins):
+        return value
     return Value(templates.fill_template(template, value.node), types.TEXT)
 
 

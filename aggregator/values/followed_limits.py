@@ -1,26 +1,30 @@
 """The rules for values of a followed table that their column's type can't hold.
 
-A ``numeric`` such as NaN is stored as a float beside the column's decimals. An infinite time is
-stored as the last or first time that clients can read.
+A ``numeric`` such as NaN is stored as a float beside the column's decimals. The scale of a value,
+as in 1.10, is only in its document. An infinite time is stored as the last or first time that
+clients can read.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Final
 
 from aggregator.statement.scope import Bindings
-from aggregator.values import types
+from aggregator.statement.templates import fill_template
+from aggregator.values import followed, types
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Type
 from aggregator.values.value import Value
-from alder.catalog import sql_types
+from alder.catalog import paths, sql_types
 from alder.catalog.table_copy import DATE, INFINITE_TIMES, INSTANT, TableColumn
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import Cast
+from alder_common.syntax.nodes import Cast, Expression
 
 _AS_FLOAT: Final = "\0float"
 """The member of a decimal that stands for all the column's numbers as floats."""
+_AS_TEXT: Final = "\0text"
+"""The member of a decimal that stands for its text, with the scale that it has in the table."""
 
 
 def with_misfits(
@@ -47,10 +51,37 @@ def with_misfits(
     return Value(checked, value.type, member={_AS_FLOAT: floats}.get, present=floats.node)
 
 
+def has_misfits(value: Value) -> bool:
+    """True for a decimal column from :func:`with_misfits`."""
+    return bool(value.type.sql.is_decimal and value.member and value.member(_AS_FLOAT))
+
+
 def as_float(value: Value) -> Value:
     """A decimal as a DOUBLE, also in the rows where its column has NaN or a very long number."""
     floats = value.member(_AS_FLOAT) if value.member else None
     return floats or Value(tree.cast(value.node, "DOUBLE"), types.DOUBLE)
+
+
+def with_digits(value: Value, column: TableColumn, document: Callable[[], Expression]) -> Value:
+    """A ``numeric`` without a declared scale, of which only the document has each value's own."""
+
+    def member(key: str) -> Value | None:
+        if key != _AS_TEXT:
+            return value.member(key) if value.member else None
+        pointer = tree.string(paths.json_pointer([column.name]))
+        sent = tree.function("json_extract_string", followed.hide_fractions(document()), pointer)
+        default = tree.string(column.default.strip('"'))
+        # Reading the decimal fails the query on a value that the column can't hold.
+        template = "CASE WHEN a0 IS NOT NULL THEN coalesce(ltrim(a1, chr(0)), a2) END"
+        return Value(fill_template(template, value.node, sent, default), types.TEXT)
+
+    return replace(value, member=member)
+
+
+def with_own_scale(value: Value) -> Value:
+    """The text of a column from :func:`with_digits`. Any other value is returned as it is."""
+    text = value.member(_AS_TEXT) if value.member and value.type.sql.is_decimal else None
+    return text or value
 
 
 def stored_infinity(context: Context, time: Value, operand: Value) -> Value:

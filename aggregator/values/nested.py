@@ -14,6 +14,7 @@ from aggregator.statement.templates import fill_template
 from aggregator.values import (
     coercions,
     exact_numbers,
+    followed_arrays,
     followed_limits,
     number_columns,
     time_zones,
@@ -104,6 +105,7 @@ def _extract_member(value: Value, key: str, known: Type | None) -> Value:
 
 def element(context: Context, value: Value, index: Value) -> Value:
     """``value[index]``: an element of a list, a character, or the value for a map's key."""
+    followed_arrays.check_bounds(context, "an array index", value.type)
     if value.kind is Kind.NULL:
         return value
     if value.type.made:
@@ -216,6 +218,10 @@ def _may_be_string(value: Value) -> bool:
 
 def slice_list(context: Context, value: Value, bounds: Sequence[Value]) -> Value:
     """``value[begin:end:step]``."""
+    # The parser writes an omitted bound as an empty list. Any slice begins at index 1.
+    if any(one.node != tree.function("list_value") for one in bounds):
+        followed_arrays.check_bounds(context, "an array index", value.type)
+    value = followed_arrays.without_bounds(value)
     nodes = [coercions.integer(one) for one in bounds]
     if value.type.typed.kind is Kind.TEXT and not value.type.is_absent:
         return Value(tree.operation("SLICE", coercions.text(value), *nodes), types.TEXT)

@@ -12,7 +12,15 @@ from typing import Final
 from aggregator.statement import sorted_numbers
 from aggregator.statement.instants import TextKey
 from aggregator.statement.templates import fill_template
-from aggregator.values import coercions, followed, nested, time_zones, types, wide_numbers
+from aggregator.values import (
+    coercions,
+    followed,
+    followed_arrays,
+    nested,
+    time_zones,
+    types,
+    wide_numbers,
+)
 from aggregator.values.context import Context
 from aggregator.values.types import Kind, Origin
 from aggregator.values.value import Value
@@ -226,6 +234,7 @@ def _typed_time_ranks(context: Context, value: Value) -> list[Expression | None]
 
 def orders(context: Context, order: Order, value: Value) -> list[Order]:
     """The terms that replace one term of an ORDER BY, whose expression is ``value``."""
+    followed_arrays.check_bounds(context, "the order", value.type)
     if value.type.ordered.kind is not Kind.MIXED:
         return [order.replace(expression=sort_key(context, value).node)]
     number, text, rest = _ranks(context, value)

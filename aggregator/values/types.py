@@ -17,7 +17,7 @@ from aggregator.statement.member_schema import MemberSchema
 from alder.catalog import sql_types
 from alder.catalog.paths import matching
 from alder.catalog.sql_types import SqlType
-from alder.catalog.table_copy import TableColumn
+from alder.catalog.table_copy import REAL, TableColumn
 from alder.common_errors import over_limit
 from alder_common.catalog import members
 from alder_common.sql.inner_strings import JSON_SCALARS
@@ -80,11 +80,15 @@ class Type:
     ``has_integers``: a DOUBLE that stands for values of which some were sent as integers.
     ``is_instant``: timestamps in UTC that come from a column declared with a time zone.
     ``is_real``: a DOUBLE from a column declared as REAL.
+    ``is_from_real``: a number that is computed from a ``real`` of a database table.
 
     ``column``: the column of a database table whose own rules compare these values.
     ``is_stated_text``: the statement has cast the values to VARCHAR, so it means them as strings.
     ``text_origins``: replaces ``origins`` for a table's text column, whose strings compare as text.
+    ``is_varchar``: strings that PostgreSQL would have as ``varchar``, and not as ``text``.
     ``has_infinity``: the statement has put the literal for an infinite time among the values.
+    ``shifted_array``: the name of a table's column, if these arrays come from it and may not begin
+    at index 1 there.
     """
 
     kind: Kind
@@ -96,6 +100,7 @@ class Type:
     has_integers: bool = False
     is_instant: bool = False
     is_real: bool = False
+    is_from_real: bool = False
     made: bool = False
     explicit: bool = False
     members: int = 0
@@ -109,7 +114,9 @@ class Type:
     column: TableColumn | None = None
     is_stated_text: bool = False
     text_origins: frozenset[Origin] = frozenset()
+    is_varchar: bool = False
     has_infinity: bool = False
+    shifted_array: str = ""
 
     @property
     def is_dynamic(self) -> bool:
@@ -159,6 +166,11 @@ class Type:
         """True if the values, or values inside them, are strings with the rules of a column."""
         is_own = self.column is not None and self.kind is Kind.TEXT
         return is_own or any(one.has_column for one in self._inner())
+
+    @property
+    def is_table_real(self) -> bool:
+        """True for a DOUBLE that holds a ``real`` of a database table."""
+        return self.column is not None and self.column.source_type == REAL
 
     @property
     def is_text_column(self) -> bool:
@@ -427,6 +439,9 @@ def common_type(types: Iterable[Type]) -> Type:
     known = list(dict.fromkeys(one for one in types if one.kind is not Kind.NULL))
     if len(known) < 2:
         return known[0] if known else NULL
+    if shifted := next((one.shifted_array for one in known if one.shifted_array), ""):
+        common = common_type(replace(one, shifted_array="") for one in known)
+        return replace(common, shifted_array=shifted)
     kinds = {one.kind for one in known}
     sql = known[0].sql if len({one.sql for one in known}) == 1 else sql_types.UNKNOWN
     origins = frozenset[Origin]().union(*(one.string_origins for one in known))
@@ -449,10 +464,13 @@ def common_type(types: Iterable[Type]) -> Type:
         # What is known about the keys and values of one map does not hold for the others.
         first = known[0]._as_stored() if known[0].has_members else known[0]
         first = replace(first, column=next((c.column for c in known if c.column and sql), None))
+        if first.is_table_real and not all(one.is_table_real for one in known):
+            first = replace(first, column=None)  # The others must not be rounded to reals.
         first = replace(
             first,
             has_integers=any(one.has_integers for one in known),
             is_instant=any(one.is_instant for one in known),
+            is_from_real=any(one.is_from_real or one.is_table_real for one in known),
         )
         return replace(first, sql=sql, origins=origins, integers=_integers(known))
     # DuckDB casts string literals to the other type, and booleans to numbers.

@@ -111,7 +111,10 @@ def size_numbers(context: Context, value: Value) -> Value:
     if inner.kind is not Kind.NUMBER or inner.sql:
         return value
     sql = context.engine_type(value.node).sql
-    return replace(value, type=types.named_type(sql).holding(inner.integers)) if sql else value
+    if not sql:
+        return value
+    sized = types.named_type(sql).holding(inner.integers)
+    return replace(value, type=replace(sized, is_from_real=True) if inner.is_from_real else sized)
 
 
 def comparison_type(context: Context, left: Type, right: Type) -> Type | None:

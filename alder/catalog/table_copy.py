@@ -14,8 +14,10 @@ DATE, LOCAL_TIME, INSTANT = "date", "timestamp", "timestamptz"
 _LIMITS = {"infinity": "9999-12-31 23:59:59.999999", "-infinity": "0001-01-01"}
 INFINITE_TIMES = {DATE: _LIMITS | {"infinity": "9999-12-31"}, LOCAL_TIME: _LIMITS, INSTANT: _LIMITS}
 """For each type of time, what is stored for its infinities. Clients can read no later time."""
-REAL = "float4"
-SPECIAL_TYPES = frozenset({PADDED, UUID, BYTES, CITEXT, REAL, *INFINITE_TIMES})
+REAL, VARYING = "float4", "varchar"
+NUMERIC = "numeric"
+"""The source type of a ``numeric`` without a declared scale, whose values have their own."""
+SPECIAL_TYPES = frozenset({PADDED, VARYING, UUID, BYTES, CITEXT, REAL, *INFINITE_TIMES})
 """The types that have their own rules for literals or comparisons."""
 
 
@@ -24,10 +26,11 @@ class TableColumn:
     """A column of a followed table. An empty ``sql_type`` stands for JSON.
 
     - ``labels``: the values of an enum, in their order.
-    - ``source_type``: the database's type, if it is one of :data:`SPECIAL_TYPES`, or if Alder has
-      only the text of its values.
+    - ``source_type``: the database's type, if it is one of :data:`SPECIAL_TYPES` or
+      :data:`NUMERIC`, or if Alder has only the text of its values.
     - ``default``: the JSON of its value in the rows before the offset ``added_at``.
     - ``comparison_warning``: why comparisons are refused; for a time, only those with infinity.
+    - ``has_shifted_arrays``: it has had an array that does not begin at index 1.
     """
 
     name: str
@@ -37,6 +40,7 @@ class TableColumn:
     default: str = ""
     added_at: int = 0
     comparison_warning: str = ""
+    has_shifted_arrays: bool = False
 
 
 @dataclass(frozen=True, slots=True)

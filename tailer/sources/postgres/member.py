@@ -238,12 +238,15 @@ class Member:
 
 
 def _declared_by(state: State) -> object:
-    return state.table, state.begin, state.end, state.near_infinity
+    return state.table, state.begin, state.end, state.near_infinity, state.shifted_arrays
 
 
 def _declaration(state: State) -> TableCopy | None:
     if not (state.table and state.table.is_typed):
         return None
     name = state.table.name.removeprefix("public.")
-    columns = tuple(values.declared(one, name, state.near_infinity) for one in state.table.columns)
+    columns = tuple(
+        values.declared(one, name, state.near_infinity, state.shifted_arrays)
+        for one in state.table.columns
+    )
     return TableCopy(state.begin, state.end, columns)

@@ -28,6 +28,7 @@ from tailer.sources.postgres.state import State
 from tailer.sources.postgres.tables import Table
 from tailer.sources.postgres.values import (
     INTEGERS,
+    has_shifted_arrays,
     has_times_near_infinity,
     joined,
     quoted,
@@ -94,12 +95,17 @@ def batch_of(
     elif types != "{}":
         found[log_records.TYPES.name] = pa.repeat(types, len(events))
     labels, near_infinity = dict(state.new_labels), state.near_infinity
+    shifted_arrays = state.shifted_arrays
     for column, values in zip(table.columns, texts, strict=False):
         if column.labels and (new := unknown_labels(column, values)):
             labels[column.name] = sorted({*new, *labels.get(column.name, ())})
         if column.name not in near_infinity and has_times_near_infinity(column, values):
             near_infinity += (column.name,)
-    state = replace(state, new_labels=labels, near_infinity=near_infinity)
+        if column.name not in shifted_arrays and has_shifted_arrays(column, values):
+            shifted_arrays += (column.name,)
+    state = replace(
+        state, new_labels=labels, near_infinity=near_infinity, shifted_arrays=shifted_arrays
+    )
     return Batch(pa.table(found), replace(state, records=state.records + len(events)))
 
 

@@ -29,6 +29,7 @@ class State:
     - ``begin``, ``end``: as in :class:`alder.catalog.table_copy.TableCopy`.
     - ``near_infinity``: the columns that may have had finite times which are stored like infinite
       ones, or beyond them.
+    - ``shifted_arrays``: the columns that have had an array that does not begin at index 1.
     - ``new_labels``: by column, values of an enum that its definition did not have yet.
     """
 
@@ -45,6 +46,7 @@ class State:
     begin: int = 0
     end: int | None = None
     near_infinity: tuple[str, ...] = ()
+    shifted_arrays: tuple[str, ...] = ()
     new_labels: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def encode(self) -> bytes:

@@ -11,8 +11,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from alder.catalog.field_types import single_sql_type
-from alder.catalog.table_copy import BYTES, CITEXT, INFINITE_TIMES, SPECIAL_TYPES, TableColumn
-from tailer.sources.postgres.decimals import DIGITS_MAX, UNSENT_TEXT, fits
+from alder.catalog.table_copy import (
+    BYTES,
+    CITEXT,
+    INFINITE_TIMES,
+    NUMERIC,
+    SPECIAL_TYPES,
+    TableColumn,
+)
+from tailer.sources.postgres.decimals import DIGITS_MAX, UNSENT_TEXT, fits, is_unbounded
 from tailer.sources.postgres.tables import Column
 
 INTEGERS: Final = frozenset({"int2", "int4", "int8", "oid"})
@@ -52,14 +59,18 @@ def tag_of(column: Column) -> str:
     return f"list<{tag}>" if tag and column.is_array else tag
 
 
-def declared(column: Column, table: str, near_infinity: Container[str]) -> TableColumn:
-    """What queries need to know about a column. ``near_infinity`` is as in the table's state."""
+def declared(
+    column: Column, table: str, near_infinity: Container[str], shifted_arrays: Container[str]
+) -> TableColumn:
+    """What queries need to know about a column. The last two are as in the table's state."""
     tag, name = tag_of(column), f"{table}.{column.name}"
     kind = CITEXT if column.value_type.endswith(f".{CITEXT}") else column.value_type
     defaults = pa.array([column.default], pa.string())
     source_type, comparison_warning = kind if kind in SPECIAL_TYPES else "", ""
     if column.name in near_infinity or has_times_near_infinity(column, defaults):
         comparison_warning = f"{name} may have finite times that Alder can't tell from infinity"
+    elif is_unbounded(column):
+        source_type = NUMERIC
     elif "string" in tag and not (column.labels or source_type or kind in _ORDERED_AS_TEXT):
         source_type = kind
         comparison_warning = f"{name} is compared as text, unlike PostgreSQL's {column.value_type}"
@@ -71,7 +82,13 @@ def declared(column: Column, table: str, near_infinity: Container[str]) -> Table
         "" if column.default is None else to_json(column, defaults)[0].as_py(),
         column.added_at,
         comparison_warning,
+        has_shifted_arrays=column.name in shifted_arrays,
     )
+
+
+def has_shifted_arrays(column: Column, texts: pa.Array) -> bool:
+    """True if an array does not begin at index 1. Only then does PostgreSQL print its bounds."""
+    return column.is_array and bool(pc.starts_with(texts, "[").true_count)
 
 
 def has_times_near_infinity(column: Column, texts: pa.Array) -> bool:

@@ -2,8 +2,9 @@
 
 import pytest
 from deployment import standalone
-from followed_table import Pair
+from followed_table import LARGE, Pair
 from source_database import source_database
+from waiting import eventually
 
 import alder
 
@@ -22,6 +23,17 @@ INSERT INTO @ VALUES
     (3, 'Bob-x.org', NULL, NULL, 'x', NULL, NULL, '-infinity', '-infinity', '-infinity', NULL,
      'NaN', '{0.1234567891234}', 1.5),
     (4, NULL, 'a', NULL, NULL, '10.0.0.9', NULL, NULL, NULL, NULL, NULL, NULL, NULL, 'NaN');
+ALTER TABLE @ ADD shifted int[], ADD usual int[], ADD grid int[], ADD docs jsonb[];
+UPDATE @ SET shifted = '[0:1]={5,6}', usual = '{5,6}', grid = '[0:0][1:2]={{1,2}}',
+    docs = '[0:1]={1,2}' WHERE id = 1;
+UPDATE @ SET shifted = '{5,6}', usual = '{7}' WHERE id = 2;
+ALTER TABLE @ ADD x real, ADD xs real[], ADD y float8, ADD c char(4), ADD s text, ADD v varchar(9),
+    ADD n numeric;
+UPDATE @ SET x = 0.1, xs = '{0.1,0.5}', y = 0.1, c = 'a', s = 'a ', v = 'a ', n = 1.10 WHERE id = 1;
+UPDATE @ SET x = 0.7, y = 0.7::real, c = 'b ', s = 'b', v = 'b', n = 100 WHERE id = 2;
+UPDATE @ SET x = 123456792, c = '', s = ' ', v = ' ', n = -12345678901234567.000 WHERE id = 3;
+INSERT INTO @ (id, f, x, n) VALUES
+    (5, 2, 0.5, 0.00000010), (6, 2, 'NaN', 0.0), (7, 2, 9e9, 1.1), (8, 2, 0, 0);
 """
 EQUAL_CONDITIONS = """
     email = 'ANN-x.org'; email <> 'ann-X.org'; 'bob-x.org' = email; email IN ('BOB-X.ORG', 'z')
@@ -41,6 +53,27 @@ EQUAL_CONDITIONS = """
     p = 'NaN'; p <> 'NaN'; p IS NULL; id < 3 AND p > 12345678901234567.88; ps IS NULL
     CAST(p AS DOUBLE PRECISION) > 1; f = 'NaN'; f > 1e300; f < 'Infinity'; f = f; f IN ('NaN')
     r = 1.1::real; r > 1.1::real; r <= 1.1::real; r IN (1.1::real, 2::real)
+    usual[1] = 5; 6 = ANY (shifted); shifted && usual; shifted IS NULL
+    (shifted[:])[1] = 5; shifted[:] = usual; array_length(shifted, 1) = 2
+    array_to_string(shifted, ',') = '5,6'
+    x = 0.1; x <> 0.1; x > 0.1; x >= 0.1; x < 0.1; x <= 0.1; 0.1 < x; 0.7 > x; x >= 0.7; x <= 0.7
+    x = 0.5; x > 0.5; x >= 0; x < 1e39; x > -1e-50; x = 123456792; x = 123456790; x >= 123456792
+    x <> 123456792; x = 9e9; x BETWEEN 0.1 AND 0.7; x NOT BETWEEN 0.05 AND 0.1; x = NULL
+    x = '0.1'; x > '0.1'; x <= '0.7'; x <> '0.1'; x = '0.100000001'; x = '9e9'; x = 'NaN'
+    x IS DISTINCT FROM 0.1; x IS NOT DISTINCT FROM '0.1'; x = 0.1::float8; x = 0.1::real
+    x IN (0.1); x IN (0.1, 0.7); x NOT IN (0.1, 0.7); x IN (0.1::float8, 0.5); x IN ('0.1', '0.5')
+    x IN (0.1::real, 0.7); x IN (y, 0.5); 0.1 IN (x, 3); x = y; y < x; x = x; x > 1.0 / 10
+    x IN (SELECT y FROM @); y IN (SELECT x FROM @); x IN (SELECT x FROM @); x = ANY (xs)
+    0.1 = ANY (xs); 0.5 = ANY (xs); '0.1' = ANY (xs); xs[1] > 0.1; x = ANY (ARRAY[0.1, 0.5])
+    coalesce(y, x) = 0.1; nullif(x, 0.1) IS NULL; CASE x WHEN 0.1 THEN true END
+    least(x, y) = 0.1; x * 0 + y = 0.1; CASE WHEN id = 1 THEN y ELSE x END = 0.1
+    x = abs(x); x = x + 0; x = x::float8; x = coalesce(x, 0); x = coalesce(y, x) AND id > 2
+    x IN (SELECT avg(x) FROM @ WHERE id = 1); x >= (SELECT sum(x) FROM @ WHERE id = 2)
+    x = x * 1.0; x = ANY (ARRAY[abs(x), 3]); x IN (SELECT a FROM (SELECT abs(x) AS a FROM @) s)
+    c = s; s = c; c < s; c = v; c = 'a '; c = 'a '::text; c = 'a '::varchar; c = v::text
+    c = s::varchar; c IN (s, 'z'); c IN ('a ', 'z'); c = lower(s); c = lower(v); c = v || ''
+    c IN (SELECT s FROM @); c IN (SELECT v FROM @); s = v; c::text = v; c = coalesce(v, 'z')
+    n::text = '1.10'; n::text = '1.1'; CAST(n AS VARCHAR) LIKE '%0'; n = 1.1
 """
 EQUAL_QUERIES = """
     SELECT id FROM @ ORDER BY email, id DESC
@@ -57,6 +90,18 @@ EQUAL_QUERIES = """
     SELECT ps FROM @ WHERE id = 1
     SELECT id FROM @ ORDER BY f DESC, id
     SELECT count(DISTINCT f), max(f)::text IN ('NaN', 'nan'), min(f) FROM @
+    SELECT id, shifted, usual[1] FROM @ ORDER BY 1
+    SELECT a.id, b.id FROM @ a JOIN @ b ON a.x = b.y ORDER BY 1, 2
+    SELECT count(*) FROM (SELECT min(x) AS least FROM @ WHERE x > 0) s WHERE least > 0.1
+    SELECT a.id, b.id FROM @ a JOIN @ b ON a.c = b.s ORDER BY 1, 2
+    SELECT a.id, b.id FROM @ a JOIN @ b ON a.c = b.v ORDER BY 1, 2
+    SELECT id, n::text, n FROM @ ORDER BY 1
+    SELECT m::text FROM (SELECT id, n AS m FROM @) s ORDER BY id
+    SELECT n::text, count(*) FROM @ GROUP BY 1 ORDER BY min(id)
+    SELECT n, count(*) FROM @ GROUP BY n ORDER BY n
+    SELECT count(DISTINCT n), sum(n), max(n)::float8 FROM @
+    SELECT unnest(shifted) FROM @ ORDER BY 1
+    SELECT count(shifted), count(DISTINCT shifted[:]) FROM @ WHERE id < 3
 """
 REFUSED = {
     r"lower\(email\)": """
@@ -98,6 +143,29 @@ REFUSED = {
         SELECT count(*) FROM @ WHERE p > 0
         SELECT id FROM @ ORDER BY p DESC LIMIT 1
         SELECT p, count(*) FROM @ GROUP BY p
+    """,
+    r"write \((shifted|grid|docs)\[:\]\)": """
+        SELECT shifted[1] FROM @
+        SELECT id FROM @ WHERE shifted[1] = 6
+        SELECT shifted[1:1] FROM @
+        SELECT grid[0][1] FROM @
+        SELECT docs[1] FROM @
+        SELECT s[1] FROM (SELECT shifted AS s FROM @) inner_query
+        SELECT s[1] FROM (SELECT usual AS s FROM @ UNION ALL SELECT shifted FROM @) inner_query
+        SELECT (coalesce(usual, shifted))[1] FROM @
+        SELECT (array_append(shifted, 7))[1] FROM @
+        SELECT (shifted || usual)[1] FROM @
+        SELECT (shifted::bigint[])[1] FROM @
+        SELECT (max(shifted))[1] FROM @
+        SELECT array_position(shifted, 5) FROM @
+        SELECT generate_subscripts(shifted, 1) FROM @
+        SELECT id FROM @ WHERE shifted = usual
+        SELECT id FROM @ WHERE shifted = '{5,6}'
+        SELECT id FROM @ WHERE shifted IN (ARRAY[5, 6], ARRAY[7])
+        SELECT id FROM @ WHERE usual IN (SELECT shifted FROM @)
+        SELECT count(DISTINCT shifted) FROM @
+        SELECT shifted FROM @ GROUP BY 1
+        SELECT id FROM @ ORDER BY shifted, id
     """,
     r"_doc\.ps": """
         SELECT ps FROM @ WHERE id = 2
@@ -152,6 +220,57 @@ def test_other_queries_are_refused_with_a_remedy(t, dialect, remedy):
     for query in lines(REFUSED[remedy]):
         with pytest.raises(alder.Error, match=remedy):
             pytest.fail(f"{query} gives {t.read(dialect + query)}")
+
+
+@pytest.mark.parametrize(
+    "item", ["array_lower(shifted, 1)", "array_upper(shifted, 1)", "shifted::text"]
+)
+def test_the_bounds_of_a_shifted_array_are_refused(t, item):
+    with pytest.raises(alder.Error, match="does not begin at index 1"):
+        t.read(f"POSTGRES SELECT {item} FROM @")
+
+
+def test_indexes_are_refused_from_the_first_shifted_array_until_a_copy_without_any(t):
+    other = Pair(t.pg, t.db)
+    other.write("CREATE TABLE @ (id int PRIMARY KEY, a int[]); INSERT INTO @ VALUES (1, '{5,6}')")
+    other.follow()
+    other.check("a[1]")
+    other.write("UPDATE @ SET a[0] = 4")
+    with pytest.raises(alder.Error, match="does not begin at index 1"):
+        other.read("SELECT a[1] FROM @")
+    other.write("UPDATE @ SET a = a[:]")
+    t.db.change_sources(other.name, ["postgres1"], copy_again=True)
+    eventually(lambda: outcome(other, "SELECT a[1] FROM @") == [(4,)], "the new copy")
+
+
+@DIALECTS
+def test_a_numeric_keeps_its_scale_in_changes_and_as_a_default(t, dialect):
+    other = Pair(t.pg, t.db)
+    other.write("CREATE TABLE @ (id int PRIMARY KEY, n numeric, large text)")
+    other.write(f"INSERT INTO @ VALUES (1, 1.10, {LARGE})")
+    other.follow()
+    other.check("id")
+    other.write("ALTER TABLE @ ADD later numeric DEFAULT 2.50")
+    other.write("INSERT INTO @ VALUES (2, 3.000, '', 4.0), (3, NULL, '', NULL)")
+    query = "SELECT id, n::text, later::text FROM @ ORDER BY 1"
+    assert other.read(dialect + query) == other.write(query)
+    other.write("UPDATE @ SET n = n * 1.0")
+    assert other.read(dialect + query) == other.write(query)
+
+
+def test_a_real_is_compared_with_each_value_of_a_repeated_query(t):
+    for operator in ("=", "<", ">="):
+        for number in (0.5, 0.1, 0.7, 0.10000000149011612, 123456792):
+            query = f"SELECT id FROM {t.name} WHERE x {operator} {{}} ORDER BY 1"
+            wanted = t.write(query.format(number))
+            assert t.db.execute(query.format(number)).fetchall() == wanted
+            assert t.db.execute(query.format("?"), [number]).fetchall() == wanted
+
+
+@pytest.mark.parametrize("condition", ["x > 0.1", "0.7 >= x", "x = '0.1'", "x = 0.5"])
+def test_a_real_is_compared_with_a_literal_by_its_index(t, condition):
+    plan = t.db.execute(f"EXPLAIN SELECT id FROM {t.name} WHERE {condition}").fetchall()
+    assert "for indexes: x " in str(plan)
 
 
 def test_parameters_follow_the_same_rules(t):

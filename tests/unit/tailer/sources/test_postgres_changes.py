@@ -226,6 +226,17 @@ def test_a_state_that_did_not_watch_its_times_suspects_all_of_them():
     assert State.decode(earlier.encode()) == State(table, near_infinity=("day",))
 
 
+def test_a_state_without_shifted_arrays_is_read_and_then_remembers_them():
+    table = table_of(7, (KEY, Column(2, "a", 1007, -1, "int4", is_array=True)))
+    version, fields = json.loads(State(table).encode())
+    del fields["shifted_arrays"]
+    state = State.decode(json.dumps([version, fields]).encode())
+    assert state == State(table)
+    for array, shifted in [(b"{5,6}", ()), (None, ()), (b"[0:0]={5}", ("a",)), (b"{}", ("a",))]:
+        state = batch_of(state, columns_of_rows([[b"1", array, b"7"]]), ["c"], LIMITS).state
+        assert State.decode(state.encode()).shifted_arrays == shifted
+
+
 def test_no_point_is_offered_while_rows_have_later_values():
     commits = Commits()
     commits.add([(10, 1), (20, 1), (30, 4)])
