@@ -202,6 +202,35 @@ def test_a_job_that_deletes_first_undoes_no_update_of_all_its_rows(folder):
     folder.has([2, 3, 9])
 
 
+def test_an_update_is_refused_while_a_compaction_has_its_row_twice(folder):
+    folder.put("a", 1, 2, 3)
+    folder.create()
+    folder.has([1, 2, 3])
+    folder.run("UPDATE {} SET v = 1 WHERE id = 2")
+    folder.put("merged", 1, 2), folder.put("more", 3, 4)
+    folder.has([1, 1, 2, 2, 3, 3, 4])
+    with folder.server.connect() as connection:
+        update = f"UPDATE {folder.name.upper()} AS t SET v = ? WHERE t.id = ?"
+        for twice in (1, 2):
+            with pytest.raises(Error, match=f"newer files have all rows of {folder.path}/a,"):
+                connection.execute(update, [7, twice])
+        connection.execute(update, [7, 4])
+        folder.settles(lambda: folder.remove("a"))
+        connection.execute(update, [7, 1])
+    folder.has([(1, 7), (2, 1), (3, None), (4, 7)], "id, v")
+
+
+def test_an_update_changes_rows_that_two_files_have_by_coincidence(folder):
+    folder.put("a", 1, 2, "text")
+    folder.create()
+    folder.has([3], "count(*)")
+    folder.run("DELETE FROM {} WHERE id::VARCHAR = 'text'")
+    folder.put("b", 1, 3)
+    folder.has([4], "count(*)")
+    folder.run("UPDATE {} SET v = 1 WHERE CAST(id AS INTEGER) = 1")
+    folder.has([(4, 2)], "count(*), count(v)")
+
+
 def test_a_growing_file_adds_only_its_new_records(folder):
     with (folder.path / "orders.csv").open("w", buffering=1) as file:
         file.write("id,total\n1,100\n2,2"), file.flush()
