@@ -18,7 +18,7 @@ from alder.catalog.sources import Source
 _REVISION_BITS: Final = 19
 """A rank is the millisecond in which a file was found, followed by a number for its successors."""
 _FILE_STEP: Final = 1 << 8
-"""The gap between the later files of a folder, which leaves room for their own replacements."""
+"""Room for replacements between the later files of a folder that must stay below a newer folder."""
 _SUFFIXES: Final = re.compile(r"(\.[a-zA-Z]+\d?)+$")
 _DIGITS: Final = re.compile(r"(\d{1,40})")
 
@@ -124,9 +124,12 @@ def new_ranks(
     """
     first = max(found_us // 1_000, (rank_max >> _REVISION_BITS) + 1)
     last, ranks = dict(inherited), {}
-    for number, name in enumerate(sorted(names, key=name_order)):
-        if owner := next((one for one in (name, folder_of(name)) if one in last), None):
-            ranks[name] = last[owner] = last[owner] + (1 if owner == name else _FILE_STEP)
+    in_order = sorted(names, key=lambda name: (folder_of(name) not in last, name_order(name)))
+    for number, name in enumerate(in_order):
+        if name in last:
+            ranks[name] = last[name] + 1
+        elif inherited.get(folder := folder_of(name), rank_max) != rank_max:
+            ranks[name] = last[folder] = last[folder] + _FILE_STEP
         else:
             ranks[name] = (first + number) << _REVISION_BITS
     return ranks

@@ -102,6 +102,11 @@ def test_files_rank_by_arrival_and_then_by_name():
     assert ranked(["/d/b"], ["/d/x"], ["/d/c"], missing=["/d/x"]) == ["/d/c", "/d/b"]
 
 
+def test_many_replacements_stay_below_the_next_file_of_the_newest_folder():
+    searches = ["/c/1"], ["/d/1"], ["/d/2"], *[["/d/1"]] * 1_000
+    assert ranked(["/a/1", "/d/3"], *searches) == ["/c/1", "/d/1", "/d/2", "/d/3", "/a/1"]
+
+
 def test_a_file_keeps_the_rank_of_what_it_replaces():
     assert ranked(["/d/1"], ["/d/1", "/d/2"]) == ["/d/1", "/d/2"]
     assert ranked(["/d/1"], ["/d/1"], ["/d/2"], ["/d/1"], ["/d/1"]) == ["/d/1", "/d/2"]
