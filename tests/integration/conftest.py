@@ -1,4 +1,4 @@
-"""The Kafka broker and the S3 server of a test run.
+"""The Kafka broker and the S3 server of a test run, and an Alder server for tests of folders.
 
 Where this machine has no Java or no Maven their tests are skipped, which the end of the run tells
 loudly. Where it has both, a server that does not start fails them.
@@ -12,6 +12,7 @@ from typing import Final, NoReturn
 import pytest
 from catalog_stores import etcd_program, seaweedfs_program
 from certificates import write_certificates
+from deployment import Deployment, standalone
 from jvm import ToolsMissing
 from kafka_broker import Broker
 from kafka_cluster import PASSWORD, KafkaCluster
@@ -70,6 +71,16 @@ def catalog_stores() -> None:
         seaweedfs_program()
     except ToolsMissing as error:
         pytest.skip(f"ELECTION{_SKIPPED}there is no etcd or SeaweedFS: {error}. Install it.")
+
+
+@pytest.fixture(scope="module")
+def folder_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
+    """A server with two leaves that finds new and changed files quickly."""
+    settings = {"discovery_interval_s": 0.1, "discovery_settle_s": 0.02}
+    deployment = standalone(tmp_path_factory.mktemp("server"), {}, 2, settings)
+    deployment.start()
+    yield deployment
+    deployment.stop()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

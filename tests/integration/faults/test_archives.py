@@ -7,19 +7,9 @@ import deltalake
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from deployment import standalone
 from waiting import eventually
 
 from alder import Error
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    settings = {"discovery_interval_s": 0.1, "discovery_settle_s": 0.02}
-    deployment = standalone(tmp_path_factory.mktemp("server"), {}, 2, settings)
-    deployment.start()
-    yield deployment
-    deployment.stop()
 
 
 def write(path, time_s=None, **columns):
@@ -39,64 +29,68 @@ def await_rows(server, sql, expected):
     eventually(lambda: rows(server, sql) == expected, f"{sql} giving {expected}", Exception)
 
 
-def test_many_files_are_read_once_through_kills_and_a_rebuild(server, tmp_path):
+def test_many_files_are_read_once_through_kills_and_a_rebuild(folder_server, tmp_path):
     def add(numbers):
         for n in numbers:
             path = tmp_path / f"day=2026-03-{n % 9 + 1:02}" / f"{n}.parquet"
             write(path, 1_700_000_000 + n, id=range(10 * n, 10 * n + 10))
 
     add(range(600))
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         connection.create_collection("many", source_urls=[f"file://{tmp_path}"], shards=2)
     totals = "SELECT count(*), count(DISTINCT id), max(day) FROM many"
     for first in (600, 700):
-        eventually(lambda: rows(server, "SELECT count(*) FROM many") != [(0,)], "the first rows")
+        eventually(
+            lambda: rows(folder_server, "SELECT count(*) FROM many") != [(0,)], "the first rows"
+        )
         add(range(first, first + 100))
-        server.restart("serve")
-    await_rows(server, totals, [(8_000, 8_000, date(2026, 3, 9))])
+        folder_server.restart("serve")
+    await_rows(folder_server, totals, [(8_000, 8_000, date(2026, 3, 9))])
     then = datetime.fromtimestamp(1_700_000_000 + 249, UTC)
-    assert rows(server, f"SELECT count(*) FROM many AS OF TIMESTAMP '{then}'") == [(2_500,)]
-    assert rows(server, "SELECT count(DISTINCT _partition) <= 16 FROM many") == [(True,)]
-    assert rows(server, "DELETE FROM many WHERE id % 100 = 7")[0][0] == 80
+    assert rows(folder_server, f"SELECT count(*) FROM many AS OF TIMESTAMP '{then}'") == [(2_500,)]
+    assert rows(folder_server, "SELECT count(DISTINCT _partition) <= 16 FROM many") == [(True,)]
+    assert rows(folder_server, "DELETE FROM many WHERE id % 100 = 7")[0][0] == 80
     for command in (["rebuild", "many"], ["verify", "many"]):
-        done = server.alder(*command)
+        done = folder_server.alder(*command)
         assert done.returncode == 0, done.stdout + done.stderr
-    assert rows(server, "SELECT count(*), count_if(id % 100 = 7) FROM many") == [(7_920, 0)]
+    assert rows(folder_server, "SELECT count(*), count_if(id % 100 = 7) FROM many") == [(7_920, 0)]
     (gone := tmp_path / "day=2026-03-01/18.parquet").unlink()
-    eventually(lambda: f"such as {gone}" in server.alder("status").stdout, "the problem")
-    done = server.alder("verify", "many")
+    eventually(lambda: f"such as {gone}" in folder_server.alder("status").stdout, "the problem")
+    done = folder_server.alder("verify", "many")
     assert done.returncode
     assert str(gone) in done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("option", ["", "?history=true", "?removed=delete"])
 @pytest.mark.parametrize("version", [[], ["--version", "v"]])
-def test_files_neither_override_nor_revive_what_the_stream_wrote(server, tmp_path, version, option):
+def test_files_neither_override_nor_revive_what_the_stream_wrote(
+    folder_server, tmp_path, version, option
+):
     name, url = f"visits{len(version)}_{len(option)}", f"file://{tmp_path}{option}"
-    made = server.alder(
+    made = folder_server.alder(
         "collection", "create", name, "--key", "id", "--deleted", "gone", *version, "--source", url
     )
     assert made.returncode == 0, made.stderr
     select = f"SELECT id, state FROM {name} ORDER BY id"
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         connection.append(name, [{"id": 1, "state": "paid", "v": 2}, {"id": 2, "gone": 1, "v": 2}])
         future_s = 4_000_000_000
         write(tmp_path / "a", future_s, id=[1, 2, 3, 4], state=["old"] * 4, v=[2] * 4)
         write(tmp_path / "b", future_s - 1, id=[4], state=["corrected"], v=[2])
-        await_rows(server, select, [(1, "paid"), (3, "old"), (4, "corrected")])
+        await_rows(folder_server, select, [(1, "paid"), (3, "old"), (4, "corrected")])
         late = [{"id": 4, "state": "redelivered", "v": 1}] if version else []
         connection.append(name, [*late, {"id": 3, "state": "paid", "v": 2}])
-        await_rows(server, select, [(1, "paid"), (3, "paid"), (4, "corrected")])
+        await_rows(folder_server, select, [(1, "paid"), (3, "paid"), (4, "corrected")])
         connection.execute(f"DELETE FROM {name} WHERE id = 4")
         write(tmp_path / "c", future_s + 2, id=[4, 5], state=["corrected", "compacted"], v=[2] * 2)
         (tmp_path / "b").unlink()
-        await_rows(server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
+        await_rows(folder_server, select, [(1, "paid"), (3, "paid"), (5, "compacted")])
 
 
 @pytest.mark.parametrize("is_archive_first", [True, False])
-def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_archive_first):
+def test_names_that_differ_only_in_case_are_one_column(folder_server, tmp_path, is_archive_first):
     name, noon = f"twins_{int(is_archive_first)}", datetime(2026, 3, 1, 12)
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
 
         def rows(sql):
             return connection.execute(sql.format(name)).fetchall()
@@ -110,7 +104,7 @@ def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_arch
             steps[:: 1 if is_archive_first else -1], (1 + is_archive_first, 3), strict=True
         ):
             step()
-            await_rows(server, f"SELECT count(userId) FROM {name}", [(count,)])
+            await_rows(folder_server, f"SELECT count(userId) FROM {name}", [(count,)])
         for table in ("{}", "(SELECT * FROM {})"):
             assert rows(f"SELECT sum(userid), sum(USERID), sum(price) FROM {table}") == [(6, 6, 8)]
         assert rows("SELECT userId FROM {} WHERE userid > 1 ORDER BY 1") == [(2,), (3,)]
@@ -123,7 +117,7 @@ def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_arch
 
         # A document that has both shows that they are two fields.
         connection.append(name, [{"userId": 4, "userid": 5}])
-        await_rows(server, f"SELECT count(*) FROM {name}", [(4,)])
+        await_rows(folder_server, f"SELECT count(*) FROM {name}", [(4,)])
         for table in ("{}", "(SELECT * FROM {})"):
             with pytest.raises(Error, match="differ only in letter case"):
                 rows(f"SELECT count(userId) FROM {table}")
@@ -131,25 +125,25 @@ def test_names_that_differ_only_in_case_are_one_column(server, tmp_path, is_arch
         assert rows("SELECT sum(_doc.userid) FROM {}") == [(2 + 5,)]
 
 
-def test_columns_in_lower_case_get_their_spelling(server, tmp_path):
+def test_columns_in_lower_case_get_their_spelling(folder_server, tmp_path):
     write(tmp_path / "a", userid=[1, 2])
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         connection.create_collection("spelled", source_urls=[f"file://{tmp_path}?spelling=userId"])
-    await_rows(server, "SELECT count(_doc.userId) FROM spelled", [(2,)])
+    await_rows(folder_server, "SELECT count(_doc.userId) FROM spelled", [(2,)])
 
 
-def test_a_source_reads_an_ambiguous_file_once_another_settles_it(server, tmp_path):
+def test_a_source_reads_an_ambiguous_file_once_another_settles_it(folder_server, tmp_path):
     (tmp_path / "march.csv").write_text("id;day\n1.10;02/03/2026\n")
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         connection.create_collection("days", key_path="id", source_urls=[f"file://{tmp_path}"])
         eventually(lambda: "use the option dates=" in str(connection.status()), "the refusal")
     (tmp_path / "may.csv").write_text("id;day\n1.1;25/05/2026\n")
     days = [("1.1", date(2026, 5, 25)), ("1.10", date(2026, 3, 2))]
-    await_rows(server, "SELECT id, day FROM days ORDER BY month(day) DESC", days)
+    await_rows(folder_server, "SELECT id, day FROM days ORDER BY month(day) DESC", days)
 
 
 @pytest.mark.parametrize("suffix", ["parquet", "jsonl"])
-def test_a_source_follows_compaction_and_overwritten_partitions(server, tmp_path, suffix):
+def test_a_source_follows_compaction_and_overwritten_partitions(folder_server, tmp_path, suffix):
     def put(name, *ids):
         path = tmp_path / "t" / f"{name}.{suffix}"
         if suffix == "parquet":
@@ -164,39 +158,43 @@ def test_a_source_follows_compaction_and_overwritten_partitions(server, tmp_path
     def await_ids(first, second):
         days = [(date(2026, 3, 1), first), (date(2026, 3, 2), second)]
         await_rows(
-            server, f"SELECT day, list(id ORDER BY id) FROM {name} GROUP BY 1 ORDER BY 1", days
+            folder_server,
+            f"SELECT day, list(id ORDER BY id) FROM {name} GROUP BY 1 ORDER BY 1",
+            days,
         )
 
     name, first, second = f"followed_{suffix}", "day=2026-03-01", "day=2026-03-02"
     put(f"{first}/a", 1, 2), put(f"{first}/b", 2), put(f"{second}/a", 4, 5)
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         connection.create_collection(name, source_urls=[f"file://{tmp_path}/t?removed=delete"])
     await_ids([1, 2, 2], [4, 5])
     put(f"{first}/merged", 2, 1, 2), remove(f"{first}/a", f"{first}/b"), put(f"{second}/a", 5, 6, 7)
-    server.restart("serve")
+    folder_server.restart("serve")
     await_ids([1, 2, 2], [5, 6, 7])
     (tmp_path / "t").rename(tmp_path / "unmounted")
-    eventually(lambda: "rows are kept until" in server.alder("status").stdout, "the error")
-    assert server.alder("rebuild", name).returncode == 0
+    eventually(lambda: "rows are kept until" in folder_server.alder("status").stdout, "the error")
+    assert folder_server.alder("rebuild", name).returncode == 0
     await_ids([1, 2, 2], [5, 6, 7])
     (tmp_path / "unmounted").rename(tmp_path / "t")
     remove(f"{first}/merged")
     (tmp_path / "t" / first / "c.jsonl").write_bytes(b'{"id":8}\n\xffalder\n{"id":\n')
     await_ids([8], [5, 6, 7])
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         assert len(list(connection.quarantine(name))) == 2
         url = f"file://{tmp_path}/t/?removed=delete&types=day:text"
         connection.change_sources(name, remove_sources=["file1"], add_urls=[url])
-    await_rows(server, f"SELECT typeof(day), count(*) FROM {name} GROUP BY 1", [("VARCHAR", 4)])
+    await_rows(
+        folder_server, f"SELECT typeof(day), count(*) FROM {name} GROUP BY 1", [("VARCHAR", 4)]
+    )
 
 
-def test_a_pattern_for_the_files_of_a_delta_table_reads_the_table(server, tmp_path):
+def test_a_pattern_for_the_files_of_a_delta_table_reads_the_table(folder_server, tmp_path):
     for ids in ([1, 2, 3], [3, 4]):
         deltalake.write_deltalake(tmp_path, pa.table({"id": ids}), mode="overwrite")
-    with server.connect() as connection:
+    with folder_server.connect() as connection:
         url = f"file://{tmp_path}/**/*.parquet?history=true"
         connection.create_collection("found", source_urls=[url])
-    await_rows(server, "SELECT id FROM found ORDER BY id", [(3,), (4,)])
+    await_rows(folder_server, "SELECT id FROM found ORDER BY id", [(3,), (4,)])
     assert "?format=delta&history=true" in "".join(
-        server.alder("source", "found", "list").stdout.split()
+        folder_server.alder("source", "found", "list").stdout.split()
     )

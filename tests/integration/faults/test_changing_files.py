@@ -13,22 +13,12 @@ import pyarrow.parquet as pq
 import pytest
 import volume
 from changing_files import KINDS, Scenario
-from deployment import standalone
 from waiting import eventually
 
 from alder import Error
 from alder.catalog.model import CollectionSettings
 
 DAY_US = 86_400_000_000
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    settings = {"discovery_interval_s": 0.1, "discovery_settle_s": 0.02}
-    deployment = standalone(tmp_path_factory.mktemp("server"), {}, 2, settings)
-    deployment.start()
-    yield deployment
-    deployment.stop()
 
 
 class Folder:
@@ -93,15 +83,15 @@ class Folder:
 
 
 @pytest.fixture
-def folder(server, tmp_path):
-    return Folder(server, tmp_path, tmp_path.name)
+def folder(folder_server, tmp_path):
+    return Folder(folder_server, tmp_path, tmp_path.name)
 
 
 @pytest.mark.parametrize("choice", ["keep", "delete"])
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("seed", range(int(volume.size(1, 12))))
-def test_any_jobs_in_any_order(server, tmp_path, seed, kind, choice):
-    Scenario(server, tmp_path, seed, kind, choice).run(8)
+def test_any_jobs_in_any_order(folder_server, tmp_path, seed, kind, choice):
+    Scenario(folder_server, tmp_path, seed, kind, choice).run(8)
 
 
 def test_vanished_rows_are_refused_until_the_user_chooses(folder):

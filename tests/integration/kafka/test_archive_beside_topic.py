@@ -5,22 +5,12 @@ import json
 import pytest
 import volume
 from changing_files import Scenario
-from deployment import standalone
 from kafka_cluster import Record
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    settings = {"discovery_interval_s": 0.1, "discovery_settle_s": 0.02}
-    deployment = standalone(tmp_path_factory.mktemp("server"), {}, 2, settings)
-    deployment.start()
-    yield deployment
-    deployment.stop()
 
 
 @pytest.mark.parametrize(("kind", "choice"), [("key", "delete"), ("versions", "keep")])
 @pytest.mark.parametrize("seed", range(100, 100 + int(volume.size(1, 8))))
-def test_the_collection_equals_its_sources(kafka, server, tmp_path, seed, kind, choice):
+def test_the_collection_equals_its_sources(kafka, folder_server, tmp_path, seed, kind, choice):
     topic = kafka.new_topic(2)
 
     def send(document, is_deletion):
@@ -29,4 +19,4 @@ def test_the_collection_equals_its_sources(kafka, server, tmp_path, seed, kind, 
         record = Record(None if is_tombstone else value, b"%d" % document["id"])
         kafka.produce(topic, [record], document["id"] % 2)
 
-    Scenario(server, tmp_path, seed, kind, choice, send, [kafka.url(topic)]).run(8)
+    Scenario(folder_server, tmp_path, seed, kind, choice, send, [kafka.url(topic)]).run(8)
