@@ -32,6 +32,7 @@ from aggregator.gone_files.comparison import (
 )
 from aggregator.gone_files.twins import Hashes, Mask
 from aggregator.gone_files.unmatched import Locations
+from alder.catalog.field_types import quote
 from alder.catalog.file_changes import NO_END, Gone, GoneRange, Settlement, overlay, range_at
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
@@ -41,6 +42,7 @@ from alder.errors import AlderError, Reason
 from alder_common.syntax.nodes import Select
 
 Integers = NDArray[np.int64]
+_HASH: Final = "document hash"
 _LOCATION: Final = ["_source", "_partition", "_offset"]
 
 
@@ -110,7 +112,7 @@ class OverlapCheck:
 
         # Equal documents meet the same condition, so this finds the candidates without a full scan.
         matching = _of_source(await self._matching_rows(), source)
-        locations, hashes = _locations(matching), matching["hash"].to_numpy()
+        locations, hashes = _locations(matching), matching[_HASH].to_numpy()
         parts, is_changed = files.parts_of(locations), np.isin(locations, changed)
         has_copy = _has_newer_copy(hashes, files.found_us[parts], is_changed) & is_current[parts]
         if not (candidates := {files.names[part] for part in np.unique(parts[has_copy])}):
@@ -144,7 +146,7 @@ class OverlapCheck:
     async def _query(self, may_read_stored: bool) -> pa.Table:
         run = replace(self.run, may_read_stored=may_read_stored, prepared=None)
         query = await query_of(run, self.server, self.collection, self.sql, with_keys=False)
-        parsed = await self.server.queries.statement(f"SELECT {DOCUMENT_HASH} AS hash")
+        parsed = await self.server.queries.statement(f"SELECT {DOCUMENT_HASH} AS {quote(_HASH)}")
         hashing = parsed.statement.node
         assert isinstance(hashing, Select)
         locations = query.items[-len(_LOCATION) :]

@@ -7,9 +7,15 @@ from typing import Final
 
 from alder.catalog.paths import ORIGIN_FIELD
 
+_TIME_US: Final = (
+    r"CASE WHEN regexp_matches(e.value, '^\d{4}-\d\d-\d\d[T\d:.\s]*$') "
+    "THEN epoch_us(TRY_CAST(e.value AS TIMESTAMP)) "
+    "ELSE epoch_us(TRY_CAST(e.value AS TIMESTAMPTZ)) END"
+)
+"""A time without a zone counts as UTC, whatever the zone of the session."""
 _PLAIN_VALUE: Final = (
     r"CASE WHEN regexp_matches(e.value, '^\d{4}-\d\d-\d\d') "
-    "THEN coalesce(epoch_us(TRY_CAST(e.value AS TIMESTAMPTZ))::VARCHAR, e.value) "
+    f"THEN coalesce(({_TIME_US})::VARCHAR, e.value) "
     "WHEN lower(e.value) IN ('t', 'true', 'f', 'false') THEN lower(left(e.value, 1)) "
     r"ELSE regexp_replace(e.value, '^(-?\d+)\.0+$|^(-?\d+\.\d*?)0+$', '\1\2') END"
 )
@@ -22,7 +28,7 @@ def document_hash_sql(document: str) -> str:
 
 
 def stable_document_hash_sql(document: str) -> str:
-    """A slower hash that may be stored, and so must never change. It needs the time zone UTC.
+    """A slower hash that may be stored, and so must never change.
 
     A document that DuckDB can't take apart is hashed as it is.
     """

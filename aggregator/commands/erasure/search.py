@@ -13,7 +13,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.commands.erasure.conditions import named_keys, text_condition
-from aggregator.commands.erasure.file_documents import hash_file_documents
+from aggregator.commands.erasure.file_documents import add_hash_column, encode_hashes
 from aggregator.commands.erasure.originals import Originals
 from aggregator.commands.erasure.repeated_members import report_repeated_members
 from aggregator.commands.model import Server
@@ -53,6 +53,7 @@ class Search:
     server: Server
     collection: Collection
     keys: Sequence[str] = ()
+    document_hashes: bytes = b""
     read: LogEnd | None = None
     is_repeatable: bool = True
     """The condition means the same rows if it is tested again."""
@@ -96,11 +97,9 @@ class Search:
             staying = {key for one in owners for key in one.keys}
             erased = (key.encode() for key in self.keys if key not in staying)
             erasing.key_hashes = hash_keys(erased).tobytes()
-        if not collection.keyed:
-            hashes = await hash_file_documents(self.run, self.server, collection, matched, at)
-            if hashes:
-                erasing.document_hashes = hashes
-                erasing.searched.CopyFrom(at.to_proto())
+        if self.document_hashes:
+            erasing.document_hashes = self.document_hashes
+            erasing.searched.CopyFrom(at.to_proto())
         await report_repeated_members(
             self.run, self.server, collection, at, request.quarantined, erasing
         )
@@ -139,9 +138,10 @@ class Search:
             raise conflict(f"the log is paused; run `alder source {collection.name} resume` first")
         # With a run of its own, the query keeps no segments alive, and stays out of the logs.
         run = replace(self.run, may_read_stored=True, writes_to=collection.name)
-        run.node = query = await query_of(run, server, collection, sql, collection.keyed)
+        query = await query_of(run, server, collection, sql, collection.keyed)
+        run.node = await add_hash_column(server, collection, query)
         rows = await matching_rows(run, server, collection, sql)
-        self.read = read_end(run)
+        self.read, self.document_hashes = read_end(run), encode_hashes(rows)
         if collection.keyed:
             self.keys = rows["_id"].unique()[: KEYS_MAX + 1].to_pylist()
         assert run.prepared is not None
