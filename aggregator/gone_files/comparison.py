@@ -26,6 +26,7 @@ from alder.auth.model import UNRESTRICTED
 from alder.catalog.field_types import quote
 from alder.catalog.file_blocks import UNCOUNTED
 from alder.catalog.file_changes import (
+    COMPACTION_US,
     DELETE,
     NO_END,
     Gone,
@@ -45,11 +46,9 @@ from alder_common.syntax import tree
 from alder_common.syntax.nodes import Select
 
 TIMEOUT_S: Final = 3_600.0
-COMPACTION_US: Final = 86_400_000_000
-"""Only files that were found this recently are compared, or each removal would read all rows."""
 _SYSTEM: Final = quote(SYSTEM)
-DOCUMENT_HASH: Final = document_hash_sql(f"{_SYSTEM}._doc")
-OFFSET_BITS: Final = 40
+_DOCUMENT_HASH: Final = document_hash_sql(f"{_SYSTEM}._doc")
+_OFFSET_BITS: Final = 40
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,7 +84,7 @@ class Comparison:
     async def compare(self) -> Outcome:
         """Reads the rows of the gone files, and if necessary those of newer ones."""
         ranges = self.settlement.ranges
-        visible, _ = await self.read(ranges, "NULL")
+        visible, _ = await self._read(ranges, "NULL")
         replaced = visible[_inside(visible, [one for one in ranges if one.state is Gone.OUTGROWN])]
         revived = unmatched = visible[:0]
         if not self.collection.keyed:
@@ -122,9 +121,9 @@ class Comparison:
     async def _match_documents(self, visible: Locations) -> tuple[Locations, Locations, Locations]:
         """The visible old rows with a twin, the twins of deleted ones, and the rows without one."""
         newer = await asyncio.to_thread(self._newer_files)
-        old_value = DOCUMENT_HASH if newer or self._short_lived_files() else "0::UBIGINT"
-        old, old_hashes = await self.read(self.settlement.ranges, old_value, is_stored=True)
-        new, new_hashes = await self.read(newer, DOCUMENT_HASH, is_stored=True)
+        old_value = _DOCUMENT_HASH if newer or self._short_lived_files() else "0::UBIGINT"
+        old, old_hashes = await self._read(self.settlement.ranges, old_value, is_stored=True)
+        new, new_hashes = await self._read(newer, _DOCUMENT_HASH, is_stored=True)
         return await asyncio.to_thread(self._pair, visible, old, old_hashes, new, new_hashes)
 
     def _pair(
@@ -178,7 +177,7 @@ class Comparison:
             ),
         )
 
-    async def read(
+    async def _read(
         self, ranges: Ranges, value: str, is_stored: bool = False
     ) -> tuple[Locations, pa.ChunkedArray]:
         """The ascending locations of the rows in some ranges, and an expression for each.
@@ -194,7 +193,7 @@ class Comparison:
                 f"AND {_SYSTEM}._offset >= {begin} AND {_SYSTEM}._offset < {end}"
             )
             rows = (await self._run(sql, is_stored)).sort_by([("_offset", "ascending")])
-            found = partition << OFFSET_BITS | rows["_offset"].to_numpy()
+            found = partition << _OFFSET_BITS | rows["_offset"].to_numpy()
             is_inside = _inside(found, ranges)
             locations.append(found[is_inside])
             values.append(rows["v"].combine_chunks().filter(is_inside))
@@ -213,7 +212,7 @@ class Comparison:
         return (await self.server.queries.answer(run)).result
 
     def _records(self, locations: Locations) -> RecordSet:
-        partitions, offsets = np.divmod(locations, 1 << OFFSET_BITS)
+        partitions, offsets = np.divmod(locations, 1 << _OFFSET_BITS)
         return RecordSet.of(
             ((self.source.name, number), offsets[partitions == number])
             for number in np.unique(partitions).tolist()
@@ -228,7 +227,7 @@ def _spans(ranges: Ranges) -> Iterator[tuple[int, int, int]]:
 
 
 def _location(gone: GoneRange, offset: int) -> int:
-    return (gone.partition << OFFSET_BITS) + offset
+    return (gone.partition << _OFFSET_BITS) + offset
 
 
 def _inside(locations: Locations, ranges: Sequence[GoneRange]) -> NDArray[np.bool_]:

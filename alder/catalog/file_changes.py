@@ -33,6 +33,8 @@ from alder.v1 import catalog_pb2
 KEEP, DELETE = CHOICES = "keep", "delete"
 NO_END: Final = 1 << 40
 """The end of the range of a file that was not counted."""
+COMPACTION_US: Final = 86_400_000_000
+"""Only files that were found this recently are compared, or each removal would read all rows."""
 _REWRITE_US: Final = 3_600_000_000
 """For so long, a new file in the folder of a gone one may be its rewritten form."""
 

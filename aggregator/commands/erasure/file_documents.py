@@ -37,4 +37,5 @@ def encode_hashes(rows: pa.Table) -> bytes:
     """The distinct hashes in the result of that query, as a receipt stores them."""
     if _COLUMN not in rows.column_names:
         return b""
-    return np.sort(rows[_COLUMN].drop_null().unique().to_numpy()).astype("<u8").tobytes()
+    hashes = np.asarray(rows[_COLUMN].drop_null().unique(), np.uint64)
+    return np.sort(hashes).astype("<u8").tobytes()

@@ -20,10 +20,10 @@ from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import reader_after
 from aggregator.commands.writes import appending, columns, delete, documents, literals
 from aggregator.commands.writes.attempts import until_stored
+from aggregator.commands.writes.compaction_overlap import OverlapCheck
 from aggregator.commands.writes.insert import converted, fields_of, run_instead
 from aggregator.commands.writes.kept_types import KeptTypes
 from aggregator.execution.model import Run
-from aggregator.gone_files.overlap import OverlapCheck
 from aggregator.statement.guards import Overwrite
 from aggregator.statement.names import SYSTEM, SYSTEM_TYPES, Keys
 from alder.auth.model import UNRESTRICTED
@@ -41,7 +41,7 @@ from alder_common.catalog.sharding import Sharding
 from alder_common.records.arrival_times import with_arrival
 from alder_common.records.row_deletions import RowDeletion
 from alder_common.syntax import tree
-from alder_common.syntax.nodes import BaseTable, Constant, Expression, Select
+from alder_common.syntax.nodes import Constant, Expression, Select
 
 _FORM: Final = "UPDATE NAME [ALIAS] SET FIELD = VALUE, ... [WHERE ...]"
 _MISREAD: Final = frozenset({Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT})
@@ -111,8 +111,7 @@ class Update:
         if refusal:
             raise refusal
         if not collection.keyed:
-            at = run.prepared.at.positions[tree.find_all(BaseTable, query.source)[0].name]
-            await OverlapCheck(run, server, collection, self.sql).check(rows, at)
+            await OverlapCheck(run, server, collection, self.sql).check(rows)
         changed, count = plan.changed, len(plan.changed)
         topics = [one.name for one in collection.sources if one.kind.is_external_stream]
         external = rows["_log_time"].filter(

@@ -12,8 +12,9 @@ import asyncio
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import compress
-from typing import Final
+from itertools import compress, groupby
+from operator import attrgetter
+from typing import Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -24,33 +25,40 @@ from aggregator.commands.model import Server
 from aggregator.commands.writes.delete import query_of
 from aggregator.commands.writes.insert import run_instead, source_rows
 from aggregator.execution.model import Run
-from aggregator.gone_files.comparison import (
-    COMPACTION_US,
-    DOCUMENT_HASH,
-    OFFSET_BITS,
-    Comparison,
-)
-from aggregator.gone_files.twins import Hashes, Mask
-from aggregator.gone_files.unmatched import Locations
+from aggregator.statement.names import SYSTEM
 from alder.catalog.field_types import quote
-from alder.catalog.file_changes import NO_END, Gone, GoneRange, Settlement, overlay, range_at
+from alder.catalog.file_changes import COMPACTION_US, NO_END, range_at
 from alder.catalog.model import Collection
-from alder.catalog.positions import PositionVector
 from alder.catalog.sources import Source
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
+from alder.v1.query_pb2 import ExecuteRequest
+from alder_common.sql.document_hash import document_hash_sql
 from alder_common.syntax.nodes import Select
 
 Integers = NDArray[np.int64]
+Locations = NDArray[np.int64]
+"""For each record, its partition times ``NO_END``, plus its offset."""
+Hashes = NDArray[np.uint64]
+Mask = NDArray[np.bool_]
 _HASH: Final = "document hash"
+_SELECT_HASH: Final = f"SELECT {document_hash_sql(f'{quote(SYSTEM)}._doc')} AS {quote(_HASH)}"
 _LOCATION: Final = ["_source", "_partition", "_offset"]
+
+
+class _Part(NamedTuple):
+    """The offsets of a file, or of the records by which it has grown."""
+
+    partition: int
+    begin: int
+    end: int
 
 
 @dataclass(frozen=True, slots=True)
 class _Files:
-    """The files of a source in the order of their locations. A grown file has several parts."""
+    """The files of a source in the order of their locations. Each field has an item per part."""
 
-    ranges: Sequence[GoneRange]
+    parts: Sequence[_Part]
     begins: Locations
     names: Sequence[str]
     found_us: Integers
@@ -58,18 +66,18 @@ class _Files:
 
     @classmethod
     def of(cls, source: Source) -> _Files:
-        ranges, names, is_current, first_us = [], [], [], dict[str, int]()
+        parts, names, is_current, first_us = [], [], [], dict[str, int]()
         for entry in sorted(source.partitions, key=lambda entry: entry.partition):
             for file in entry.files():
-                ranges.append(GoneRange(entry.partition, file.begin, file.end or NO_END, Gone.KEPT))
+                parts.append(_Part(entry.partition, file.begin, file.end or NO_END))
                 names.append(file.name)
                 is_current.append(not range_at(source.changes.gone, entry.partition, file.begin))
                 if is_current[-1]:
                     found_us = max(file.found_us, 1)
                     first_us[file.name] = min(first_us.get(file.name, found_us), found_us)
-        begins = np.array([part.partition << OFFSET_BITS | part.begin for part in ranges])
+        begins = np.array([part.partition * NO_END + part.begin for part in parts])
         times_us = np.where(is_current, [first_us.get(name, 0) for name in names], 0)
-        return cls(ranges, begins, names, times_us)
+        return cls(parts, begins, names, times_us)
 
     def parts_of(self, rows: Locations) -> Integers:
         """For each row, the index of its part."""
@@ -85,14 +93,14 @@ class OverlapCheck:
     collection: Collection
     sql: str
 
-    async def check(self, rows: pa.Table, at: PositionVector) -> None:
+    async def check(self, rows: pa.Table) -> None:
         """Raises AlderError(UNSUPPORTED) if one of the rows is the new copy of a compacted one."""
         since_us = time.time_ns() // 1_000 - COMPACTION_US
         for source in self.collection.sources:
             if source.changes.found_us <= since_us or source.file_count < 2:
                 continue
             changed = _locations(_of_source(rows.select(_LOCATION), source))
-            if len(changed) and (name := await self._compacted_file(source, changed, at, since_us)):
+            if len(changed) and (name := await self._compacted_file(source, changed, since_us)):
                 raise unsupported(
                     f"nothing was changed, because newer files have all rows of {name}, as during "
                     "a compaction, and the updated rows would stay twice; repeat the statement "
@@ -100,7 +108,7 @@ class OverlapCheck:
                 )
 
     async def _compacted_file(
-        self, source: Source, changed: Locations, at: PositionVector, since_us: int
+        self, source: Source, changed: Locations, since_us: int
     ) -> str | None:
         """An older file that has one of the changed rows, and whose rows all have newer copies."""
         files = await asyncio.to_thread(_Files.of, source)
@@ -120,12 +128,10 @@ class OverlapCheck:
 
         is_candidate = np.array([name in candidates for name in files.names]) & is_current
         is_newer = is_recent & (files.found_us > files.found_us[is_candidate].min())
-        ranges = overlay((), compress(files.ranges, is_candidate | is_newer))
-        comparison = Comparison(self.server, self.collection, source, Settlement(at, ranges, 0))
-        locations, stored = await comparison.read(ranges, DOCUMENT_HASH, is_stored=True)
+        locations, hashes = await self._read_parts(source, files, is_candidate | is_newer)
         parts = files.parts_of(locations)
         has_copy = await asyncio.to_thread(
-            _has_newer_copy, stored.to_numpy(), files.found_us[parts], is_newer[parts]
+            _has_newer_copy, hashes, files.found_us[parts], is_newer[parts]
         )
         incomplete = {files.names[part] for part in np.unique(parts[~has_copy])}
         return min(candidates - incomplete, default=None)
@@ -136,22 +142,41 @@ class OverlapCheck:
         Deleted rows count, because the old row may have been updated before the new file came.
         """
         try:
-            return await self._query(may_read_stored=True)
+            return await self._hash_rows(replace(self.run, may_read_stored=True), self.sql)
         except AlderError as error:
             if error.reason not in {Reason.WRONG_TYPE, Reason.INVALID_ARGUMENT}:
                 raise
         # A deleted row on which the condition fails must not fail the statement.
-        return await self._query(may_read_stored=False)
+        return await self._hash_rows(replace(self.run), self.sql)
 
-    async def _query(self, may_read_stored: bool) -> pa.Table:
-        run = replace(self.run, may_read_stored=may_read_stored, prepared=None)
-        query = await query_of(run, self.server, self.collection, self.sql, with_keys=False)
-        parsed = await self.server.queries.statement(f"SELECT {DOCUMENT_HASH} AS {quote(_HASH)}")
-        hashing = parsed.statement.node
+    async def _read_parts(
+        self, source: Source, files: _Files, is_wanted: Mask
+    ) -> tuple[Locations, Hashes]:
+        """The locations and hashes of all stored rows of some parts."""
+        system, name, tables = quote(SYSTEM), quote(self.collection.name), []
+        items = ", ".join(f"{system}.{column}" for column in _LOCATION)
+        for partition, group in groupby(compress(files.parts, is_wanted), attrgetter("partition")):
+            parts = list(group)
+            sql = (
+                f"SELECT {items} FROM {name} AS {name} WHERE {system}._source = '{source.name}' "
+                f"AND {system}._partition = {partition} AND {system}._offset >= {parts[0].begin} "
+                f"AND {system}._offset < {parts[-1].end}"
+            )
+            run = replace(self.run, request=ExecuteRequest(), may_read_stored=True)
+            tables.append(await self._hash_rows(run, sql))
+        rows = pa.concat_tables(tables)
+        rows = rows.filter(is_wanted[files.parts_of(_locations(rows))])
+        return _locations(rows), rows[_HASH].to_numpy()
+
+    async def _hash_rows(self, run: Run, sql: str) -> pa.Table:
+        """Runs a query whose last items are a location, and returns that with the row's hash."""
+        run.prepared = None
+        query = await query_of(run, self.server, self.collection, sql, with_keys=False)
+        hashing = (await self.server.queries.statement(_SELECT_HASH)).statement.node
         assert isinstance(hashing, Select)
-        locations = query.items[-len(_LOCATION) :]
-        run_instead(run, query, query.replace(items=[*locations, *hashing.items]))
-        return (await source_rows(run, self.server, self.sql)).rows
+        items = [*query.items[-len(_LOCATION) :], *hashing.items]
+        run_instead(run, query, query.replace(items=items, limit=None))
+        return (await source_rows(run, self.server, sql)).rows
 
 
 def _of_source(rows: pa.Table, source: Source) -> pa.Table:
@@ -160,7 +185,7 @@ def _of_source(rows: pa.Table, source: Source) -> pa.Table:
 
 def _locations(rows: pa.Table) -> Locations:
     partitions = rows["_partition"].to_numpy().astype(np.int64)
-    locations: Locations = partitions << OFFSET_BITS | rows["_offset"].to_numpy()
+    locations: Locations = partitions * NO_END + rows["_offset"].to_numpy()
     return locations
 
 
