@@ -34,7 +34,7 @@ def with_storage(body):
             for name in "ab":
                 await leaves.start(name, storage=store.location)
             await leaves.feed("a", 300)
-            await until(lambda: objects(leaves, "a"))
+            await until(lambda: reads_object(leaves.running["a"].open_shards()[1, 0].view))
             await body(leaves, store)
         finally:
             for name in list(leaves.running):
@@ -44,6 +44,11 @@ def with_storage(body):
         asyncio.run(main(Leaves(tmp_path, TIERED), BackupStore(str(tmp_path / "store"))))
 
     return test
+
+
+def reads_object(view):
+    """A shard has its object a moment before its queries read from it."""
+    return any(segment.blocks.location for segment in view.segments)
 
 
 def objects(leaves, name, shard=0):
