@@ -132,6 +132,26 @@ def test_columns_in_lower_case_get_their_spelling(folder_server, tmp_path):
     await_rows(folder_server, "SELECT count(_doc.userId) FROM spelled", [(2,)])
 
 
+def test_a_source_refuses_a_file_that_may_lack_its_header(folder_server, tmp_path):
+    (tmp_path / "a.csv").write_text("name,city\nAda,Rome\n")
+    (tmp_path / "b.csv").write_text("who,where\nBo,Oslo\n")
+    with folder_server.connect() as connection:
+        connection.create_collection("people", source_urls=[f"file://{tmp_path}"])
+        eventually(lambda: "header=yes" in str(connection.status()), "the refusal")
+        with pytest.raises(Error, match=r"first row of .*b\.csv"):
+            connection.execute("SELECT count(*) FROM people")
+    assert folder_server.alder("source", "people", "set", "header=yes").returncode == 0
+    await_rows(folder_server, "SELECT max(name), max(who) FROM people", [("Ada", "Bo")])
+
+
+def test_an_iso_time_in_a_file_is_the_same_key_as_in_an_append(folder_server, tmp_path):
+    (tmp_path / "a.csv").write_text("t,v\n2026-01-01T10:00:00Z,1\n2026-01-01T11:00:00Z,1\n")
+    with folder_server.connect() as connection:
+        connection.create_collection("hours", key_path="t", source_urls=[f"file://{tmp_path}"])
+        connection.append("hours", [{"t": "2026-01-01T10:00:00Z", "v": 2}])
+    await_rows(folder_server, "SELECT hour(t), v FROM hours ORDER BY t", [(10, 2), (11, 1)])
+
+
 def test_a_source_reads_an_ambiguous_file_once_another_settles_it(folder_server, tmp_path):
     (tmp_path / "march.csv").write_text("id;day\n1.10;02/03/2026\n")
     with folder_server.connect() as connection:

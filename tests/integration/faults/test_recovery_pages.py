@@ -84,6 +84,7 @@ def test_lost_leaf_whose_file_is_gone(shell: Terminal, tmp_path: Path) -> None:
     shell.run("alder backup create backups && rm old.jsonl")
     for command in commands(PAGE, "Start it from a backup")[:-1]:
         shell.run(command.replace("--only", "--as-of-backup --only"))
+    shell.run("alder source events set removed=keep")
     assert numbers(shell) == [1, 2, 3, 4, 5, 6]
 
 
