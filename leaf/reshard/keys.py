@@ -86,7 +86,7 @@ class KeyCopier:
         mine = every.chosen(np.isin(every.deleted, rows) | np.isin(chain_ends(every), lasts))
         deleted, deleted_by = map(parent.renumbered, (mine.deleted, mine.deleted_by))
         writer.add_tombstones(TombstoneBlock(deleted, deleted_by, mine.times, mine.numbers))
-        np.maximum.at(writer.log_times_us, streams_of(deleted), mine.times)
+        np.maximum.at(writer.log_times_us, streams_of(deleted), key_map.unmarked(mine.times))
         versions = np.concatenate([lasts, mine.deleted])
         writer.add_deletions(parent.renumbered(np.setdiff1d(versions, rows)))
         for stream in range(len(parent.view.streams)):
@@ -113,7 +113,7 @@ class KeyCopier:
         lasts = versions[:, ROW_ID].copy()
         versions[:, ROW_ID] = self._parent.renumbered(lasts)
         streams = streams_of(versions[:, ROW_ID])
-        np.maximum.at(self._writer.log_times_us, streams, versions[:, TIME_US])
+        np.maximum.at(self._writer.log_times_us, streams, key_map.unmarked(versions[:, TIME_US]))
         self._writer.put(keyspace.KEYS, key_map.with_versions(entries, versions))
         return lasts
 

@@ -68,6 +68,11 @@ class Version(NamedTuple):
         return self.row_id >> PLACE_BITS
 
 
+def unmarked(times_us: NDArray[np.int64]) -> NDArray[np.int64]:
+    """The times of stored versions without :data:`FINAL_SHIFT_US`, to compare with log times."""
+    return np.where(times_us >= FINAL_US_MIN, times_us - FINAL_SHIFT_US, times_us)
+
+
 @dataclass(frozen=True, slots=True)
 class KnownKeys:
     """The existing key map entries for the keys in a push. A push covers one source partition.

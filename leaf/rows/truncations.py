@@ -20,7 +20,7 @@ import pyarrow.compute as pc
 
 from alder_common.records.change_events import NEW_GENERATION, TRUNCATE
 from leaf.rows.generations import NEVER_TRUNCATED, Generations
-from leaf.rows.key_map import NUMBER, ROW_ID, TIME_US, UNNUMBERED, Versions
+from leaf.rows.key_map import NUMBER, ROW_ID, TIME_US, UNNUMBERED, Versions, unmarked
 from leaf.rows.pushed_rows import PushedRows, times_of
 from leaf.rows.row_ids import PLACE_BITS, RowIds, streams_of
 from leaf.rows.tombstones import BY_DELETION, BY_TRUNCATION, Mask, TombstoneBlock, is_member
@@ -114,6 +114,6 @@ def _deletes(truncation: Truncation, stream: int, versions: Versions) -> Mask:
     is_earlier: Mask = is_own & (row_ids < (stream << PLACE_BITS | truncation.place))
     if truncation.number == UNNUMBERED:
         return is_earlier
-    is_earlier |= ~is_own & (versions[:, TIME_US] < truncation.time_us)
+    is_earlier |= ~is_own & (unmarked(versions[:, TIME_US]) < truncation.time_us)
     is_tie = (numbers == truncation.number) | (numbers == UNNUMBERED)
     return np.where(is_tie, is_earlier, numbers < truncation.number)

@@ -257,6 +257,15 @@ def test_a_snapshot_outlasts_an_older_truncation_in_another_partition(feed):
     assert fed.documents() == [{"id": 1}, {"id": 2}]
 
 
+@pytest.mark.parametrize("order", [(0, 1), (1, 0)])
+def test_a_later_truncation_in_another_partition_deletes_a_snapshot(feed, order):
+    later = [event("c", {"id": 2}, 1), event("c", {"id": 2}, 2), event("t", lsn=5)]
+    fed, log = feed(version="source.lsn", partitions=2), [[event("r", {"id": 1}, 3)], later]
+    for partition in order:
+        fed.push(*log[partition], partition=partition)
+    assert fed.documents() == []
+
+
 def test_a_truncation_deletes_the_earlier_rows_of_every_shard(feed):
     rows = [{"id": n} for n in range(8)]
     fed = feed(shards=4).push(*(event("c", row) for row in rows[:6]))
