@@ -260,7 +260,7 @@ def test_a_snapshot_outlasts_an_older_truncation_in_another_partition(feed):
 @pytest.mark.parametrize("order", [(0, 1), (1, 0)])
 def test_a_later_truncation_in_another_partition_deletes_a_snapshot(feed, order):
     later = [event("c", {"id": 2}, 1), event("c", {"id": 2}, 2), event("t", lsn=5)]
-    fed, log = feed(version="source.lsn", partitions=2), [[event("r", {"id": 1}, 3)], later]
+    fed, log = feed(version="source.lsn", partitions=2), [[event("r", {"id": 1})], later]
     for partition in order:
         fed.push(*log[partition], partition=partition)
     assert fed.documents() == []
