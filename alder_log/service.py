@@ -17,6 +17,7 @@ from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import common_pb2, log_pb2
 from alder.v1.storage_pb2 import LogObject, SavedLog
+from alder_common.interfaces.catalog_editor import CatalogEditor
 from alder_common.interfaces.health import LOG_PART, problem_of
 from alder_common.messages.log_read import Read
 from alder_common.rpc.caller import IDENTITY
@@ -98,6 +99,8 @@ class EmbeddedLog:
         self.on_reader, self.on_writer = self._disk.read, self._disk.write
         self.before_delete: Callable[[Topic], Awaitable[None]] | None = None
         """Called with a topic that is about to be deleted."""
+        self.editor: CatalogEditor | None = None
+        """Applies the changes of the catalog that commits have."""
         self.inspector: Inspector | None = None
         """Finds the appended records that will go to quarantine. The log itself decodes none."""
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
@@ -207,6 +210,10 @@ class EmbeddedLog:
             self.starts.note_deleted(topic)
         return log_pb2.DeleteTopicResponse()
 
+    async def rename_topic(self, topic: Topic, name: str) -> None:
+        """Gives a topic a name that is free."""
+        await self.exclusively(self._writes.rename, topic, name)
+
     async def replace_topic(self, name: str, staged: Topic) -> None:
         """Deletes a topic, if it exists, and gives its name to a staged topic."""
         await self.delete_topic(log_pb2.DeleteTopicRequest(topic=name))
@@ -271,7 +278,7 @@ class EmbeddedLog:
         if self._place.is_shared and self._disk.failure is not None:
             # Readers may have the records of the failed write, or of another controller.
             raise self._disk.failure.with_traceback(None)
-        response.statement_number = topic.statement_number
+        response.time_us = self.now_us() - 1
         for partition in topic.partitions:
             bounds, history = partition.bounds, partition.history
             entry = response.partitions.add(

@@ -33,6 +33,8 @@ class TopicSpec:
     topic_id: uuid.UUID
     partitions: int
     retention_ms: int = 0
+    first_name: str = ""
+    """The name under which Kafka has the topic, if the topic was renamed."""
 
     @property
     def key(self) -> bytes:
@@ -54,7 +56,13 @@ class TopicSpec:
         try:
             fields = json.loads(data)
             topic_id = uuid.UUID(fields["topic_id"])
-            return cls(fields["name"], topic_id, fields["partitions"], fields["retention_ms"])
+            return cls(
+                fields["name"],
+                topic_id,
+                fields["partitions"],
+                fields["retention_ms"],
+                fields.get("first_name", ""),
+            )
         except (ValueError, KeyError) as error:
             message = f"the stored metadata of a log topic can't be read: {error}"
             raise corrupt(message) from error

@@ -142,7 +142,8 @@ class Writes:
 
     async def rename(self, topic: Topic, name: str) -> None:
         """Gives a topic a name that is free."""
-        spec = replace(topic.spec, name=name)
+        first_name = topic.spec.first_name or topic.spec.name.partition("#")[0]
+        spec = replace(topic.spec, name=name, first_name="" if first_name == name else first_name)
         await self._disk.write(lambda store: store.put_topic(spec))
         self._topics.by_name[name] = self._topics.by_name.pop(topic.spec.name)
         topic.spec = spec

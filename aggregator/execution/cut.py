@@ -19,7 +19,8 @@ from aggregator.execution.as_of import AsOfCut, as_of_cut, positions_of
 from aggregator.execution.changing_files import settled_cut, slow_change_warnings
 from aggregator.execution.database_cut import database_cut
 from aggregator.execution.first_loads import NotLoaded
-from aggregator.execution.model import AggregatorSettings, Cut, LogEnd, Run, left_s, since_us
+from aggregator.execution.log_snapshot import LogEnd, LogSnapshot, read_log_end
+from aggregator.execution.model import AggregatorSettings, Cut, Run, left_s, since_us
 from aggregator.execution.recent_inserts import Needs, RecentInserts, has_reached
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.execution.table_copies import check_in_copy, check_snapshot_loaded
@@ -27,6 +28,7 @@ from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.routing import Route
 from aggregator.gather.scatter import Scatter
 from aggregator.protection.poison_statements import PoisonStatements
@@ -37,7 +39,7 @@ from alder.catalog.policy import Policy
 from alder.catalog.positions import PositionVector
 from alder.common_errors import forbidden, unavailable
 from alder.errors import AlderError, Reason
-from alder.v1 import log_pb2, query_pb2
+from alder.v1 import query_pb2
 from alder_common.interfaces.tiers import LogClient
 from alder_common.lru import LruCache
 from alder_common.records.erasures import log_positions
@@ -132,6 +134,8 @@ class CutSelector:
         """All that the cut depends on, if that is the newest one and needs no call to be known."""
         request, coverage = run.request, run.coverage
         is_asked = request.as_of or request.min_positions or request.min_lsn or run.writes_to
+        if run.snapshot or OWN_CHANGES.get():
+            return None
         if is_asked or coverage.policy != _STRICT or coverage.failed or coverage.suspects:
             return None
         stamps: list[object] = [*map(self.scatter.stamp, collections.values())]
@@ -169,9 +173,11 @@ class CutSelector:
             as_of_cuts |= await self._database_cuts(run, current)
         unique = {entry.collection_id: entry for entry in collections.values()}
         wanted = _min_positions(run.request, collections, as_of_cuts)
-        ends = await self._log_ends(run, collections, as_of_cuts) if run.writes_to else {}
+        snapshot = run.snapshot or LogSnapshot()
+        is_pinned = run.snapshot or run.writes_to
+        ends = await self._log_ends(run, snapshot, collections, as_of_cuts) if is_pinned else {}
         for key, end in ends.items():
-            wanted[key] = wanted[key].merged(end.positions)
+            wanted[key] = wanted[key].merged(snapshot.cuts.get(key, end.positions))
         inserted = {name: at for name, at in inserted.items() if name not in as_of_cuts}
         awaited = {collections[name].collection_id: at for name, at in inserted.items()}
         is_latest = run.request.consistency == query_pb2.CONSISTENCY_LATEST
@@ -246,9 +252,9 @@ class CutSelector:
             served[key] = served[key].with_cut(one, newest[key], not states[key].missing)
         own_end = None
         for key, end in ends.items():
+            # Later appends count as following the statement, so it must not see them.
+            newest[key] = snapshot.pin(by_id[key], newest[key])
             if by_id[key].name == run.writes_to:
-                # Later appends count as following the statement, so it must not see them.
-                newest[key] = PositionVector({**newest[key].offsets, **end.positions.offsets})
                 own_end = end
         positions = {
             name: as_of_cuts[name].resolve(newest[one.collection_id])
@@ -268,29 +274,26 @@ class CutSelector:
                 warnings += [old_commit_warning(covered[name])] * (not whole.is_known)
             check_in_copy(covered[name], positions[name], as_of_cuts[name].except_at)
         shares = all(map(self.scatter.shares_memory, covered.values()))
-        late = () if run.writes_to else _unindexed(positions, inserted)
+        late = () if is_pinned else _unindexed(positions, inserted)
         at = Cut(covered, routes, states, positions, missing, lags_us, own_end, shares, late)
         return (
             at if is_final and not warnings else replace(at, warnings=(*warnings,), is_final=False)
         )
 
     async def _log_ends(
-        self, run: Run, collections: Mapping[str, Collection], as_of_cuts: Mapping[str, AsOfCut]
+        self,
+        run: Run,
+        snapshot: LogSnapshot,
+        collections: Mapping[str, Collection],
+        as_of_cuts: Mapping[str, AsOfCut],
     ) -> dict[int, LogEnd]:
         """By collection id, the ends of the logs whose current rows the statement reads."""
-        current = {
-            one.collection_id: one for name, one in collections.items() if name not in as_of_cuts
+        left = partial(left_s, run, self.settings.margin_s)
+        return {
+            collection.collection_id: await snapshot.log_end(self.log, collection, left())
+            for name, collection in collections.items()
+            if name not in as_of_cuts
         }
-        ends = await gather([self._log_end(run, one) for one in current.values()])
-        return dict(zip(current, ends, strict=True))
-
-    async def _log_end(self, run: Run, collection: Collection) -> LogEnd:
-        request = log_pb2.OffsetsRequest(topic=collection.log_topic)
-        log = await self.log.offsets(request, timeout_s=left_s(run, self.settings.margin_s))
-        if log.topic_id != collection.source(LOG_SOURCE).topic_id:
-            raise AlderError(Reason.IDENTITY_CHANGED, f"{collection.name} is being replaced")
-        ends = {(LOG_SOURCE, one.partition): one.end_offset for one in log.partitions}
-        return LogEnd(PositionVector(ends), log.statement_number)
 
     async def _check_log_end_reachable(self, run: Run, route: Route, end: LogEnd) -> None:
         """Raises AlderError(UNAVAILABLE) if a write would wait for records of a paused log."""
@@ -388,7 +391,9 @@ class CutSelector:
         ends = list(collection.initial_ends)
         # A log that was restored or repaired may end earlier, and queries would wait for ever.
         with suppress(AlderError):
-            stored = (await self._log_end(run, collection)).positions
+            stored, _ = await read_log_end(
+                self.log, collection, left_s(run, self.settings.margin_s)
+            )
             ends = [min(end, stored[LOG_SOURCE, number]) for number, end in enumerate(ends)]
         return log_positions(ends)
 

@@ -20,6 +20,7 @@ from typing import Final
 from aggregator.execution.cut import CutSelector
 from aggregator.execution.model import Cut, Prepared, Run
 from aggregator.gather.assumed_cut import AssumedCut
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.scatter import Scatter
 from aggregator.reads.plan import Plan
 from aggregator.reads.shard_keys import has_slots, may_skip_shards, slots_of_plan, with_slots
@@ -82,6 +83,8 @@ class EarlyPlans:
         whole, policy = collections.values(), run.coverage.policy
         may_lack_shards = policy.tolerant and (run.coverage.failed or run.coverage.suspects)
         if run.writes_to or may_lack_shards or policy.staleness_us_max is not None:
+            return None
+        if run.snapshot or OWN_CHANGES.get():
             return None
         if all(map(self.scatter.shares_memory, whole)):
             return None  # Their state costs no call.

@@ -9,6 +9,7 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.engine.engine import EngineSettings, Input
+from aggregator.execution.log_snapshot import SNAPSHOT, LogEnd, LogSnapshot
 from aggregator.execution.recent_inserts import unindexed_warning
 from aggregator.execution.table_copies import copy_warnings
 from aggregator.gather.answers import Gathered
@@ -110,6 +111,8 @@ class Run:
     """The query compares the rows of gone files, so it reads past what holds back others."""
     writes_to: str = ""
     """The collection that the statement changes. It then reads all acknowledged appends."""
+    snapshot: LogSnapshot | None = field(default_factory=SNAPSHOT.get)
+    """The moment at which the query must read, if it is part of a write or of a transaction."""
     depends_on_reader: bool = False
     """The statement or one of its views calls ``current_user()`` or reads a claim."""
     incremental: bool = False
@@ -163,14 +166,6 @@ class Run:
         self.progress.stage = Stage.WAITING
         self.progress.rows_gathered = self.progress.size_bytes_gathered = 0
         self.progress.begin_attempt()
-
-
-@dataclass(frozen=True, slots=True)
-class LogEnd:
-    """The end of a collection's log, and its statement number then; 0 if the log has none."""
-
-    positions: PositionVector
-    statement_number: int
 
 
 @dataclass(frozen=True, slots=True)

@@ -41,6 +41,8 @@ HISTORY_SHARE: Final = 8
 DEBEZIUM_DELETED: Final = "__deleted"
 """The deletion flag in rows that the connector has already unwrapped from Debezium envelopes."""
 _NEXT: Final = "#next"
+PRIVATE: Final = "#private"
+"""Follows the name of a private collection, and precedes a random suffix."""
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}\Z")
 
 
@@ -169,6 +171,7 @@ class Collection:
     - ``verdicts``: the decisions on records that are expensive to transform.
     - ``has_deletions``: the log may have :mod:`alder_common.records.row_deletions`.
     - ``has_truncations``: the log may have records of TRUNCATE (:mod:`leaf.rows.generations`).
+    - ``has_commits``: the log may have commits of several records, which a cut must not divide.
     - ``erasures``: the running and the most recent erasures, oldest first.
     - ``backup_stores``: where backups of the collection were written.
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
@@ -213,6 +216,7 @@ class Collection:
     has_untyped_keys: bool = False
     has_truncations: bool = False
     file_decisions: tuple[str, ...] = ()
+    has_commits: bool = False
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -320,6 +324,11 @@ class Collection:
     def log_topic(self) -> str:
         """The topic of the embedded log that this collection reads."""
         return self.topic or self.name
+
+    @property
+    def is_private(self) -> bool:
+        """True for a temporary table, and for a table whose transaction has not committed."""
+        return PRIVATE in self.log_topic
 
     @property
     def has_external_sources(self) -> bool:

@@ -330,7 +330,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ..., length_max: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "diverged_shards", "group", "log_moved", "key_form", "baseline", "has_untyped_keys", "has_truncations", "file_decisions")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "diverged_shards", "group", "log_moved", "key_form", "baseline", "has_untyped_keys", "has_truncations", "file_decisions", "has_commits")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -364,6 +364,7 @@ class Collection(_message.Message):
     HAS_UNTYPED_KEYS_FIELD_NUMBER: _ClassVar[int]
     HAS_TRUNCATIONS_FIELD_NUMBER: _ClassVar[int]
     FILE_DECISIONS_FIELD_NUMBER: _ClassVar[int]
+    HAS_COMMITS_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -397,7 +398,8 @@ class Collection(_message.Message):
     has_untyped_keys: bool
     has_truncations: bool
     file_decisions: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ...) -> None: ...
+    has_commits: bool
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ..., has_commits: _Optional[bool] = ...) -> None: ...
 
 class TableCopy(_message.Message):
     __slots__ = ("begin", "end", "columns", "version", "is_outdated")
@@ -643,7 +645,7 @@ class ServerIdentity(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ..., is_held: _Optional[bool] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with", "owner_proof", "within")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with", "owner_proof", "within", "is_private")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -659,6 +661,7 @@ class CreateCollectionRequest(_message.Message):
     COLOCATE_WITH_FIELD_NUMBER: _ClassVar[int]
     OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
     WITHIN_FIELD_NUMBER: _ClassVar[int]
+    IS_PRIVATE_FIELD_NUMBER: _ClassVar[int]
     name: str
     key_path: str
     time_path: str
@@ -674,7 +677,68 @@ class CreateCollectionRequest(_message.Message):
     colocate_with: str
     owner_proof: str
     within: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ...) -> None: ...
+    is_private: bool
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., is_private: _Optional[bool] = ...) -> None: ...
+
+class CatalogEdit(_message.Message):
+    __slots__ = ("collection_id", "drop", "rename", "define", "undefine", "accelerate", "add_columns")
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
+    DROP_FIELD_NUMBER: _ClassVar[int]
+    RENAME_FIELD_NUMBER: _ClassVar[int]
+    DEFINE_FIELD_NUMBER: _ClassVar[int]
+    UNDEFINE_FIELD_NUMBER: _ClassVar[int]
+    ACCELERATE_FIELD_NUMBER: _ClassVar[int]
+    ADD_COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    collection_id: int
+    drop: DropCollectionRequest
+    rename: RenameRequest
+    define: DefineRequest
+    undefine: UndefineRequest
+    accelerate: AccelerateRequest
+    add_columns: AddColumnsRequest
+    def __init__(self, collection_id: _Optional[int] = ..., drop: _Optional[_Union[DropCollectionRequest, _Mapping]] = ..., rename: _Optional[_Union[RenameRequest, _Mapping]] = ..., define: _Optional[_Union[DefineRequest, _Mapping]] = ..., undefine: _Optional[_Union[UndefineRequest, _Mapping]] = ..., accelerate: _Optional[_Union[AccelerateRequest, _Mapping]] = ..., add_columns: _Optional[_Union[AddColumnsRequest, _Mapping]] = ...) -> None: ...
+
+class RenameRequest(_message.Message):
+    __slots__ = ("name", "new_name")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NEW_NAME_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    new_name: str
+    def __init__(self, name: _Optional[str] = ..., new_name: _Optional[str] = ...) -> None: ...
+
+class EditCatalogRequest(_message.Message):
+    __slots__ = ("edits", "preview")
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    PREVIEW_FIELD_NUMBER: _ClassVar[int]
+    edits: _containers.RepeatedCompositeFieldContainer[CatalogEdit]
+    preview: bool
+    def __init__(self, edits: _Optional[_Iterable[_Union[CatalogEdit, _Mapping]]] = ..., preview: _Optional[bool] = ...) -> None: ...
+
+class EditCatalogResponse(_message.Message):
+    __slots__ = ("revision", "collections", "definitions", "removed_collections", "removed_definitions")
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
+    DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_COLLECTIONS_FIELD_NUMBER: _ClassVar[int]
+    REMOVED_DEFINITIONS_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    collections: _containers.RepeatedCompositeFieldContainer[Collection]
+    definitions: _containers.RepeatedCompositeFieldContainer[Definition]
+    removed_collections: _containers.RepeatedScalarFieldContainer[str]
+    removed_definitions: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, revision: _Optional[int] = ..., collections: _Optional[_Iterable[_Union[Collection, _Mapping]]] = ..., definitions: _Optional[_Iterable[_Union[Definition, _Mapping]]] = ..., removed_collections: _Optional[_Iterable[str]] = ..., removed_definitions: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class KeepPrivateRequest(_message.Message):
+    __slots__ = ("kept", "dropped")
+    KEPT_FIELD_NUMBER: _ClassVar[int]
+    DROPPED_FIELD_NUMBER: _ClassVar[int]
+    kept: _containers.RepeatedScalarFieldContainer[str]
+    dropped: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, kept: _Optional[_Iterable[str]] = ..., dropped: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class KeepPrivateResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
     __slots__ = ("collection", "revision", "staged_topic_id")

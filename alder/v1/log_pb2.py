@@ -22,62 +22,71 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12\x61lder/v1/log.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/common.proto\"M\n\x12\x43reateTopicRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\x12\x14\n\x0cretention_ms\x18\x03 \x01(\x03\";\n\x13\x43reateTopicResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\"#\n\x12\x44\x65leteTopicRequest\x12\r\n\x05topic\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteTopicResponse\"\xe9\x01\n\rAppendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07records\x18\x03 \x01(\x0c\x12\x10\n\x08producer\x18\x14 \x01(\t\x12\x10\n\x08sequence\x18\x15 \x01(\x03\x12\x1c\n\x0f\x63onnector_state\x18\x16 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08topic_id\x18\x17 \x01(\t\x12*\n\tstatement\x18\x18 \x01(\x0b\x32\x17.alder.v1.StatementPart\x12\x11\n\tdocuments\x18\x19 \x03(\x0c\x42\x12\n\x10_connector_state\"\xd8\x01\n\rStatementPart\x12\x0c\n\x04last\x18\x01 \x01(\x08\x12\x0e\n\x06number\x18\x02 \x01(\x03\x12)\n\x07read_to\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x10\n\x08key_path\x18\x04 \x01(\t\x12\x0c\n\x04keys\x18\x05 \x01(\x0c\x12\x13\n\x0breservation\x18\x06 \x01(\x06\x12\x16\n\treserve_s\x18\x07 \x01(\x01H\x00\x88\x01\x01\x12\x11\n\ttruncates\x18\x08 \x01(\x08\x12\x10\n\x08key_type\x18\t \x01(\tB\x0c\n\n_reserve_s\"\xda\x01\n\x0e\x41ppendResponse\x12\'\n\x05token\x18\x01 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0f\n\x07records\x18\x02 \x01(\x03\x12\x18\n\x10statement_number\x18\x03 \x01(\x03\x12\x10\n\x08repeated\x18\x04 \x01(\x03\x12$\n\x05route\x18\x05 \x01(\x0b\x32\x15.alder.v1.AppendRoute\x12\x13\n\x0bquarantined\x18\x06 \x01(\x03\x12\'\n\nrejections\x18\x07 \x03(\x0b\x32\x13.alder.v1.Rejection\",\n\tRejection\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07indexes\x18\x02 \x03(\x03\"W\n\x0b\x41ppendRoute\x12\x0e\n\x06socket\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\x05\x12\x15\n\rstream_socket\x18\x03 \x01(\t\x12\x13\n\x0b\x61ppend_port\x18\x04 \x01(\x05\"7\n\rAppendEntries\x12&\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x15.alder.v1.AppendEntry\"\x7f\n\x0b\x41ppendEntry\x12\n\n\x02id\x18\x01 \x01(\x03\x12(\n\x07request\x18\x02 \x01(\x0b\x32\x17.alder.v1.AppendRequest\x12\x16\n\ttimeout_s\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12\x14\n\x0con_behalf_of\x18\x04 \x01(\x0c\x42\x0c\n\n_timeout_s\"8\n\rAppendResults\x12\'\n\x07results\x18\x01 \x03(\x0b\x32\x16.alder.v1.AppendResult\"U\n\x0c\x41ppendResult\x12\n\n\x02id\x18\x01 \x01(\x03\x12*\n\x08response\x18\x02 \x01(\x0b\x32\x18.alder.v1.AppendResponse\x12\r\n\x05\x65rror\x18\x03 \x01(\x0c\"\x94\x01\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x16\n\x0esize_bytes_max\x18\x04 \x01(\x05\x12\x0f\n\x07wait_ms\x18\x05 \x01(\x05\x12\x10\n\x08topic_id\x18\x06 \x01(\t\x12\x12\n\ngeneration\x18\x15 \x01(\x05J\x04\x08\x14\x10\x15\"j\n\x0cReadResponse\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x11\n\twaited_us\x18\x14 \x01(\x03\x12\x12\n\ngeneration\x18\x15 \x01(\x05\"b\n\x0eOffsetsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x1c\n\x0f\x61t_timestamp_us\x18\x14 \x01(\x03H\x00\x88\x01\x01\x12\x0f\n\x07hold_ms\x18\x15 \x01(\x05\x42\x12\n\x10_at_timestamp_us\"\xeb\x01\n\x10PartitionOffsets\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x14\n\x0c\x62\x65gin_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x16\n\tat_offset\x18\x14 \x01(\x03H\x00\x88\x01\x01\x12!\n\x04lost\x18\x15 \x03(\x0b\x32\x13.alder.v1.LostRange\x12\x12\n\ngeneration\x18\x16 \x01(\x05\x12\x16\n\x0e\x65xpired_offset\x18\x17 \x01(\x03\x12\x0f\n\x07held_by\x18\x18 \x01(\t\x12\x14\n\x0clocal_offset\x18\x19 \x01(\x03\x42\x0c\n\n_at_offset\"\'\n\tLostRange\x12\r\n\x05\x62\x65gin\x18\x01 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x03\"\xb4\x01\n\x0fOffsetsResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12.\n\npartitions\x18\x02 \x03(\x0b\x32\x1a.alder.v1.PartitionOffsets\x12\x10\n\x08\x61head_us\x18\x14 \x01(\x03\x12\"\n\x07problem\x18\x15 \x01(\x0b\x32\x11.alder.v1.Problem\x12\x0f\n\x07warning\x18\x16 \x01(\t\x12\x18\n\x10statement_number\x18\x17 \x01(\x03\"j\n\x0fProducerRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08producer\x18\x02 \x01(\t\x12\x0e\n\x06\x66orget\x18\x03 \x01(\x08\x12\x11\n\tconnector\x18\x04 \x01(\x08\x12\x13\n\x0bwith_ranges\x18\x05 \x01(\x08\"\xcc\x01\n\x10ProducerResponse\x12\x15\n\rnext_sequence\x18\x01 \x01(\x03\x12\'\n\x05token\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x10\n\x08topic_id\x18\x03 \x01(\t\x12\x17\n\x0f\x63onnector_state\x18\x04 \x01(\x0c\x12$\n\x05route\x18\x05 \x01(\x0b\x32\x15.alder.v1.AppendRoute\x12\'\n\x06ranges\x18\x06 \x03(\x0b\x32\x17.alder.v1.ProducedRange\">\n\rProducedRange\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\r\n\x05\x62\x65gin\x18\x02 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x03\x32\x96\x03\n\x03Log\x12J\n\x0b\x43reateTopic\x12\x1c.alder.v1.CreateTopicRequest\x1a\x1d.alder.v1.CreateTopicResponse\x12J\n\x0b\x44\x65leteTopic\x12\x1c.alder.v1.DeleteTopicRequest\x1a\x1d.alder.v1.DeleteTopicResponse\x12=\n\x06\x41ppend\x12\x17.alder.v1.AppendRequest\x1a\x18.alder.v1.AppendResponse(\x01\x12\x35\n\x04Read\x12\x15.alder.v1.ReadRequest\x1a\x16.alder.v1.ReadResponse\x12>\n\x07Offsets\x12\x18.alder.v1.OffsetsRequest\x1a\x19.alder.v1.OffsetsResponse\x12\x41\n\x08Producer\x12\x19.alder.v1.ProducerRequest\x1a\x1a.alder.v1.ProducerResponse2I\n\x07\x41ppends\x12>\n\x06Stream\x12\x17.alder.v1.AppendEntries\x1a\x17.alder.v1.AppendResults(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12\x61lder/v1/log.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\"M\n\x12\x43reateTopicRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\x12\x14\n\x0cretention_ms\x18\x03 \x01(\x03\";\n\x13\x43reateTopicResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12\x12\n\npartitions\x18\x02 \x01(\x05\"#\n\x12\x44\x65leteTopicRequest\x12\r\n\x05topic\x18\x01 \x01(\t\"\x15\n\x13\x44\x65leteTopicResponse\"\x8f\x02\n\rAppendRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07records\x18\x03 \x01(\x0c\x12\x10\n\x08producer\x18\x14 \x01(\t\x12\x10\n\x08sequence\x18\x15 \x01(\x03\x12\x1c\n\x0f\x63onnector_state\x18\x16 \x01(\x0cH\x00\x88\x01\x01\x12\x10\n\x08topic_id\x18\x17 \x01(\t\x12*\n\tstatement\x18\x18 \x01(\x0b\x32\x17.alder.v1.StatementPart\x12\x11\n\tdocuments\x18\x19 \x03(\x0c\x12$\n\x06\x63ommit\x18\x1a \x01(\x0b\x32\x14.alder.v1.CommitPartB\x12\n\x10_connector_state\"\xb4\x02\n\nCommitPart\x12\x0c\n\x04last\x18\x01 \x01(\x08\x12)\n\x07read_to\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0c\n\x04keys\x18\x03 \x01(\x0c\x12\x10\n\x08key_path\x18\x04 \x01(\t\x12\x10\n\x08key_type\x18\x05 \x01(\t\x12$\n\x04rows\x18\x06 \x03(\x0b\x32\x16.alder.v1.RowLocations\x12\x1a\n\x12unchanged_since_us\x18\x07 \x01(\x03\x12\x1c\n\x14has_no_later_records\x18\x08 \x01(\x08\x12\x10\n\x08has_read\x18\t \x01(\x08\x12\x11\n\ttruncates\x18\n \x01(\x08\x12\x10\n\x08inspects\x18\x0b \x01(\x08\x12$\n\x05\x65\x64its\x18\x0c \x03(\x0b\x32\x15.alder.v1.CatalogEdit\"B\n\x0cRowLocations\x12\x0e\n\x06source\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07offsets\x18\x03 \x01(\x0c\"\xd8\x01\n\rStatementPart\x12\x0c\n\x04last\x18\x01 \x01(\x08\x12\x0e\n\x06number\x18\x02 \x01(\x03\x12)\n\x07read_to\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x10\n\x08key_path\x18\x04 \x01(\t\x12\x0c\n\x04keys\x18\x05 \x01(\x0c\x12\x13\n\x0breservation\x18\x06 \x01(\x06\x12\x16\n\treserve_s\x18\x07 \x01(\x01H\x00\x88\x01\x01\x12\x11\n\ttruncates\x18\x08 \x01(\x08\x12\x10\n\x08key_type\x18\t \x01(\tB\x0c\n\n_reserve_s\"\xf4\x02\n\x0e\x41ppendResponse\x12\'\n\x05token\x18\x01 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x0f\n\x07records\x18\x02 \x01(\x03\x12\x18\n\x10statement_number\x18\x03 \x01(\x03\x12\x10\n\x08repeated\x18\x04 \x01(\x03\x12$\n\x05route\x18\x05 \x01(\x0b\x32\x15.alder.v1.AppendRoute\x12\x13\n\x0bquarantined\x18\x06 \x01(\x03\x12\'\n\nrejections\x18\x07 \x03(\x0b\x32\x13.alder.v1.Rejection\x12:\n\tcommitted\x18\x08 \x03(\x0b\x32\'.alder.v1.AppendResponse.CommittedEntry\x12\x10\n\x08revision\x18\t \x01(\x03\x1aJ\n\x0e\x43ommittedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\'\n\x05value\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector:\x02\x38\x01\",\n\tRejection\x12\x0e\n\x06reason\x18\x01 \x01(\t\x12\x0f\n\x07indexes\x18\x02 \x03(\x03\"W\n\x0b\x41ppendRoute\x12\x0e\n\x06socket\x18\x01 \x01(\t\x12\x0c\n\x04port\x18\x02 \x01(\x05\x12\x15\n\rstream_socket\x18\x03 \x01(\t\x12\x13\n\x0b\x61ppend_port\x18\x04 \x01(\x05\"7\n\rAppendEntries\x12&\n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x15.alder.v1.AppendEntry\"\x7f\n\x0b\x41ppendEntry\x12\n\n\x02id\x18\x01 \x01(\x03\x12(\n\x07request\x18\x02 \x01(\x0b\x32\x17.alder.v1.AppendRequest\x12\x16\n\ttimeout_s\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12\x14\n\x0con_behalf_of\x18\x04 \x01(\x0c\x42\x0c\n\n_timeout_s\"8\n\rAppendResults\x12\'\n\x07results\x18\x01 \x03(\x0b\x32\x16.alder.v1.AppendResult\"U\n\x0c\x41ppendResult\x12\n\n\x02id\x18\x01 \x01(\x03\x12*\n\x08response\x18\x02 \x01(\x0b\x32\x18.alder.v1.AppendResponse\x12\r\n\x05\x65rror\x18\x03 \x01(\x0c\"\x94\x01\n\x0bReadRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x16\n\x0esize_bytes_max\x18\x04 \x01(\x05\x12\x0f\n\x07wait_ms\x18\x05 \x01(\x05\x12\x10\n\x08topic_id\x18\x06 \x01(\t\x12\x12\n\ngeneration\x18\x15 \x01(\x05J\x04\x08\x14\x10\x15\"j\n\x0cReadResponse\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x11\n\twaited_us\x18\x14 \x01(\x03\x12\x12\n\ngeneration\x18\x15 \x01(\x05\"b\n\x0eOffsetsRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x1c\n\x0f\x61t_timestamp_us\x18\x14 \x01(\x03H\x00\x88\x01\x01\x12\x0f\n\x07hold_ms\x18\x15 \x01(\x05\x42\x12\n\x10_at_timestamp_us\"\xeb\x01\n\x10PartitionOffsets\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\x14\n\x0c\x62\x65gin_offset\x18\x02 \x01(\x03\x12\x12\n\nend_offset\x18\x03 \x01(\x03\x12\x16\n\tat_offset\x18\x14 \x01(\x03H\x00\x88\x01\x01\x12!\n\x04lost\x18\x15 \x03(\x0b\x32\x13.alder.v1.LostRange\x12\x12\n\ngeneration\x18\x16 \x01(\x05\x12\x16\n\x0e\x65xpired_offset\x18\x17 \x01(\x03\x12\x0f\n\x07held_by\x18\x18 \x01(\t\x12\x14\n\x0clocal_offset\x18\x19 \x01(\x03\x42\x0c\n\n_at_offset\"\'\n\tLostRange\x12\r\n\x05\x62\x65gin\x18\x01 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x03\"\xc5\x01\n\x0fOffsetsResponse\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12.\n\npartitions\x18\x02 \x03(\x0b\x32\x1a.alder.v1.PartitionOffsets\x12\x10\n\x08\x61head_us\x18\x14 \x01(\x03\x12\"\n\x07problem\x18\x15 \x01(\x0b\x32\x11.alder.v1.Problem\x12\x0f\n\x07warning\x18\x16 \x01(\t\x12\x18\n\x10statement_number\x18\x17 \x01(\x03\x12\x0f\n\x07time_us\x18\x18 \x01(\x03\"j\n\x0fProducerRequest\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x10\n\x08producer\x18\x02 \x01(\t\x12\x0e\n\x06\x66orget\x18\x03 \x01(\x08\x12\x11\n\tconnector\x18\x04 \x01(\x08\x12\x13\n\x0bwith_ranges\x18\x05 \x01(\x08\"\xcc\x01\n\x10ProducerResponse\x12\x15\n\rnext_sequence\x18\x01 \x01(\x03\x12\'\n\x05token\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12\x10\n\x08topic_id\x18\x03 \x01(\t\x12\x17\n\x0f\x63onnector_state\x18\x04 \x01(\x0c\x12$\n\x05route\x18\x05 \x01(\x0b\x32\x15.alder.v1.AppendRoute\x12\'\n\x06ranges\x18\x06 \x03(\x0b\x32\x17.alder.v1.ProducedRange\">\n\rProducedRange\x12\x11\n\tpartition\x18\x01 \x01(\x05\x12\r\n\x05\x62\x65gin\x18\x02 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x03 \x01(\x03\x32\x96\x03\n\x03Log\x12J\n\x0b\x43reateTopic\x12\x1c.alder.v1.CreateTopicRequest\x1a\x1d.alder.v1.CreateTopicResponse\x12J\n\x0b\x44\x65leteTopic\x12\x1c.alder.v1.DeleteTopicRequest\x1a\x1d.alder.v1.DeleteTopicResponse\x12=\n\x06\x41ppend\x12\x17.alder.v1.AppendRequest\x1a\x18.alder.v1.AppendResponse(\x01\x12\x35\n\x04Read\x12\x15.alder.v1.ReadRequest\x1a\x16.alder.v1.ReadResponse\x12>\n\x07Offsets\x12\x18.alder.v1.OffsetsRequest\x1a\x19.alder.v1.OffsetsResponse\x12\x41\n\x08Producer\x12\x19.alder.v1.ProducerRequest\x1a\x1a.alder.v1.ProducerResponse2I\n\x07\x41ppends\x12>\n\x06Stream\x12\x17.alder.v1.AppendEntries\x1a\x17.alder.v1.AppendResults(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.log_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CREATETOPICREQUEST']._serialized_start=55
-  _globals['_CREATETOPICREQUEST']._serialized_end=132
-  _globals['_CREATETOPICRESPONSE']._serialized_start=134
-  _globals['_CREATETOPICRESPONSE']._serialized_end=193
-  _globals['_DELETETOPICREQUEST']._serialized_start=195
-  _globals['_DELETETOPICREQUEST']._serialized_end=230
-  _globals['_DELETETOPICRESPONSE']._serialized_start=232
-  _globals['_DELETETOPICRESPONSE']._serialized_end=253
-  _globals['_APPENDREQUEST']._serialized_start=256
-  _globals['_APPENDREQUEST']._serialized_end=489
-  _globals['_STATEMENTPART']._serialized_start=492
-  _globals['_STATEMENTPART']._serialized_end=708
-  _globals['_APPENDRESPONSE']._serialized_start=711
-  _globals['_APPENDRESPONSE']._serialized_end=929
-  _globals['_REJECTION']._serialized_start=931
-  _globals['_REJECTION']._serialized_end=975
-  _globals['_APPENDROUTE']._serialized_start=977
-  _globals['_APPENDROUTE']._serialized_end=1064
-  _globals['_APPENDENTRIES']._serialized_start=1066
-  _globals['_APPENDENTRIES']._serialized_end=1121
-  _globals['_APPENDENTRY']._serialized_start=1123
-  _globals['_APPENDENTRY']._serialized_end=1250
-  _globals['_APPENDRESULTS']._serialized_start=1252
-  _globals['_APPENDRESULTS']._serialized_end=1308
-  _globals['_APPENDRESULT']._serialized_start=1310
-  _globals['_APPENDRESULT']._serialized_end=1395
-  _globals['_READREQUEST']._serialized_start=1398
-  _globals['_READREQUEST']._serialized_end=1546
-  _globals['_READRESPONSE']._serialized_start=1548
-  _globals['_READRESPONSE']._serialized_end=1654
-  _globals['_OFFSETSREQUEST']._serialized_start=1656
-  _globals['_OFFSETSREQUEST']._serialized_end=1754
-  _globals['_PARTITIONOFFSETS']._serialized_start=1757
-  _globals['_PARTITIONOFFSETS']._serialized_end=1992
-  _globals['_LOSTRANGE']._serialized_start=1994
-  _globals['_LOSTRANGE']._serialized_end=2033
-  _globals['_OFFSETSRESPONSE']._serialized_start=2036
-  _globals['_OFFSETSRESPONSE']._serialized_end=2216
-  _globals['_PRODUCERREQUEST']._serialized_start=2218
-  _globals['_PRODUCERREQUEST']._serialized_end=2324
-  _globals['_PRODUCERRESPONSE']._serialized_start=2327
-  _globals['_PRODUCERRESPONSE']._serialized_end=2531
-  _globals['_PRODUCEDRANGE']._serialized_start=2533
-  _globals['_PRODUCEDRANGE']._serialized_end=2595
-  _globals['_LOG']._serialized_start=2598
-  _globals['_LOG']._serialized_end=3004
-  _globals['_APPENDS']._serialized_start=3006
-  _globals['_APPENDS']._serialized_end=3079
+  _globals['_APPENDRESPONSE_COMMITTEDENTRY']._loaded_options = None
+  _globals['_APPENDRESPONSE_COMMITTEDENTRY']._serialized_options = b'8\001'
+  _globals['_CREATETOPICREQUEST']._serialized_start=79
+  _globals['_CREATETOPICREQUEST']._serialized_end=156
+  _globals['_CREATETOPICRESPONSE']._serialized_start=158
+  _globals['_CREATETOPICRESPONSE']._serialized_end=217
+  _globals['_DELETETOPICREQUEST']._serialized_start=219
+  _globals['_DELETETOPICREQUEST']._serialized_end=254
+  _globals['_DELETETOPICRESPONSE']._serialized_start=256
+  _globals['_DELETETOPICRESPONSE']._serialized_end=277
+  _globals['_APPENDREQUEST']._serialized_start=280
+  _globals['_APPENDREQUEST']._serialized_end=551
+  _globals['_COMMITPART']._serialized_start=554
+  _globals['_COMMITPART']._serialized_end=862
+  _globals['_ROWLOCATIONS']._serialized_start=864
+  _globals['_ROWLOCATIONS']._serialized_end=930
+  _globals['_STATEMENTPART']._serialized_start=933
+  _globals['_STATEMENTPART']._serialized_end=1149
+  _globals['_APPENDRESPONSE']._serialized_start=1152
+  _globals['_APPENDRESPONSE']._serialized_end=1524
+  _globals['_APPENDRESPONSE_COMMITTEDENTRY']._serialized_start=1450
+  _globals['_APPENDRESPONSE_COMMITTEDENTRY']._serialized_end=1524
+  _globals['_REJECTION']._serialized_start=1526
+  _globals['_REJECTION']._serialized_end=1570
+  _globals['_APPENDROUTE']._serialized_start=1572
+  _globals['_APPENDROUTE']._serialized_end=1659
+  _globals['_APPENDENTRIES']._serialized_start=1661
+  _globals['_APPENDENTRIES']._serialized_end=1716
+  _globals['_APPENDENTRY']._serialized_start=1718
+  _globals['_APPENDENTRY']._serialized_end=1845
+  _globals['_APPENDRESULTS']._serialized_start=1847
+  _globals['_APPENDRESULTS']._serialized_end=1903
+  _globals['_APPENDRESULT']._serialized_start=1905
+  _globals['_APPENDRESULT']._serialized_end=1990
+  _globals['_READREQUEST']._serialized_start=1993
+  _globals['_READREQUEST']._serialized_end=2141
+  _globals['_READRESPONSE']._serialized_start=2143
+  _globals['_READRESPONSE']._serialized_end=2249
+  _globals['_OFFSETSREQUEST']._serialized_start=2251
+  _globals['_OFFSETSREQUEST']._serialized_end=2349
+  _globals['_PARTITIONOFFSETS']._serialized_start=2352
+  _globals['_PARTITIONOFFSETS']._serialized_end=2587
+  _globals['_LOSTRANGE']._serialized_start=2589
+  _globals['_LOSTRANGE']._serialized_end=2628
+  _globals['_OFFSETSRESPONSE']._serialized_start=2631
+  _globals['_OFFSETSRESPONSE']._serialized_end=2828
+  _globals['_PRODUCERREQUEST']._serialized_start=2830
+  _globals['_PRODUCERREQUEST']._serialized_end=2936
+  _globals['_PRODUCERRESPONSE']._serialized_start=2939
+  _globals['_PRODUCERRESPONSE']._serialized_end=3143
+  _globals['_PRODUCEDRANGE']._serialized_start=3145
+  _globals['_PRODUCEDRANGE']._serialized_end=3207
+  _globals['_LOG']._serialized_start=3210
+  _globals['_LOG']._serialized_end=3616
+  _globals['_APPENDS']._serialized_start=3618
+  _globals['_APPENDS']._serialized_end=3691
 # @@protoc_insertion_point(module_scope)

@@ -1,3 +1,4 @@
+from alder.v1 import catalog_pb2 as _catalog_pb2
 from alder.v1 import common_pb2 as _common_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -36,7 +37,7 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement", "documents")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement", "documents", "commit")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -46,6 +47,7 @@ class AppendRequest(_message.Message):
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_FIELD_NUMBER: _ClassVar[int]
     DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
     topic: str
     partition: int
     records: bytes
@@ -55,7 +57,46 @@ class AppendRequest(_message.Message):
     topic_id: str
     statement: StatementPart
     documents: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ..., documents: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    commit: CommitPart
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ..., documents: _Optional[_Iterable[bytes]] = ..., commit: _Optional[_Union[CommitPart, _Mapping]] = ...) -> None: ...
+
+class CommitPart(_message.Message):
+    __slots__ = ("last", "read_to", "keys", "key_path", "key_type", "rows", "unchanged_since_us", "has_no_later_records", "has_read", "truncates", "inspects", "edits")
+    LAST_FIELD_NUMBER: _ClassVar[int]
+    READ_TO_FIELD_NUMBER: _ClassVar[int]
+    KEYS_FIELD_NUMBER: _ClassVar[int]
+    KEY_PATH_FIELD_NUMBER: _ClassVar[int]
+    KEY_TYPE_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    UNCHANGED_SINCE_US_FIELD_NUMBER: _ClassVar[int]
+    HAS_NO_LATER_RECORDS_FIELD_NUMBER: _ClassVar[int]
+    HAS_READ_FIELD_NUMBER: _ClassVar[int]
+    TRUNCATES_FIELD_NUMBER: _ClassVar[int]
+    INSPECTS_FIELD_NUMBER: _ClassVar[int]
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    last: bool
+    read_to: _common_pb2.PositionVector
+    keys: bytes
+    key_path: str
+    key_type: str
+    rows: _containers.RepeatedCompositeFieldContainer[RowLocations]
+    unchanged_since_us: int
+    has_no_later_records: bool
+    has_read: bool
+    truncates: bool
+    inspects: bool
+    edits: _containers.RepeatedCompositeFieldContainer[_catalog_pb2.CatalogEdit]
+    def __init__(self, last: _Optional[bool] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., keys: _Optional[bytes] = ..., key_path: _Optional[str] = ..., key_type: _Optional[str] = ..., rows: _Optional[_Iterable[_Union[RowLocations, _Mapping]]] = ..., unchanged_since_us: _Optional[int] = ..., has_no_later_records: _Optional[bool] = ..., has_read: _Optional[bool] = ..., truncates: _Optional[bool] = ..., inspects: _Optional[bool] = ..., edits: _Optional[_Iterable[_Union[_catalog_pb2.CatalogEdit, _Mapping]]] = ...) -> None: ...
+
+class RowLocations(_message.Message):
+    __slots__ = ("source", "partition", "offsets")
+    SOURCE_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    source: str
+    partition: int
+    offsets: bytes
+    def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., offsets: _Optional[bytes] = ...) -> None: ...
 
 class StatementPart(_message.Message):
     __slots__ = ("last", "number", "read_to", "key_path", "keys", "reservation", "reserve_s", "truncates", "key_type")
@@ -80,7 +121,14 @@ class StatementPart(_message.Message):
     def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ..., key_type: _Optional[str] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records", "statement_number", "repeated", "route", "quarantined", "rejections")
+    __slots__ = ("token", "records", "statement_number", "repeated", "route", "quarantined", "rejections", "committed", "revision")
+    class CommittedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: _common_pb2.PositionVector
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
@@ -88,6 +136,8 @@ class AppendResponse(_message.Message):
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
     REJECTIONS_FIELD_NUMBER: _ClassVar[int]
+    COMMITTED_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
     statement_number: int
@@ -95,7 +145,9 @@ class AppendResponse(_message.Message):
     route: AppendRoute
     quarantined: int
     rejections: _containers.RepeatedCompositeFieldContainer[Rejection]
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., quarantined: _Optional[int] = ..., rejections: _Optional[_Iterable[_Union[Rejection, _Mapping]]] = ...) -> None: ...
+    committed: _containers.MessageMap[str, _common_pb2.PositionVector]
+    revision: int
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., quarantined: _Optional[int] = ..., rejections: _Optional[_Iterable[_Union[Rejection, _Mapping]]] = ..., committed: _Optional[_Mapping[str, _common_pb2.PositionVector]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Rejection(_message.Message):
     __slots__ = ("reason", "indexes")
@@ -224,20 +276,22 @@ class LostRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class OffsetsResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning", "statement_number")
+    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning", "statement_number", "time_us")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     AHEAD_US_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
     STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TIME_US_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionOffsets]
     ahead_us: int
     problem: _common_pb2.Problem
     warning: str
     statement_number: int
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., statement_number: _Optional[int] = ...) -> None: ...
+    time_us: int
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., statement_number: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
     __slots__ = ("topic", "producer", "forget", "connector", "with_ranges")

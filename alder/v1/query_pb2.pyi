@@ -1,6 +1,7 @@
 from alder.v1 import catalog_pb2 as _catalog_pb2
 from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import leaf_pb2 as _leaf_pb2
+from alder.v1 import log_pb2 as _log_pb2
 from alder.v1 import quarantine_pb2 as _quarantine_pb2
 from alder.v1 import tailer_pb2 as _tailer_pb2
 from google.protobuf.internal import containers as _containers
@@ -12,14 +13,88 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class Isolation(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    ISOLATION_UNSPECIFIED: _ClassVar[Isolation]
+    ISOLATION_READ_COMMITTED: _ClassVar[Isolation]
+    ISOLATION_REPEATABLE_READ: _ClassVar[Isolation]
+    ISOLATION_SERIALIZABLE: _ClassVar[Isolation]
+
+class TransactionAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    TRANSACTION_ACTION_UNSPECIFIED: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_BEGIN: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_SET_MODES: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_COMMIT: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_ROLLBACK: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_SAVEPOINT: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_ROLLBACK_TO: _ClassVar[TransactionAction]
+    TRANSACTION_ACTION_RELEASE: _ClassVar[TransactionAction]
+
 class Consistency(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     CONSISTENCY_UNSPECIFIED: _ClassVar[Consistency]
     CONSISTENCY_CUT: _ClassVar[Consistency]
     CONSISTENCY_LATEST: _ClassVar[Consistency]
+ISOLATION_UNSPECIFIED: Isolation
+ISOLATION_READ_COMMITTED: Isolation
+ISOLATION_REPEATABLE_READ: Isolation
+ISOLATION_SERIALIZABLE: Isolation
+TRANSACTION_ACTION_UNSPECIFIED: TransactionAction
+TRANSACTION_ACTION_BEGIN: TransactionAction
+TRANSACTION_ACTION_SET_MODES: TransactionAction
+TRANSACTION_ACTION_COMMIT: TransactionAction
+TRANSACTION_ACTION_ROLLBACK: TransactionAction
+TRANSACTION_ACTION_SAVEPOINT: TransactionAction
+TRANSACTION_ACTION_ROLLBACK_TO: TransactionAction
+TRANSACTION_ACTION_RELEASE: TransactionAction
 CONSISTENCY_UNSPECIFIED: Consistency
 CONSISTENCY_CUT: Consistency
 CONSISTENCY_LATEST: Consistency
+
+class OpenSessionRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class OpenSessionResponse(_message.Message):
+    __slots__ = ("session",)
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    def __init__(self, session: _Optional[str] = ...) -> None: ...
+
+class TransactionRequest(_message.Message):
+    __slots__ = ("session", "action", "isolation", "read_only", "savepoint")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    ISOLATION_FIELD_NUMBER: _ClassVar[int]
+    READ_ONLY_FIELD_NUMBER: _ClassVar[int]
+    SAVEPOINT_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    action: TransactionAction
+    isolation: Isolation
+    read_only: bool
+    savepoint: str
+    def __init__(self, session: _Optional[str] = ..., action: _Optional[_Union[TransactionAction, str]] = ..., isolation: _Optional[_Union[Isolation, str]] = ..., read_only: _Optional[bool] = ..., savepoint: _Optional[str] = ...) -> None: ...
+
+class TransactionResponse(_message.Message):
+    __slots__ = ("position", "warnings")
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    WARNINGS_FIELD_NUMBER: _ClassVar[int]
+    position: str
+    warnings: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, position: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class StageRequest(_message.Message):
+    __slots__ = ("session", "records")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    RECORDS_FIELD_NUMBER: _ClassVar[int]
+    session: str
+    records: _log_pb2.AppendRequest
+    def __init__(self, session: _Optional[str] = ..., records: _Optional[_Union[_log_pb2.AppendRequest, _Mapping]] = ...) -> None: ...
+
+class StageResponse(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
 
 class Parameter(_message.Message):
     __slots__ = ("name", "null_value", "bool_value", "int_value", "float_value", "string_value", "bytes_value", "timestamp_us_value", "date_value", "decimal_value", "time_us_value", "list_value", "interval_us_value", "json_value")
@@ -86,7 +161,7 @@ class SavedQuery(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof")
+    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof", "session")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     MIN_POSITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -111,6 +186,7 @@ class ExecuteRequest(_message.Message):
     INSERTED_REPLACES_RESULT_FIELD_NUMBER: _ClassVar[int]
     PARTS_FIELD_NUMBER: _ClassVar[int]
     OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
     sql: str
     parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
     min_positions: _containers.RepeatedCompositeFieldContainer[MinPositions]
@@ -135,7 +211,8 @@ class ExecuteRequest(_message.Message):
     inserted_replaces_result: bool
     parts: PartsRequest
     owner_proof: str
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ...) -> None: ...
+    session: str
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
 
 class PartsRequest(_message.Message):
     __slots__ = ("sql", "cut", "count", "part")
@@ -291,14 +368,16 @@ class SubscribeResponse(_message.Message):
     def __init__(self, arrow: _Optional[bytes] = ..., position: _Optional[str] = ..., snapshot: _Optional[bool] = ...) -> None: ...
 
 class DescribeStatementRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "time_zone")
+    __slots__ = ("sql", "parameters", "time_zone", "session")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
     sql: str
     parameters: _containers.RepeatedCompositeFieldContainer[Parameter]
     time_zone: str
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., time_zone: _Optional[str] = ...) -> None: ...
+    session: str
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., time_zone: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
 
 class ParameterType(_message.Message):
     __slots__ = ("name", "sql_type")
@@ -387,10 +466,12 @@ class CancelQueryResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class DescribeCollectionRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "session")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    session: str
+    def __init__(self, name: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
 
 class Column(_message.Message):
     __slots__ = ("path", "sql_type", "types")

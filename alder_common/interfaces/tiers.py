@@ -102,6 +102,14 @@ class CatalogClient(AlertCatalog, Protocol):
         self, request: catalog_pb2.UndefineRequest, timeout_s: float | None = None
     ) -> catalog_pb2.UndefineResponse: ...
 
+    async def edit_catalog(
+        self, request: catalog_pb2.EditCatalogRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.EditCatalogResponse: ...
+
+    async def keep_private(
+        self, request: catalog_pb2.KeepPrivateRequest, timeout_s: float | None = None
+    ) -> catalog_pb2.KeepPrivateResponse: ...
+
     async def accelerate(
         self, request: catalog_pb2.AccelerateRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AccelerateResponse: ...
@@ -401,6 +409,18 @@ class QueryService(Protocol):
     async def cancel_query(
         self, request: query_pb2.CancelQueryRequest, timeout_s: float | None = None
     ) -> query_pb2.CancelQueryResponse: ...
+
+    def open_session(
+        self, request: query_pb2.OpenSessionRequest, timeout_s: float | None = None
+    ) -> AsyncIterator[query_pb2.OpenSessionResponse]: ...
+
+    async def control_transaction(
+        self, request: query_pb2.TransactionRequest, timeout_s: float | None = None
+    ) -> query_pb2.TransactionResponse: ...
+
+    async def stage_records(
+        self, request: query_pb2.StageRequest, timeout_s: float | None = None
+    ) -> query_pb2.StageResponse: ...
 
 
 class VerifyClient(Protocol):

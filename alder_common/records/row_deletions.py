@@ -21,6 +21,11 @@ MARKER: Final = b"\xffalder row deletion 1\n"
 DELETION: Final = "_deletion"
 """A pushed column (binary) that is not stored. Its rows hold deletion and erasure records."""
 OFFSETS_MAX: Final = 50_000
+UNCOMMITTED: Final[PartitionKey] = ("uncommitted", 0)
+"""Where a transaction sees its own rows. The offsets count its records for the collection from 0.
+
+A commit may delete such rows. The log then stores the locations that their records have got.
+"""
 _TRUNCATION: Final = re.compile(re.escape(MARKER) + rb"truncate ([1-9][0-9]{0,17})")
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 
-from alder.common_errors import conflict, unavailable
+from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_common.kafka.brokers import Brokers
 from alder_log.block import Block, partition_prefix
@@ -152,7 +152,7 @@ class KafkaStorage:
         self._commit({state.BEGIN + partition_prefix(topic.key, partition): INT64.pack(begin)})
 
     def put_topic(self, topic: TopicSpec) -> None:
-        """Creates a topic, gives a staged topic its final name, or adds partitions to a topic.
+        """Creates a topic, renames a topic, or adds partitions to a topic.
 
         The topic is registered in the state topic before it is created in Kafka, so a crash can't
         leave a Kafka topic that the log does not know about.
@@ -163,14 +163,8 @@ class KafkaStorage:
                 self._commit({state.TOPIC + topic.key: topic.to_json()})
                 return
             if known.key == topic.key and known.name != topic.name:
-                if known.final_name == topic.name:
-                    self._commit({state.TOPIC + topic.key: topic.to_json()})
-                    return
-                raise conflict(
-                    f"the topic {self._url.topic(known).topic} has records of another collection "
-                    f"named {known.name}, and Kafka topics can't be renamed; delete the topic, "
-                    "then try again"
-                )
+                self._commit({state.TOPIC + topic.key: topic.to_json()})
+                return
         self._commit(self._state.without(topic) | {state.TOPIC + topic.key: topic.to_json()})
         config = {
             "cleanup.policy": "delete",

@@ -84,7 +84,8 @@ class LogUrl:
         created again therefore gets a different Kafka topic, which delayed requests for the old
         topic can't affect.
         """
-        return TopicUrl(self.brokers, f"{self.prefix}.{spec.final_name}.{spec.topic_id.hex[:12]}")
+        name = spec.first_name or spec.name.partition("#")[0]
+        return TopicUrl(self.brokers, f"{self.prefix}.{name}.{spec.topic_id.hex[:12]}")
 
 
 def new_topic_id() -> uuid.UUID:

@@ -174,6 +174,9 @@ RULES: Final[Mapping[str, Rule]] = {
     "Query.DescribeCollection": Rule(_needs(), "name", trim=visible.collection),
     "Query.ListQueries": ANY_USER,
     "Query.CancelQuery": ANY_USER,
+    "Query.OpenSession": ANY_USER,
+    "Query.ControlTransaction": ANY_USER,
+    "Query.StageRecords": ANY_USER,
     "Query.Status": Rule(_needs(), trim=visible.status),
     "Query.ListQuarantine": Rule(_RECORDS, "collection"),
     "Query.RedriveQuarantine": Rule(_RECORDS, "collection", is_change=True),
@@ -188,6 +191,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "Catalog.CreateCollection": Rule(_create, "name", is_change=True),
     "Catalog.DropCollection": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.AddColumns": Rule(_needs(DEFINE), "collection", is_change=True),
+    "Catalog.EditCatalog": ANY_USER,  # The controller checks the privileges for each edit.
+    "Catalog.KeepPrivate": ANY_USER,
     "Catalog.Define": Rule(_define, "name", is_change=True),
     "Catalog.Undefine": Rule(_needs(DEFINE), "name", is_change=True),
     "Catalog.Accelerate": Rule(_needs(DEFINE), "name", is_change=True),

@@ -13,7 +13,8 @@ import pyarrow as pa
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.writes import documents
 from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
-from aggregator.execution.model import LogEnd, Run
+from aggregator.execution.log_snapshot import LogEnd
+from aggregator.execution.model import Run
 from alder.auth.model import UNRESTRICTED
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -218,7 +219,7 @@ class Reservation:
 def _as_read(read: LogEnd | None) -> log_pb2.StatementPart:
     if read is None:
         return log_pb2.StatementPart()
-    return log_pb2.StatementPart(number=read.statement_number, read_to=read.positions.to_proto())
+    return log_pb2.StatementPart(read_to=read.positions.to_proto())
 
 
 async def commit(

@@ -1,0 +1,27 @@
+"""Lets the queries of a transaction see the changes that it has not committed yet."""
+
+from collections.abc import Iterator, Mapping
+from contextvars import ContextVar
+from types import MappingProxyType
+from typing import Final, Protocol
+
+
+class StagedRecords(Protocol):
+    """What a transaction has written to one collection so far."""
+
+    @property
+    def version(self) -> str:
+        """Identifies these records. It is random, and changes whenever they do."""
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of all batches."""
+
+    def batches(self) -> Iterator[bytes]:
+        """Yields the records in order, encoded as in an append message. It blocks."""
+
+
+OWN_CHANGES: Final[ContextVar[Mapping[int, StagedRecords]]] = ContextVar(
+    "own_changes", default=MappingProxyType({})
+)
+"""By collection id, the changes that the current statement reads on top of its cut."""
