@@ -106,7 +106,7 @@ class AdvanceCalls:
 
     async def _apply(self, push: leaf_pb2.ApplyRequest) -> bool:
         """True if all shards of the push have reached its end."""
-        collection = self.readiness.collection(push.collection, push.collection_id)
+        collection = self.readiness.collection(push.collection_id)
         if collection is None:
             return False
         known, reached = (collection.epoch, self.readiness.assignment), 0

@@ -260,14 +260,14 @@ class FragmentCalls:
         readiness = self.readiness
         cut = None if requested.latest else PositionVector.from_proto(requested.at)
         both = cut if cut is None or except_at is None else cut.merged(except_at)
-        collection = readiness.collection(requested.collection, requested.collection_id)
+        collection = readiness.collection(requested.collection_id)
         keys = [(requested.collection_id, number) for number in requested.shards]
         if collection is not None and keys and readiness.are_ready(keys, both):
             return _CollectionRead(collection, keys, cut, requested.all_stored)
         keys = await readiness.wait_for_shards(requested.collection_id, requested.shards)
-        named = partial(readiness.collection, requested.collection, requested.collection_id)
-        await readiness.wait_for(lambda: named() is not None, self.settings.follow_wait_s)
-        collection = named()
+        by_id = partial(readiness.collection, requested.collection_id)
+        await readiness.wait_for(lambda: by_id() is not None, self.settings.follow_wait_s)
+        collection = by_id()
         # If the request lists no shard numbers, only the epoch identifies the shards.
         if collection is None or not (requested.shards or collection.epoch == requested.epoch):
             raise readiness.not_owner(requested.collection)

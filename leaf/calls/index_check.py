@@ -59,7 +59,7 @@ class IndexCheckCalls:
         )
         async with self._checking:
             with self.shards.using(keys) as shards:
-                collection = self.readiness.collection(request.collection, request.collection_id)
+                collection = self.readiness.collection(request.collection_id)
                 if collection is None or len(shards) < len(keys):
                     raise self.readiness.refusal(request.collection, keys)
                 views = {number: shard.view for (_, number), shard in shards.items()}

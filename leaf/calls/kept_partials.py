@@ -25,7 +25,7 @@ async def keep_partials(
     keys = await readiness.wait_for_shards(request.collection_id, [])
     ready = total = 0
     with open_shards.using(keys) as shards:
-        if not shards or readiness.collection(request.collection, request.collection_id) is None:
+        if not shards or readiness.collection(request.collection_id) is None:
             raise readiness.refusal(request.collection, keys)
         for (_, number), shard in shards.items():
             call = partial(shard.partial_store.keep, request.view, list(request.kept))

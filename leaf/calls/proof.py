@@ -188,7 +188,7 @@ class VerifyCalls:
         await self.readiness.wait_for_cut(keys, at, timeout_s)
         cancellation = Cancellation()
         with self.shards.using(keys) as shards:
-            if not shards or self.readiness.collection(collection, collection_id) is None:
+            if not shards or self.readiness.collection(collection_id) is None:
                 raise self.readiness.refusal(collection, keys)
             check_complete(shards)
             # The view is taken now, so that no row expires while the call waits for a thread.

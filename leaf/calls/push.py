@@ -83,7 +83,7 @@ class PushCalls:
         return not (shards.get(key) or (was_followed and key in shards.placement.replicas))
 
     async def _apply(self, request: PushFields, keys: list[ShardKey]) -> leaf_pb2.ApplyResponse:
-        collection = self.readiness.collection(request.collection, request.collection_id)
+        collection = self.readiness.collection(request.collection_id)
         with self.shards.using(keys) as shards:
             if collection is None:
                 shards = {}

@@ -51,7 +51,7 @@ class QuarantineCalls:
         """Applies redriven records. Raises NOT_OWNER, and the errors of the shards."""
         keys = [(request.collection_id, part.shard) for part in request.shards]
         await self._readiness.wait_for_shards(request.collection_id, [number for _, number in keys])
-        collection = self._readiness.collection(request.collection, request.collection_id)
+        collection = self._readiness.collection(request.collection_id)
         assignment = self._readiness.assignment
         with self._shards.using(keys) as shards:
             if collection is None or len(shards) < len(keys):

@@ -12,7 +12,7 @@ runs on the event loop.
 import asyncio
 from collections.abc import Callable, Sequence
 
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -36,6 +36,8 @@ class Readiness:
         self._settings = settings
         self._moved = Signal()
         self._closing = False
+        self._indexed: Snapshot | None = None
+        self._by_id: dict[int, Collection] = {}
         self.on_change: Callable[[], object] = lambda: None
         self.on_behind: list[Callable[[], object]] = []
         """Called whenever a request finds that a shard has not reached the positions it needs."""
@@ -54,10 +56,16 @@ class Readiness:
         if self._closing:
             raise unavailable(f"{self._node_id} is stopping; try again")
 
-    def collection(self, name: str, collection_id: int) -> Collection | None:
-        """Returns the collection that has both this name and this id, or None."""
-        found = self._follower.snapshot.collections.get(name)
-        return found if found is not None and found.collection_id == collection_id else None
+    def collection(self, collection_id: int) -> Collection | None:
+        """Returns the collection with this id, or None.
+
+        The name in a request is only for messages. It may be from before a rename, or be the name
+        under which a transaction sees the collection.
+        """
+        if (snapshot := self._follower.snapshot) is not self._indexed:
+            self._by_id = {entry.collection_id: entry for entry in snapshot.collections.values()}
+            self._indexed = snapshot
+        return self._by_id.get(collection_id)
 
     @property
     def assignment(self) -> int:
@@ -66,7 +74,7 @@ class Readiness:
 
     def knows_epoch(self, request: PushFields) -> bool:
         """True if this leaf knows the epoch of the request, or a later one."""
-        collection = self.collection(request.collection, request.collection_id)
+        collection = self.collection(request.collection_id)
         return collection is not None and collection.epoch >= request.epoch
 
     def have_reached(self, keys: Sequence[ShardKey], wanted: PositionVector) -> bool:
