@@ -23,12 +23,13 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason, Unreachable
 from alder.states.health import State
 from alder.v1 import leaf_pb2
+from alder_common.interfaces.catalog_editor import CatalogEditor
 from alder_common.interfaces.health import state_of
 from alder_common.interfaces.tiers import PushDirectory
 from alder_common.tasks.supervisor import Supervisor
 from alder_log import EmbeddedLog
 from alder_log.history import UNKNOWN
-from alder_log.replacements import Replacements, committed_topic
+from alder_log.topic_names import TopicNames, misnamed_topics
 from alder_log.topics import Topic, TopicSpec
 
 ASK_TIMEOUT_S: Final = 10.0
@@ -55,22 +56,27 @@ class LogGuard:
     def __init__(
         self, log: EmbeddedLog, snapshot: Callable[[], Snapshot], directory: PushDirectory
     ) -> None:
-        self.replacements = Replacements(log, snapshot)
+        self.topic_names = TopicNames(log, snapshot)
         self._log = log
         self._topics = log.topics
         self._snapshot = snapshot
         self._directory = directory
         self._waiting: set[str] = set()
+        """The ids of the topics that have not been compared yet."""
         self._comparing = asyncio.Lock()
         self._tried = asyncio.Event()
         self._loops = Supervisor()
+
+    def set_editor(self, editor: CatalogEditor) -> None:
+        """Lets the log's commits change the catalog."""
+        self._log.editor = editor
 
     async def start(self) -> None:
         """Starts comparing the log with the shards in the background.
 
         Call it before the log serves requests.
         """
-        self._waiting = {one.log_topic for one in self._snapshot().collections.values()}
+        self._waiting = {one.topic_id for one in self._snapshot().collections.values()}
         self._loops.supervise("log comparison", self._compare_all)
         with suppress(TimeoutError):
             await asyncio.wait_for(self._tried.wait(), START_WAIT_S)
@@ -78,9 +84,12 @@ class LogGuard:
     async def compare_now(self) -> None:
         """Compares the collections that still wait for it, as far as their leaves respond."""
         async with self._comparing:
-            await self.replacements.settle_all()
+            collections = self._snapshot().collections.values() if self._waiting else ()
+            names = {entry.topic_id: entry.log_topic for entry in collections}
+            self._waiting &= names.keys()
+            waiting = [names[topic_id] for topic_id in self._waiting]
             silent: dict[str, AlderError] = {}
-            for name in sorted({*self._waiting, *self._topics.rolled_back}):
+            for name in sorted({*waiting, *self._topics.held, *self._topics.rolled_back}):
                 await self._try(name, silent)
 
     async def close(self) -> None:
@@ -100,7 +109,7 @@ class LogGuard:
         await self._log.skip_to(topic_of(collection), self._new_ends(collection, positions))
         self._compare(collection, positions)
         self._topics.release(collection.name)
-        self._waiting.discard(collection.name)
+        self._waiting.discard(collection.topic_id)
 
     @asynccontextmanager
     async def growing(self, collection: Collection, partitions: int) -> AsyncIterator[int]:
@@ -140,21 +149,22 @@ class LogGuard:
             await asyncio.sleep(RETRY_S)
 
     async def _try(self, name: str, silent: dict[str, AlderError]) -> None:
-        if name in self._topics.replaced:
+        if name in self._topics.changing:
             return
         if collection := self._snapshot().collections.get(name):
             try:
                 self._compare(collection, [])
                 positions = await self._positions(collection, silent)
-                if self._snapshot().collections.get(name) != collection:
+                has_changed = self._snapshot().collections.get(name) != collection
+                if has_changed or name in self._topics.changing:
                     return
                 self._compare(collection, positions)
             except AlderError as error:
                 if name in self._topics.held:
                     self._topics.hold(name, error.message)
                 return
+            self._waiting.discard(collection.topic_id)
         self._topics.release(name)
-        self._waiting.discard(name)
 
     def _topic(self, collection: Collection) -> Topic | None:
         topic = self._topics.by_name.get(collection.name)
@@ -214,11 +224,11 @@ def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
     """Blocks all appends if the log's files are a copy, such as a restored backup.
 
     :class:`LogGuard` unblocks each topic once it has compared the topic with its shards. A topic
-    whose replacement was interrupted is blocked too.
+    whose rename was interrupted is blocked too.
     """
-    for name in snapshot.collections:
-        if committed_topic(log, snapshot, name):
-            log.topics.mark_replaced(name)
+    for topic, name in misnamed_topics(log, snapshot).items():
+        log.topics.mark_changing(topic.spec.name)
+        log.topics.mark_changing(name)
     for collection in snapshot.collections.values() if log.is_copy else ():
         log.topics.hold(collection.log_topic)
 
@@ -226,7 +236,8 @@ def hold_copy(log: EmbeddedLog, snapshot: Snapshot) -> None:
 def topic_of(collection: Collection) -> TopicSpec:
     """Returns the log topic that a collection should have, according to the catalog."""
     source = collection.source(LOG_SOURCE)
-    return TopicSpec(collection.log_topic, uuid.UUID(source.topic_id), len(source.partitions))
+    topic_id, partitions = uuid.UUID(source.topic_id), len(source.partitions)
+    return TopicSpec(collection.log_topic, topic_id, partitions, first_name=collection.first_name)
 
 
 def _replicas(collection: Collection) -> list[Replica]:

@@ -9,16 +9,20 @@ again after each start.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from typing import Final
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.states.health import State
+from alder_common.rpc.caller import GUARDED_CALL, IDENTITY
 from alder_log.disk import closed
 from alder_log.place import StoredTopic
-from alder_log.topics import STAGED, Partition, Topic, new_statement_number
+from alder_log.topics import Partition, Topic, new_statement_number
 
 logger = logging.getLogger(__name__)
+DROPPED: Final = "#dropped"
+"""Follows the name of a topic that is being dropped; see :mod:`alder_log.topic_names`."""
 
 
 class Topics:
@@ -30,8 +34,11 @@ class Topics:
         self.rolled_back: dict[str, AlderError] = {}
         self.held: dict[str, AlderError] = {}
         """Topics that reject appends until it is known whether they were rolled back."""
-        self.replaced: dict[str, AlderError] = {}
-        """Topics that reject appends because a staged topic is taking their name."""
+        self.changing: set[str] = set()
+        """Names that reject appends during a rename or drop; see :mod:`alder_log.topic_names`."""
+        self.id_in_catalog: Callable[[str], str] = lambda _: ""
+        """The id of the topic that a name means while it is changing."""
+        self._by_id: dict[str, Topic] = {}
 
     def load(self, stored: Iterable[StoredTopic]) -> None:
         """Loads the topics of a store that was just opened or reopened.
@@ -66,22 +73,27 @@ class Topics:
         if not self.is_open:
             raise closed()
 
-    def staged(self, name: str, topic_id: str) -> Topic | None:
-        """The topic with this id that is to replace the topic ``name``, if there is one."""
-        topic = self.by_name.get(name + STAGED)
-        return topic if topic and str(topic.spec.topic_id) == topic_id else None
+    def of_id(self, topic_id: str) -> Topic | None:
+        """The topic with this id, under any name."""
+        topic = self._by_id.get(topic_id)
+        if topic is None or self.by_name.get(topic.spec.name) is not topic:
+            self._by_id = {str(entry.spec.topic_id): entry for entry in self.by_name.values()}
+        return self._by_id.get(topic_id)
 
     def get(self, name: str, topic_id: str = "") -> Topic:
-        """Looks up a topic, or the staged topic for that name if it has the id ``topic_id``.
+        """Looks up a topic by its id if there is one with that id, and otherwise by its name.
 
         Raises AlderError: UNKNOWN_COLLECTION if there is no such topic, IDENTITY_CHANGED if the
         topic was lost in a rollback of the log, UNAVAILABLE if the log is closed.
         """
         self.check_open()
-        topic = self.staged(name, topic_id) or self.by_name.get(name)
+        topic = self.of_id(self.id_in_catalog(name)) if name in self.changing else None
+        topic = topic or self.by_name.get(name)
+        is_other = topic_id and (topic is None or topic is not self._by_id.get(topic_id))
+        if is_other and not _is_authorized_by_name():
+            topic = self.of_id(topic_id) or topic
         if topic is None:
-            if name in self.replaced:
-                raise self.replaced[name].with_traceback(None)
+            self.check_not_changing(name)
             self.check_not_rolled_back(name)
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION, f"the log has no topic {name!r}; create the collection"
@@ -90,7 +102,7 @@ class Topics:
 
     def refusal(self, name: str) -> AlderError | None:
         """Returns the error for appends to this topic, or None if the topic accepts appends."""
-        return self.rolled_back.get(name) or self.held.get(name) or self.replaced.get(name)
+        return self.rolled_back.get(name) or self.held.get(name) or self._change_of(name)
 
     def hold(self, name: str, why: str = "waiting for its leaves to respond") -> None:
         """Refuses appends to a topic until :meth:`release`."""
@@ -101,9 +113,19 @@ class Topics:
             state=State.UNCONFIRMED,
         )
 
-    def mark_replaced(self, name: str) -> None:
-        """Refuses appends to a topic until its staged topic has taken its name."""
-        self.replaced[name] = unavailable(f"{name} is being replaced; try again")
+    def mark_changing(self, name: str) -> None:
+        """Refuses appends under a name until the topics have the names that the catalog has."""
+        self.changing.add(name)
+
+    def check_not_changing(self, name: str) -> None:
+        """Raises AlderError(UNAVAILABLE) after :meth:`mark_changing`."""
+        if refusal := self._change_of(name):
+            raise refusal
+
+    def _change_of(self, name: str) -> AlderError | None:
+        if name in self.changing or DROPPED in name:
+            return unavailable(f"{name.partition('#')[0]} is being renamed or replaced; try again")
+        return None
 
     def release(self, name: str) -> None:
         """Lets a topic accept appends again."""
@@ -153,3 +175,9 @@ class Topics:
             logger.error("%s", error)
         self.rolled_back[name] = error
         return error
+
+
+def _is_authorized_by_name() -> bool:
+    """True in a user's own call to the log, which must not reach a topic of another name."""
+    call = GUARDED_CALL.get()
+    return call is not None and not IDENTITY.get().node and call.path.startswith("/alder.v1.Log/")

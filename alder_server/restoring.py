@@ -181,7 +181,7 @@ async def _hand_over(
     found = {}
     for one in snapshot.collections.values():
         for folder, shard in shard_folders(snapshot, [one]):
-            directory = f"{one.collection_id}-{one.log_topic}/{shard.shard}"
+            directory = f"{one.directory_name}/{shard.shard}"
             if part := by_directory.get(directory):
                 found[folder] = BackupManifest(
                     backup_id=store.next_id(folder),

@@ -201,7 +201,7 @@ class Catalog:
             changes = decide(before)
             if not changes:
                 return before
-            self._check_size(before.applied(changes))
+            self.check_size(before.applied(changes))
             try:
                 after = await self._store.commit(before, changes)
             except AlderError as error:
@@ -214,7 +214,8 @@ class Catalog:
             return after
         raise conflict("other requests kept changing the catalog meanwhile; try again")
 
-    def _check_size(self, state: CatalogState) -> None:
+    def check_size(self, state: CatalogState) -> None:
+        """Raises AlderError(LIMIT) if a commit could not lead to this state."""
         size_bytes = self._encoder.encode(state.snapshot).ByteSize()
         if size_bytes > self._snapshot_bytes_max:
             raise over_limit(

@@ -4,11 +4,13 @@ This module starts and stops it, and keeps the leases of nodes.
 """
 
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
 from alder.catalog.identity import ServerIdentity
 from alder.catalog.model import LOG_SOURCE, Node
+from alder.errors import AlderError
 from alder.v1 import catalog_pb2, common_pb2
 from alder_common.cluster.source_history import SourceHistory
 from alder_common.interfaces.log_validator import LogValidator
@@ -49,7 +51,7 @@ class Controller(CollectionRequests, AlertRequests):
         self._duplicates = Duplicates(settings.lease_s, monotonic_s)
         self._refused_nodes = RefusedNodes(settings.nodes_max, monotonic_s)
         catalog = Catalog(store, settings.snapshot_bytes_max, self._liveness.holds)
-        CollectionRequests.__init__(self, catalog, log, settings)
+        CollectionRequests.__init__(self, catalog, log, settings, monotonic_s)
         AlertRequests.__init__(self, catalog, settings, monotonic_s)
         self._monotonic_s = monotonic_s
         self._revisions_in_use: dict[str, int] = {}
@@ -79,6 +81,11 @@ class Controller(CollectionRequests, AlertRequests):
         Call this before the log serves requests. :meth:`close` also closes ``guard``.
         """
         self._guard = guard
+        guard.set_editor(self)
+        async with self._editing:
+            with suppress(AlderError):  # The reconciler tries again.
+                await guard.topic_names.follow_catalog()
+        self._loops.supervise("renames and private collections", self._reconcile_forever)
         # After a crash or a restore, the log or the catalog may lack partitions of the other.
         for one in [one for one in self.snapshot.collections.values() if not one.topic]:
             await self._grow_log(one, len(one.source(LOG_SOURCE).partitions))

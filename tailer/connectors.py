@@ -71,12 +71,19 @@ class Connectors:
         """Starts and stops connectors according to the catalog."""
         wanted: dict[ConnectorId, list[Target]] = {}
         changed: set[ConnectorId] = set()
+        renamed: set[ConnectorId] = set()
         for collection in snapshot.collections.values() if self._log and tailers else ():
             # The copy that a rebuild makes reads the log of the serving collection.
             for source in () if collection.topic else collection.sources:
                 key = connector_id(collection, source.name) if source.kind.is_connector else None
+                # A private collection may be dropped at any time, and must leave no slot behind.
+                if collection.is_private and source.kind.is_database:
+                    continue
                 if key and connector_owner(key, tailers) == self._node_id:
                     target = self._targets.get(target_id(collection, source.name))
+                    if target and target.collection.name != collection.name:
+                        target = None  # Its requests have the old name.
+                        renamed.add(key)
                     if target is None or target.source != source:
                         changed.add(key)
                     target = target or self._target(collection, source)
@@ -93,7 +100,8 @@ class Connectors:
             self._stopped_until_s.pop(key, None)
         for key, targets in wanted.items():
             running = self._running.get(key)
-            if running is None or (key in changed and not targets[0].source.kind.is_database):
+            is_outdated = key in changed and not targets[0].source.kind.is_database
+            if running is None or is_outdated or key in renamed:
                 self._restart(key, targets)
             elif key in changed or len(targets) != len(running.targets):
                 running.targets.clear()

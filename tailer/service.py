@@ -282,8 +282,8 @@ class Tailer:
         return [*found.values(), *self._connectors.reports()]
 
     def _known(self, name: str, collection_id: int) -> Collection:
-        collection = self._follower.snapshot.collections.get(name)
-        if collection is None or collection.collection_id != collection_id:
+        collection = self._follower.snapshot.collection_of_id(collection_id, name)
+        if collection is None:
             raise AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}")
         return collection
 

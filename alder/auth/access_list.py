@@ -104,7 +104,10 @@ class AccessList:
         if self.message.is_held:
             self._check_not_held(principal)
         identity = self.privileges_of(principal)
-        return replace(identity, claims=principal.claims) if principal.claims else identity
+        if not principal.claims and not principal.claimed_roles:
+            return identity
+        claimed_roles = tuple(role for role in identity.roles if role in principal.claimed_roles)
+        return replace(identity, claims=principal.claims or None, claimed_roles=claimed_roles)
 
     def privileges_of(self, who: Publisher | Principal) -> Identity:
         """Returns a user's current privileges.

@@ -50,12 +50,14 @@ class Identity:
     roles: tuple[str, ...] = ()
     node: bool = False
     quotas: Quotas = NO_QUOTAS
+    claimed_roles: tuple[str, ...] = field(default=(), compare=False, kw_only=True)
+    """Those of its roles that were in the caller's JWT."""
     claims: Mapping[str, object] | None = field(default=None, compare=False, repr=False)
     """The claims of the caller's JWT. Only the node that verified the JWT has them."""
 
     def may(self, right: Right, name: str = ALL) -> bool:
         """True if the caller has the privilege on ``name`` (by default, on all names)."""
-        name = name.partition("#")[0]  # A rebuild of x creates a collection x#next.
+        name = name.partition("#")[0]  # As in x#next, or the name of a private collection.
         return self.node or any(
             one.right is right and fnmatchcase(name, one.pattern) for one in self.grants
         )

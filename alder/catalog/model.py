@@ -181,6 +181,7 @@ class Collection:
     - ``group``: its colocation group, whose members have equal keys on the same leaves; 0 for none.
     - ``file_decisions``: how its files were read; see :mod:`alder.catalog.conventions`.
     - ``log_moved``: its log was moved to Kafka, but the id of its topic is that of one on disk.
+    - ``first_name``: the name under which it was created, if it was renamed.
     """
 
     name: str
@@ -217,6 +218,7 @@ class Collection:
     has_truncations: bool = False
     file_decisions: tuple[str, ...] = ()
     has_commits: bool = False
+    first_name: str = ""
 
     @classmethod
     def from_proto(cls, message: catalog_pb2.Collection) -> "Collection":
@@ -329,6 +331,21 @@ class Collection:
     def is_private(self) -> bool:
         """True for a temporary table, and for a table whose transaction has not committed."""
         return PRIVATE in self.log_topic
+
+    @property
+    def storage_name(self) -> str:
+        """The name in its directories, object keys and Kafka topic. A rename does not change it."""
+        return self.first_name or self.log_topic.partition("#")[0]
+
+    @property
+    def directory_name(self) -> str:
+        """The directory that has its replicas on a leaf."""
+        return f"{self.collection_id}-{self.storage_name}"
+
+    @property
+    def topic_id(self) -> str:
+        """The id of its topic in the log."""
+        return self.source(LOG_SOURCE).topic_id
 
     @property
     def has_external_sources(self) -> bool:
@@ -486,6 +503,24 @@ class Snapshot:
             if self.identity != ServerIdentity()
             else None,
         )
+
+    def collection_of_id(self, collection_id: int, name: str = "") -> Collection | None:
+        """Finds a collection, also after a rename. Its probable ``name`` saves the search."""
+        named = self.collections.get(name)
+        if named is not None and named.collection_id == collection_id:
+            return named
+        collections = self.collections.values()
+        return next((entry for entry in collections if entry.collection_id == collection_id), None)
+
+    def collection_of_topic(self, topic_id: str) -> Collection | None:
+        """Finds the serving collection whose topic in the log has this id."""
+        serving = (entry for entry in self.collections.values() if not entry.topic)
+        return next((entry for entry in serving if entry.topic_id == topic_id), None)
+
+    def without_private(self) -> "Snapshot":
+        """The snapshot as listings and backups have it."""
+        public = {name: entry for name, entry in self.collections.items() if not entry.is_private}
+        return self if len(public) == len(self.collections) else replace(self, collections=public)
 
     def live_nodes(self, role: catalog_pb2.NodeRole) -> list[Node]:
         """The live nodes of a role, sorted by id."""

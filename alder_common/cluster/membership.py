@@ -127,13 +127,13 @@ class CatalogFollower:
         await self._changed.wait()
 
     def collection(self, name: str, collection_id: int) -> Collection:
-        """Returns the collection that has both this name and this id.
+        """Returns the collection that has this id, and that had this name for the caller.
 
-        The id matters because the name of a dropped collection can be reused. Raises
+        The id decides, because a collection can be renamed, and its name can be reused. Raises
         AlderError(UNKNOWN_COLLECTION) if there is no such collection.
         """
-        found = self.snapshot.collections.get(name)
-        if found is None or found.collection_id != collection_id:
+        found = self.snapshot.collection_of_id(collection_id, name)
+        if found is None:
             raise AlderError(
                 Reason.UNKNOWN_COLLECTION,
                 f"there is no collection {name!r} with this id; was it dropped or replaced?",

@@ -1,27 +1,55 @@
 """The interface through which the controller checks the log against the shards."""
 
+from collections.abc import Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
 from alder.catalog.model import Collection
+from alder_common.interfaces.catalog_editor import CatalogEditor
 
 
-class TopicReplacements(Protocol):
-    """Replaces the topic of a collection together with a commit of the catalog."""
+class TopicFollower(Protocol):
+    """Makes topics follow the catalog's renames and drops; see :mod:`alder_log.topic_names`."""
 
-    async def stage(self, name: str, partitions: int, keep_s: float) -> str:
-        """Creates the new topic, and returns its id. It stays for at least ``keep_s`` seconds."""
+    has_leftovers: bool
+    """True if :meth:`follow_catalog` may have topics to delete."""
 
-    def committing(self, name: str, topic_id: str) -> AbstractAsyncContextManager[tuple[int, ...]]:
-        """Surrounds the commit. Yields the end offsets of the new topic."""
+    @property
+    def is_behind(self) -> bool:
+        """True while names refuse appends until :meth:`follow_catalog` has succeeded."""
+
+    @property
+    def has_unfinished_commit(self) -> bool:
+        """True while the log may have a commit whose edits the catalog lacks."""
+
+    def first_name(self, name: str) -> str:
+        """The name under which a topic was created, if that differs."""
+
+    def end_offsets(self, collection: Collection) -> tuple[int, ...]:
+        """The end of each partition of a collection's topic."""
+
+    def check_renamable(self, collection: Collection) -> None:
+        """Raises AlderError while the collection's topic may be an older copy."""
+
+    def refuse_appends(self, names: Iterable[str]) -> None:
+        """Refuses appends under these names until :meth:`follow_catalog`."""
+
+    async def mark_dropped(self, collection: Collection) -> None:
+        """Notes durably that the topic may be deleted once the catalog no longer has it."""
+
+    async def follow_catalog(self) -> None:
+        """Renames and deletes topics to match the catalog. Raises AlderError."""
 
 
 class LogValidator(Protocol):
     """Detects a log that was replaced by an older copy, and blocks the affected topics."""
 
     @property
-    def replacements(self) -> TopicReplacements:
-        """Makes the log follow the catalog when a collection is replaced."""
+    def topic_names(self) -> TopicFollower:
+        """Makes the log follow the catalog when collections are renamed or dropped."""
+
+    def set_editor(self, editor: CatalogEditor) -> None:
+        """Lets the log's commits change the catalog."""
 
     async def start(self) -> None:
         """Starts to compare the log's offsets with the positions of the shards."""

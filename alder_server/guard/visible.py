@@ -8,6 +8,7 @@ from typing import Any
 
 from alder.auth.model import ALL, Identity, Right
 from alder.catalog.definitions import unpinned
+from alder.catalog.model import PRIVATE
 from alder.catalog.sources import Source
 from alder.v1 import catalog_pb2, cluster_pb2, common_pb2, query_pb2
 from alder_common.cluster.work_states import ALERT_PART, ERASURE_PART
@@ -21,7 +22,7 @@ def snapshot(message: catalog_pb2.CatalogSnapshot, caller: Identity) -> None:
     removed for a caller who may query the view but not the collections behind it.
     """
     message.ClearField("access")
-    _keep(message.collections, lambda one: caller.sees(one.name))
+    _keep(message.collections, lambda one: caller.sees(one.name) and PRIVATE not in one.name)
     _keep(message.definitions, lambda one: caller.sees(one.name))
     for one in message.collections:
         _hide_logins(one, caller)

@@ -26,7 +26,7 @@ def needed_objects(data: Path, log: LogStorage, snapshot: Snapshot) -> Iterator[
     yield CheckpointPart(directory=LOG, objects=for_log)
     for collection in snapshot.collections.values():
         for replica in collection.fed_replicas():
-            folder = f"{collection.collection_id}-{collection.log_topic}/{replica.shard}"
+            folder = f"{collection.directory_name}/{replica.shard}"
             directory = f"{leaf_folder(replica.leaf)}/{folder}"
             if (data / directory).is_dir():
                 # The leaf builds a damaged replica again, and then needs none of its objects.

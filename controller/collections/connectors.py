@@ -83,7 +83,7 @@ def _sharing_slot(snapshot: Snapshot, collection: Collection, source: str) -> It
     """The URLs of the other collections' sources that use the slot of this one."""
     key = connector_id(collection, source)
     for other in snapshot.collections.values():
-        if other.log_topic != collection.log_topic:
+        if other.log_topic != collection.log_topic and not other.is_private:
             tables = (one for one in other.sources if one.kind.is_database)
             yield from (one.url for one in tables if connector_id(other, one.name) == key)
 
@@ -107,7 +107,8 @@ async def release(
     A slot that other tables use stays, and its connector takes the table out of the publication.
     """
     for source in collection.with_found(names):
-        if reach is None or not source.kind.is_database:
+        # A private collection has no slot, because its connector starts once it is published.
+        if reach is None or not source.kind.is_database or collection.is_private:
             continue
         if any(_sharing_slot(snapshot, collection, source.name)):
             continue

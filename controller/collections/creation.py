@@ -1,6 +1,7 @@
 """Computes the catalog change that creates a collection. Does no I/O."""
 
-from collections.abc import Sequence
+import secrets
+from collections.abc import Callable, Sequence
 from copy import copy
 from dataclasses import replace
 from typing import Final
@@ -8,6 +9,7 @@ from typing import Final
 from alder.catalog.kafka_url import KAFKA_SCHEME, TopicUrl
 from alder.catalog.model import (
     DEBEZIUM_DELETED,
+    PRIVATE,
     Collection,
     CollectionSettings,
     LogTrimming,
@@ -18,9 +20,8 @@ from alder.catalog.table_copy import TableCopy
 from alder.catalog.time_paths import stored_time_path
 from alder.common_errors import invalid, over_limit
 from alder.v1 import catalog_pb2, log_pb2
-from alder_common.rpc.caller import IDENTITY
 from alder_common.sql.zone_names import checked_zone
-from controller.changes import CatalogState, Change, PutCollection, RemoveCollection
+from controller.changes import CatalogState, Change, PutCollection
 from controller.collections import connectors, requests
 from controller.placement.colocation import join_group
 from controller.placement.new_shards import open_leaves, place_shards
@@ -47,15 +48,19 @@ def created(
     request: catalog_pb2.CreateCollectionRequest,
     topic: log_pb2.CreateTopicResponse,
     settings: ControllerSettings,
+    first_name: str = "",
 ) -> Sequence[PutCollection]:
     """Returns the catalog changes that add a collection, which comes last.
+
+    ``first_name`` is that of the topic, if it is an existing one that was renamed.
 
     Raises AlderError(ALREADY_EXISTS, LIMIT, UNAVAILABLE).
     """
     collections = state.snapshot.collections
     if request.name in collections:
         raise requests.already_exists(request.name)
-    if len(collections) >= settings.collections_max:
+    replaceable = request.name.partition("#")[0]
+    if len(collections.keys() - {replaceable}) >= settings.collections_max:
         raise over_limit(
             f"there are {len(collections)} collections, which is the limit; drop some first"
         )
@@ -77,6 +82,7 @@ def created(
         shards=place_shards(state.snapshot, shards, replicas),
         replicas=replicas,
         log_trimming=LogTrimming.EXPIRED,
+        first_name=first_name,
         table=TableCopy() if any(kind_of(url).is_database for url in request.source_urls) else None,
     )
     connectors.check_added(state.snapshot, collection, request.source_urls)
@@ -93,41 +99,38 @@ def all_created(
     state: CatalogState,
     topics: Sequence[tuple[catalog_pb2.CreateCollectionRequest, log_pb2.CreateTopicResponse]],
     settings: ControllerSettings,
+    first_name_of: Callable[[str], str] = lambda _: "",
 ) -> Sequence[Change]:
     """Like :func:`created` for several collections, each of which is placed beside the others."""
     changes: list[Change] = []
     for request, topic in topics:
-        changes += (own := created(state, request, topic, settings))
+        changes += (own := created(state, request, topic, settings, first_name_of(request.name)))
         state = state.applied(own)
     return changes
 
 
-def replacement(
-    state: CatalogState,
-    request: catalog_pb2.CreateCollectionRequest,
-    settings: ControllerSettings,
-    topic_id: str,
-    ends: tuple[int, ...],
-) -> Sequence[Change]:
-    """Like :func:`created`, in place of any collection of that name and of its rebuild.
+def private_request(
+    snapshot: Snapshot, request: catalog_pb2.CreateCollectionRequest
+) -> catalog_pb2.CreateCollectionRequest:
+    """The request under a new hidden name."""
+    hidden = copy(request)
+    hidden.name = request.name + PRIVATE + secrets.token_hex(8)
+    if request.colocate_with == request.name and (old := snapshot.collections.get(request.name)):
+        # It stays in the group of the collection that it replaces.
+        members = (
+            other for other in snapshot.collections.values() if other.group == old.group != 0
+        )
+        mates = (other.log_topic for other in members if other.log_topic != old.name)
+        hidden.colocate_with = next(mates, "")
+    return hidden
 
-    ``ends`` has the end offset of each partition of the new topic.
+
+def counted_names(snapshot: Snapshot, name: str) -> set[str]:
+    """The collections that count against the limits when one of this name is created.
+
+    A private collection may replace the one that it is named after, even at the limit.
     """
-    collections = state.snapshot.collections
-    others = {name: one for name, one in collections.items() if one.log_topic != request.name}
-    IDENTITY.get().check_count("collections", {one.log_topic for one in others.values()})
-    if request.colocate_with == request.name and (old := collections.get(request.name)):
-        request = copy(request)  # It stays in the group of the collection that it replaces.
-        mates = (one.log_topic for one in others.values() if old.group and one.group == old.group)
-        request.colocate_with = next(mates, "")
-    topic = log_pb2.CreateTopicResponse(topic_id=topic_id, partitions=len(ends))
-    dropped = replace(state, snapshot=replace(state.snapshot, collections=others))
-    *founders, put = created(dropped, request, topic, settings)
-    return (
-        *map(RemoveCollection, sorted(collections.keys() - others.keys() - {request.name})),
-        *founders,
-        PutCollection(replace(put.collection, initial_ends=ends if any(ends) else ())),
-    )
+    return {other.log_topic for other in snapshot.collections.values()} - {name.partition("#")[0]}
 
 
 def _spread(snapshot: Snapshot) -> int:

@@ -12,8 +12,8 @@ from typing import Final
 
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version, no_version, unpinned
-from alder.catalog.model import Snapshot, check_collection_name
-from alder.common_errors import conflict, forbidden, invalid, over_limit
+from alder.catalog.model import PRIVATE, Snapshot, check_collection_name
+from alder.common_errors import conflict, forbidden, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from alder_common.rpc.caller import IDENTITY
@@ -43,13 +43,7 @@ def defined(
         raise invalid("a definition must be a view or a saved query")
     known = snapshot.definitions.get(request.name)
     if known is None:
-        check_unused(snapshot, request.name)
-        for collection in snapshot.collections:
-            if collection.lower() == request.name.lower():
-                raise AlderError(
-                    Reason.ALREADY_EXISTS,
-                    f"the collection {collection} exists; choose another name",
-                )
+        _check_free(snapshot, request.name)
         if len(snapshot.definitions) >= settings.definitions_max:
             raise over_limit(
                 f"there are {len(snapshot.definitions)} views and saved queries, which is the "
@@ -102,6 +96,29 @@ def accelerated(snapshot: Snapshot, request: catalog_pb2.AccelerateRequest) -> S
     return (PutDefinition(replace(known, accelerate=request.accelerate)),)
 
 
+def rename_definition(
+    snapshot: Snapshot, known: Definition, new_name: str, settings: ControllerSettings
+) -> Sequence[Change]:
+    """Returns the catalog changes that give a view or saved query another name.
+
+    Raises AlderError(INVALID_ARGUMENT, ALREADY_EXISTS, UNSUPPORTED, LIMIT).
+    """
+    check_collection_name(new_name)
+    if new_name == known.name:
+        raise already_exists(known)
+    others = {name: other for name, other in snapshot.definitions.items() if other is not known}
+    _check_free(replace(snapshot, definitions=others), new_name)
+    reads = (read for version in known.versions for read in version.reads)
+    if own_read := next((read for read in reads if unpinned(read)[0] == known.name), None):
+        raise unsupported(
+            f"{known.name} can't be renamed, because the text of one of its versions reads "
+            f"{own_read}; create another view"
+        )
+    renamed = replace(known, name=new_name)
+    _check_depths(replace(snapshot, definitions={**others, new_name: renamed}), {}, settings)
+    return RemoveDefinition(known.name), PutDefinition(renamed)
+
+
 def already_exists(known: Definition) -> AlderError:
     """The error for creating a view or saved query whose name is taken."""
     what = _KINDS[known.kind]
@@ -118,6 +135,16 @@ def check_unused(snapshot: Snapshot, name: str) -> None:
     for known in snapshot.definitions.values():
         if known.name.lower() == name.lower():
             raise already_exists(known)
+
+
+def _check_free(snapshot: Snapshot, name: str) -> None:
+    """Raises AlderError(ALREADY_EXISTS) unless a new view or saved query may have this name."""
+    check_unused(snapshot, name)
+    for collection in snapshot.collections:
+        if collection.lower() == name.lower():
+            raise AlderError(
+                Reason.ALREADY_EXISTS, f"the collection {collection} exists; choose another name"
+            )
 
 
 def drop_readers(
@@ -204,6 +231,10 @@ def _check_graph(snapshot: Snapshot, added: Definition, settings: ControllerSett
     for name in added.newest.reads:
         _check_readable(snapshot, name)
         _depth(snapshot, name, (f"{added.name}@{added.newest.number}",), depths)
+    _check_depths(snapshot, depths, settings)
+
+
+def _check_depths(snapshot: Snapshot, depths: dict[str, int], settings: ControllerSettings) -> None:
     views = [known.name for known in snapshot.definitions.values() if known.is_view]
     deepest = max((_depth(snapshot, name, (), depths) for name in views), default=0)
     if deepest > settings.view_depth_max:
@@ -219,6 +250,11 @@ def _check_readable(snapshot: Snapshot, name: str) -> None:
     if known is not None and known.is_view:
         if known.version(number) is None:
             raise no_version(known, number)
+    elif PRIVATE in base:
+        raise unsupported(
+            f"a view or saved query can't read the temporary table {base.partition('#')[0]}; "
+            "create a table that is not temporary"
+        )
     elif number is not None or base not in snapshot.collections:
         raise AlderError(
             Reason.UNKNOWN_COLLECTION, f"there is no collection or view {base!r} to read"

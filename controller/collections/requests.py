@@ -15,6 +15,7 @@ from alder.catalog.model import (
     DEBEZIUM,
     DEBEZIUM_DELETED,
     LOG_SOURCE,
+    PRIVATE,
     Collection,
     CollectionSettings,
     Snapshot,
@@ -303,7 +304,8 @@ def unknown_collection(name: str, collections: Iterable[str]) -> AlderError:
 
     The error suggests a similar name, chosen among the collections that the user is allowed to see.
     """
-    near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, collections)), n=1)
+    public = (other for other in collections if PRIVATE not in other)
+    near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, public)), n=1)
     hint = f"; did you mean {near[0]}?" if near else ""
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 

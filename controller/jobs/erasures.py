@@ -100,7 +100,12 @@ class ErasureJobs:
     async def _append(self, collection: Collection, partition: int, value: bytes) -> int:
         async def requests() -> AsyncIterator[log_pb2.AppendRequest]:
             records = log_records.encode([value])
-            yield log_pb2.AppendRequest(topic=collection.name, partition=partition, records=records)
+            yield log_pb2.AppendRequest(
+                topic=collection.name,
+                topic_id=collection.topic_id,
+                partition=partition,
+                records=records,
+            )
 
         return (await self.log.append(requests(), _APPEND_S_MAX)).token.positions[0].next_offset
 
@@ -179,7 +184,10 @@ def _out_of_reach(snapshot: Snapshot, collection: Collection, reports: Reports) 
         if name in reports.by_leaf:
             yield from reports.by_leaf[name].storage_copies
             for path in reports.by_leaf[name].unused_replicas:
-                if PurePath(path).parent.name.partition("-")[2] == collection.name:
+                if PurePath(path).parent.name.partition("-")[2] in (
+                    collection.name,
+                    collection.storage_name,
+                ):
                     yield f"the unused replica {path} on {name}"
         elif node.role == catalog_pb2.NODE_ROLE_LEAF:
             yield f"former replicas on {name}, which did not respond"

@@ -18,11 +18,7 @@ def collection_of(snapshot: Snapshot, operation: Operation) -> Collection | None
 
     The lookup is by id, because the end of a rebuild renames the rebuilt collection.
     """
-    named = snapshot.collections.get(operation.collection)
-    if named and named.collection_id == operation.collection_id:
-        return named
-    known = snapshot.collections.values()
-    return next((one for one in known if one.collection_id == operation.collection_id), None)
+    return snapshot.collection_of_id(operation.collection_id, operation.collection)
 
 
 def linked_operations(snapshot: Snapshot, job: Job) -> dict[int, Sequence[int]]:

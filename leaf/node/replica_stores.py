@@ -67,7 +67,7 @@ class ReplicaStores:
 
     def path(self, collection: Collection, shard: int) -> Path:
         """The directory of a replica."""
-        return self._directory / f"{collection.collection_id}-{collection.log_topic}" / f"{shard}"
+        return self._directory / collection.directory_name / f"{shard}"
 
     def open(self, path: Path, collection: Collection, last: int) -> Shard:
         """Opens or creates a replica. One of an earlier release is migrated first."""

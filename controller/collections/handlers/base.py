@@ -1,7 +1,7 @@
 """The state and the steps that all handlers of requests about collections share."""
 
 import asyncio
-from collections.abc import AsyncIterator, Container
+from collections.abc import AsyncIterator, Callable, Container
 from contextlib import asynccontextmanager
 from typing import Final
 
@@ -9,16 +9,18 @@ from alder.catalog.model import (
     Collection,
     Snapshot,
 )
+from alder.common_errors import unavailable, unsupported
 from alder.v1 import catalog_pb2
-from alder_common.interfaces.log_validator import LogValidator
+from alder_common.interfaces.log_validator import LogValidator, TopicFollower
 from alder_common.interfaces.tiers import LogClient, SourceReach
 from controller.catalog import Catalog, Decision
-from controller.changes import CatalogState
+from controller.changes import CatalogState, PutIdentity
 from controller.collections import (
     connectors,
     gone_files,
     requests,
 )
+from controller.collections.private_leases import PrivateLeases
 from controller.placement.new_shards import check_open_leaf
 from controller.settings import ControllerSettings
 
@@ -30,12 +32,21 @@ _LEAF_WAIT_S: Final = 10.0
 class Handlers:
     """The base of the groups of handlers, which form one object and so share its locks."""
 
-    def __init__(self, catalog: Catalog, log: LogClient, settings: ControllerSettings) -> None:
+    def __init__(
+        self,
+        catalog: Catalog,
+        log: LogClient,
+        settings: ControllerSettings,
+        monotonic_s: Callable[[], float],
+    ) -> None:
         self._catalog = catalog
         self._log = log
         self._settings = settings
         self._settling = gone_files.Settling()
-        self._defining = asyncio.Lock()
+        self._editing = asyncio.Lock()
+        self._is_commit_in_doubt = False
+        """True if the stored catalog may have a rename or drop whose commit reported a failure."""
+        self._private_leases = PrivateLeases(monotonic_s)
         self._releasing = asyncio.Lock()
         self._reach: SourceReach | None = None
         self._guard: LogValidator | None = None
@@ -48,6 +59,40 @@ class Handlers:
     def snapshot(self) -> Snapshot:
         """The newest snapshot."""
         return self._catalog.state.snapshot
+
+    @asynccontextmanager
+    async def without_edits(self) -> AsyncIterator[None]:
+        """Keeps other changes of names, topics and definitions away during the block.
+
+        The log's topics have the catalog's names in it. Raises AlderError if they can't get them.
+        """
+        async with self._editing:
+            await self._finish_edits()
+            yield
+
+    @property
+    def _topics(self) -> TopicFollower:
+        if self._guard is None:
+            raise unsupported(
+                "this controller does not keep the log, so it can't change its topics"
+            )
+        return self._guard.topic_names
+
+    async def _finish_edits(self) -> None:
+        """Makes the log follow a change that was interrupted. The caller holds the lock."""
+        if self._guard is None:
+            return
+        if self._topics.has_unfinished_commit:
+            raise unavailable("an earlier commit has not reached the catalog yet; try again")
+        await self._resolve_doubt()
+        if self._topics.is_behind:
+            await self._topics.follow_catalog()
+
+    async def _resolve_doubt(self) -> None:
+        if self._is_commit_in_doubt:
+            # A commit loads the stored catalog if that is ahead of the one in memory.
+            await self._catalog.change(lambda now: [PutIdentity(now.snapshot.identity)])
+            self._is_commit_in_doubt = False
 
     @asynccontextmanager
     async def _released(self, collection: Collection, names: Container[str]) -> AsyncIterator[None]:
@@ -64,7 +109,7 @@ class Handlers:
 
     async def _redefine(self, decide: Decision) -> CatalogState:
         async def work() -> CatalogState:
-            async with self._defining:
+            async with self.without_edits():
                 return await self._catalog.change(decide)
 
         return await self._catalog.uninterrupted(work())

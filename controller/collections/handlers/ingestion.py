@@ -125,7 +125,7 @@ class IngestionHandlers(Handlers):
         return catalog_pb2.StoreVerdictResponse(verdict=first.to_proto())
 
     async def _add_partitions(self, request: catalog_pb2.ChangeSourcesRequest) -> None:
-        async with self._defining:
+        async with self.without_edits():
             collection = self._collection(self._catalog.state, request.collection)
             sources.changed(self._catalog.state, collection, request, self._settings)  # Its errors.
             log_partitions.check_growth(collection, request.log_partitions)

@@ -1,37 +1,22 @@
-"""Creates, replaces and drops collections.
+"""Creates and drops collections.
 
 These requests change both the catalog and the topics of the log. The two changes are ordered so
 that a crash between them leaves a consistent state.
 """
 
 from collections.abc import Sequence
-from contextlib import nullcontext
-from typing import Final
 
-from alder.catalog.model import (
-    Collection,
-    CollectionSettings,
-    Snapshot,
-)
+from alder.catalog.model import CollectionSettings, Snapshot
 from alder.catalog.postgres_url import TableUrl
 from alder.common_errors import unsupported
+from alder.errors import AlderError
 from alder.v1 import catalog_pb2, log_pb2
-from alder_common.interfaces.log_validator import TopicReplacements
 from alder_common.rpc.caller import IDENTITY
-from controller.changes import RemoveCollection
-from controller.collections import (
-    connectors,
-    definitions,
-    mirrors,
-    rebuild,
-    requests,
-)
-from controller.collections.creation import all_created, replacement
+from controller.collections import connectors, definitions, mirrors, requests
+from controller.collections.creation import all_created, counted_names, created, private_request
+from controller.collections.edits import drop_changes
 from controller.collections.handlers.base import Handlers
 from controller.collections.transformations import checked_ordinal_bits
-
-_STAGED_S: Final = 60.0
-"""How long the log keeps the empty topic of a replacement that nobody has reserved."""
 
 
 class LifecycleHandlers(Handlers):
@@ -42,7 +27,7 @@ class LifecycleHandlers(Handlers):
     ) -> catalog_pb2.CreateCollectionResponse:
         """Creates a collection and its log topic, and assigns the shards to leaves.
 
-        Waits if no leaf is live. With ``or_replace``, one commit replaces the old collection.
+        Waits if no leaf is live. A private collection gets a hidden name and a lease.
 
         If the topic exists but the collection does not, an earlier attempt failed halfway. The
         existing topic is then reused, because records may have been appended to it.
@@ -53,7 +38,9 @@ class LifecycleHandlers(Handlers):
         self._catalog.check_open()
         connectors.complete_request(request)
         requests.check_create(request, self._settings)
-        if request.name in self.snapshot.collections and not (request.or_replace or request.stage):
+        if request.is_private:
+            request = private_request(self.snapshot, request)
+        elif request.name in self.snapshot.collections:
             raise requests.already_exists(request.name)
         definitions.check_unused(self.snapshot, request.name)
         bits = await checked_ordinal_bits(request.settings.transform_sql)
@@ -61,21 +48,9 @@ class LifecycleHandlers(Handlers):
         requests.check_transformed(CollectionSettings.from_proto(request.settings))
         await self._wait_for_leaf(timeout_s)
         if request.colocate_with:  # Otherwise a refusal would leave a topic behind.
-            replacement(self._catalog.state, request, self._settings, "", (0,))
-        if request.stage:
-            topic_id = await self._catalog.uninterrupted(self._stage(request, 0.0))
-            return catalog_pb2.CreateCollectionResponse(staged_topic_id=topic_id)
-        old = self.snapshot.collections.get(request.name)
-        if request.or_replace and (old or request.staged_topic_id):
-            topic_id = request.staged_topic_id or await self._catalog.uninterrupted(
-                self._stage(request, _STAGED_S)
-            )
-            async with (
-                self._released(old, [one.name for one in old.sources]) if old else nullcontext()
-            ):
-                made = await self._catalog.uninterrupted(self._replace(request, topic_id))
-        else:
-            made = await self._catalog.uninterrupted(self._create([request], timeout_s))
+            no_topic = log_pb2.CreateTopicResponse(partitions=1)
+            created(self._catalog.state, request, no_topic, self._settings)
+        made = await self._catalog.uninterrupted(self._create([request], timeout_s))
         return catalog_pb2.CreateCollectionResponse(
             collection=made.collections[request.name].to_proto(), revision=made.revision
         )
@@ -116,7 +91,8 @@ class LifecycleHandlers(Handlers):
         Raises AlderError(UNKNOWN_COLLECTION, CONFLICT, UNAVAILABLE).
         """
         self._catalog.check_open()
-        collection = self._droppable(request)
+        drop_changes(self._catalog.state, request)  # A refused request must not drop a slot.
+        collection = self._collection(self._catalog.state, request.name)
         async with self._released(collection, [one.name for one in collection.sources]):
             revision = await self._catalog.uninterrupted(self._drop(request, timeout_s))
         return catalog_pb2.DropCollectionResponse(revision=revision)
@@ -124,17 +100,30 @@ class LifecycleHandlers(Handlers):
     async def _create(
         self, creations: Sequence[catalog_pb2.CreateCollectionRequest], timeout_s: float | None
     ) -> Snapshot:
-        async with self._defining:
-            names, topics = {one.log_topic for one in self.snapshot.collections.values()}, []
-            for request in creations:
-                if request.name in self.snapshot.collections:
-                    raise requests.already_exists(request.name)
-                definitions.check_unused(self.snapshot, request.name)
-                IDENTITY.get().check_count("collections", names)
-                names.add(request.name)
-                topics.append((request, await self._create_topic(request, timeout_s)))
-            state = await self._catalog.change(lambda now: all_created(now, topics, self._settings))
+        async with self.without_edits():
+            topics: list[tuple[catalog_pb2.CreateCollectionRequest, log_pb2.CreateTopicResponse]]
+            topics = []
+            try:
+                for request in creations:
+                    if request.name in self.snapshot.collections:
+                        raise requests.already_exists(request.name)
+                    definitions.check_unused(self.snapshot, request.name)
+                    names = counted_names(self.snapshot, request.name)
+                    names.update(earlier.name for earlier, _ in topics)
+                    IDENTITY.get().check_count("collections", names)
+                    topics.append((request, await self._create_topic(request, timeout_s)))
+                state = await self._catalog.change(
+                    lambda now: all_created(now, topics, self._settings, self._first_name)
+                )
+            except AlderError:
+                if self._guard and any(request.is_private for request, _ in topics):
+                    self._topics.has_leftovers = True
+                raise
+        self._private_leases.renew(request.name for request in creations if request.is_private)
         return state.snapshot
+
+    def _first_name(self, name: str) -> str:
+        return self._topics.first_name(name) if self._guard else ""
 
     async def _create_topic(
         self, request: catalog_pb2.CreateCollectionRequest, timeout_s: float | None
@@ -143,45 +132,11 @@ class LifecycleHandlers(Handlers):
         topic = log_pb2.CreateTopicRequest(topic=request.name, partitions=partitions)
         return await self._log.create_topic(topic, timeout_s)
 
-    @property
-    def _replacements(self) -> TopicReplacements:
-        if self._guard is None:
-            raise unsupported("this controller does not keep the log, so it can't replace a table")
-        return self._guard.replacements
-
-    async def _stage(self, request: catalog_pb2.CreateCollectionRequest, keep_s: float) -> str:
-        partitions = requests.log_partitions(request, self._settings)
-        replacement(self._catalog.state, request, self._settings, "", (0,))  # Only for its errors.
-        return await self._replacements.stage(request.name, partitions, keep_s)
-
-    async def _replace(
-        self, request: catalog_pb2.CreateCollectionRequest, topic_id: str
-    ) -> Snapshot:
-        async with self._defining, self._replacements.committing(request.name, topic_id) as ends:
-            definitions.check_unused(self.snapshot, request.name)
-            state = await self._catalog.change(
-                lambda now: replacement(now, request, self._settings, topic_id, ends)
-            )
-        return state.snapshot
-
     async def _drop(
         self, request: catalog_pb2.DropCollectionRequest, timeout_s: float | None
     ) -> int:
-        name = request.name
-        async with self._defining:
-            self._droppable(request)
-            await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=name), timeout_s)
-            state = await self._catalog.change(
-                lambda state: (
-                    *definitions.drop_readers(state.snapshot, request),
-                    *rebuild.aborted(state, self._collection(state, name)),
-                    RemoveCollection(name),
-                )
-            )
+        async with self.without_edits():
+            drop_changes(self._catalog.state, request)  # Its errors.
+            await self._log.delete_topic(log_pb2.DeleteTopicRequest(topic=request.name), timeout_s)
+            state = await self._catalog.change(lambda now: drop_changes(now, request))
         return state.snapshot.revision
-
-    def _droppable(self, request: catalog_pb2.DropCollectionRequest) -> Collection:
-        collection = self._collection(self._catalog.state, request.name)
-        rebuild.check_serves(collection)
-        definitions.drop_readers(self.snapshot, request)  # Its errors.
-        return collection

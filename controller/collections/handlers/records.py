@@ -75,7 +75,7 @@ class RecordHandlers(Handlers):
             raise unsupported(
                 "this controller does not keep the log, so it can't start a new log generation"
             )
-        async with self._defining:
+        async with self.without_edits():
             collection = self._collection(self._catalog.state, request.collection)
             rebuild.check_serves(collection)
             await self._guard.new_generation(collection)
