@@ -155,6 +155,8 @@ class Submission:
     """How many records at the start of the payload were found to be in the log already."""
     check: Callable[[], None] | None = field(default=None, repr=False)
     """Runs just before the write, and may refuse it with AlderError."""
+    is_commit: bool = False
+    """Readers must see all of the payload's records, or none."""
 
 
 def payloads(request: log_pb2.AppendRequest, settings: LogSettings) -> list[Payload]:

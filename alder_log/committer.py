@@ -10,7 +10,7 @@ import asyncio
 import logging
 import time
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -21,6 +21,7 @@ from alder_common.tasks.signal import Signal
 from alder_log.appending import Submission
 from alder_log.group import Group
 from alder_log.place import Refusal
+from alder_log.topics import Topic
 
 logger = logging.getLogger(__name__)
 GATHER_FACTOR: Final = 2.0
@@ -59,8 +60,7 @@ class Timestamps:
 class GroupCommitter:
     """Writes queued appends to the log in groups, with one fsync per group.
 
-    No other code writes blocks. The committer holds the lock ``exclusive`` during a commit, so that
-    no other write to the store runs at the same time.
+    It holds the lock ``exclusive`` during a write, so that no other runs at the same time.
     """
 
     new_group: Callable[[], Group]
@@ -71,7 +71,7 @@ class GroupCommitter:
     fail_store: Callable[[AlderError], AlderError]
     check_name: Callable[[str], None] = lambda name: None
     settled: Signal = field(default_factory=Signal)
-    """Notified when a producer has no more records in the queue."""
+    """Notified when a producer has no more records in the queue, and for :meth:`drain`."""
     _newest: dict[bytes, Submission] = field(default_factory=dict)
     """The last submission of each producer, until it has an outcome."""
     _unsettled: dict[int, Submission] = field(default_factory=dict)
@@ -80,6 +80,7 @@ class GroupCommitter:
     _arrived: asyncio.Event = field(default_factory=asyncio.Event)
     _closing: bool = False
     _is_gathering: bool = False
+    _is_draining: bool = False
     _expected: int = 0
     """How many appends were in progress at the end of the last commit."""
     _commit_s: float = 0.0
@@ -105,6 +106,17 @@ class GroupCommitter:
         last = self._newest.get(submission.producer)
         return last is not None and submission.sequence < last.sequence + last.payload.records
 
+    async def drain(self, topics: Sequence[Topic]) -> None:
+        """Waits until no payload for these topics is queued or being written. Raises AlderError."""
+        while any(
+            entry.partition.topic in topics for entry in (*self._unsettled.values(), *self._queue)
+        ):
+            if self.stall:
+                raise self.stall.with_traceback(None)
+            self._is_draining = True
+            self._arrived.set()
+            await self.settled.wait()
+
     async def run(self) -> None:
         """Commits queued records in a loop. After :meth:`close`, drains the queue and returns."""
         while self._queue or not self._closing:
@@ -121,6 +133,9 @@ class GroupCommitter:
             finally:
                 alarm.cancel()
                 self.stall = None
+                if self._is_draining:
+                    self._is_draining = False
+                    self.settled.notify()
             self._commit_s = time.monotonic() - begun_s
 
     def close(self) -> None:
@@ -146,7 +161,7 @@ class GroupCommitter:
                 timer.cancel()
 
     def _is_group_complete(self) -> bool:
-        if self._closing or len(self._queue) >= self._expected:
+        if self._closing or self._is_draining or len(self._queue) >= self._expected:
             return True
         return self._queue[-1].payload.size_bytes > SMALL_BYTES_MAX
 

@@ -4,7 +4,9 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Final
 
 from alder.common_errors import conflict, unavailable
+from alder.v1.storage_pb2 import LogCommit
 from alder_log.appending import Payload, Submission
+from alder_log.commits.index import entries_of
 from alder_log.history import Bounds, History
 from alder_log.place import PlacedBlock
 from alder_log.producers import Producer, Producers, truncation_key
@@ -26,7 +28,11 @@ class Group:
         """The new history of each partition that the current log generation first writes to."""
         self.producers: dict[bytes, bytes] = {}
         self._known = producers
-        self._generation = generation
+        self.entries: dict[bytes, bytes | None] = {}
+        """The entries of commits to store; see :mod:`alder_log.commits.keys`."""
+        self.generation = generation
+        self._commits: list[tuple[Partition, int, int]] = []
+        """The partition, first offset and end offset of each payload that is a commit."""
         self._now_us = now_us
         self._payloads: dict[Partition, list[Payload]] = {}
         self.ends: dict[Partition, int] = {}
@@ -40,7 +46,10 @@ class Group:
         """
         partition, payload, key = entry.partition, entry.payload, entry.producer
         if not key:
-            return {partition.number: self._place(partition, payload)}
+            end = self._place(partition, payload)
+            if entry.is_commit:
+                self._commits.append((partition, end - payload.records, end))
+            return {partition.number: end}
         producer = self._producer(key)
         if entry.connector_state is not None:
             return self._add_with_state(entry, producer)
@@ -58,8 +67,15 @@ class Group:
             self.producers[key] = producer.encode()
         return producer.ends_since(entry.sequence)
 
+    def reserve(self, partition: Partition, records: int) -> None:
+        """Assigns offsets to the first records of a partition in this group."""
+        begin = partition.bounds.end
+        self.ends[partition] = begin + records
+        if partition.history.last_generation != self.generation:
+            self.histories[partition] = partition.history.written(begin, self.generation)
+
     def add_truncation(self, topic_id: bytes, ends: Mapping[int, int]) -> None:
-        """Records that the group's statement deletes all rows before these offsets."""
+        """Records that the group's commit deletes all rows before these offsets."""
         self.producers[truncation_key(topic_id)] = Producer(self._now_us, ends=ends).encode()
 
     def blocks(self, timestamps: Callable[[int], int]) -> list[PlacedBlock]:
@@ -74,8 +90,10 @@ class Group:
                 records = sum(part.records for part in parts)
                 first_us = timestamps(records)
                 place = spec, partition.number, offset
-                blocks.append(PlacedBlock(*place, records, first_us, parts, self._generation))
+                blocks.append(PlacedBlock(*place, records, first_us, parts, self.generation))
                 offset += records
+        for commit in self._commits:
+            self._record(blocks, *commit)
         return blocks
 
     def publish(self) -> None:
@@ -84,6 +102,24 @@ class Group:
         for partition, end in self.ends.items():
             partition.history = self.histories.get(partition, partition.history)
             partition.move(Bounds(partition.bounds.begin, end))
+
+    def _record(
+        self, blocks: list[PlacedBlock], partition: Partition, begin: int, end: int
+    ) -> None:
+        """Adds the record of a commit, which is a part of one block."""
+        spec = partition.topic.spec
+        before = [sibling.bounds.end for sibling in partition.topic.partitions]
+        for block in (block for block in blocks if block.topic is spec):
+            block_end = before[block.partition] = block.first_offset + block.records
+            if block.partition == partition.number and end <= block_end:
+                first_us = block.first_timestamp_us + begin - block.first_offset
+                break
+        before[partition.number] = begin
+        commit = LogCommit(
+            first_us=first_us, end_us=first_us + end - begin, before=before, after=before
+        )
+        commit.after[partition.number] = end
+        self.entries |= entries_of(spec.key, commit)
 
     def _producer(self, key: bytes) -> Producer:
         changed = self.producers.get(key)
@@ -104,9 +140,7 @@ class Group:
 
     def _place(self, partition: Partition, payload: Payload) -> int:
         if partition not in self.ends:
-            begin = self.ends[partition] = partition.bounds.end
-            if partition.history.last_generation != self._generation:
-                self.histories[partition] = partition.history.written(begin, self._generation)
+            self.reserve(partition, 0)
         self._payloads.setdefault(partition, []).append(payload)
         self.ends[partition] += payload.records
         return self.ends[partition]

@@ -5,7 +5,7 @@ under every version of the tailers' rules, so that a conflict is never missed.
 """
 
 from functools import cache
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -19,7 +19,6 @@ from alder_common.catalog.key_types import compared_type, typed_texts
 if TYPE_CHECKING:
     import duckdb
 
-Hashes = NDArray[np.uint64]
 _HASHES: Final = r"""
 SELECT hash(CASE WHEN regexp_matches(k, '^\s*[{[]') THEN '{'
     ELSE coalesce((try_cast(k AS DOUBLE) + 0)::VARCHAR, k) END) AS h FROM (SELECT %s AS k FROM t)
@@ -31,7 +30,14 @@ _REPEATS_KEY: Final = (
 )
 
 
-def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "", key_type: str = "") -> Hashes:
+class Hashed(NamedTuple):
+    """Hashes, each with the index of the key or record that it belongs to."""
+
+    hashes: NDArray[np.int64]
+    indexes: NDArray[np.int64]
+
+
+def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "", key_type: str = "") -> Hashed:
     """The hash of each key, which is given as text or as its bytes.
 
     A key that is paired with a shard key is an object. The hash of its member at ``key_path``
@@ -39,14 +45,15 @@ def of_keys(keys: pa.Array | pa.ChunkedArray, key_path: str = "", key_type: str 
     """
     keys = keys.cast(pa.binary())
     hashes = _hashes("try(decode(v))", keys, {}, key_type)
-    objects = keys.filter(pc.starts_with(keys, "{"))
+    objects = np.flatnonzero(pc.starts_with(keys, "{"))
     if not (key_path and len(objects)):
-        return hashes
+        return Hashed(hashes, np.arange(len(keys)))
     member = {"pointer": paths.json_pointer([key_path])}
-    return np.append(hashes, _hashes(_DOCUMENT_KEY, objects, member, key_type))
+    hashes = np.append(hashes, _hashes(_DOCUMENT_KEY, keys.take(objects), member, key_type))
+    return Hashed(hashes, np.append(np.arange(len(keys)), objects))
 
 
-def of_records(records: pa.Table, key_path: str, key_type: str = "") -> Hashes | None:
+def of_records(records: pa.Table, key_path: str, key_type: str = "") -> Hashed | None:
     """The hashes of the keys of documents and deletions; None if a record may have any key."""
     if not key_path:
         return None
@@ -57,22 +64,22 @@ def of_records(records: pa.Table, key_path: str, key_type: str = "") -> Hashes |
     if _query(_REPEATS_KEY, documents, {"name": keys[0]})[0].as_py():
         return None
     hashes = _hashes(_DOCUMENT_KEY, documents, {"pointer": paths.json_pointer(keys)}, key_type)
-    deleted = records[KEY].filter(is_deletion)
-    if not len(deleted):
-        return hashes
-    return np.append(
-        hashes, of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path, key_type)
-    )
+    indexes, deletions = np.flatnonzero(pc.invert(is_deletion)), np.flatnonzero(is_deletion)
+    if not len(deletions):
+        return Hashed(hashes, indexes)
+    deleted = records[KEY].take(deletions)
+    hashed = of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path, key_type)
+    return Hashed(np.append(hashes, hashed.hashes), np.append(indexes, deletions[hashed.indexes]))
 
 
 def _hashes(
     key_sql: str, values: pa.ChunkedArray, parameters: dict[str, str], key_type: str
-) -> Hashes:
+) -> NDArray[np.int64]:
     if target := compared_type(key_type):
         texts = _query(f"SELECT {key_sql} FROM t", values, parameters).combine_chunks()
         key_sql, values, parameters = "v", pa.chunked_array([typed_texts(texts, target)]), {}
-    hashes: Hashes = _query(_HASHES % key_sql, values, parameters).to_numpy()
-    return hashes
+    hashes: NDArray[np.uint64] = _query(_HASHES % key_sql, values, parameters).to_numpy()
+    return hashes.view(np.int64)
 
 
 def _query(sql: str, values: pa.ChunkedArray, parameters: dict[str, str]) -> pa.ChunkedArray:

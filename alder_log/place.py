@@ -1,10 +1,11 @@
 """The interfaces of the log's storage backends (a directory or Kafka). All methods are blocking."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
-from typing import NamedTuple, Protocol
+from types import MappingProxyType
+from typing import Final, NamedTuple, Protocol
 
 import pyarrow as pa
 
@@ -16,6 +17,8 @@ from alder_log.block import COMPRESSION, Block, payload_of
 from alder_log.history import Bounds, History
 from alder_log.topics import TopicSpec
 
+NO_ENTRIES: Final[Mapping[bytes, bytes | None]] = MappingProxyType({})
+
 
 class Refusal(AlderError):
     """The store refused one change, and a retry won't help.
@@ -24,9 +27,20 @@ class Refusal(AlderError):
     """
 
 
+class EncodedRecords(NamedTuple):
+    """The records of a block as they are stored, and their size before that."""
+
+    data: bytes
+    has_types: bool
+    size_bytes: int
+
+
 @dataclass(frozen=True)
 class PlacedBlock:
-    """A block to write, with its topic, partition, offsets and timestamps."""
+    """A block to write, with its topic, partition, offsets and timestamps.
+
+    Its records are in ``payloads``, or else in ``encoded``.
+    """
 
     topic: TopicSpec
     partition: int
@@ -35,6 +49,7 @@ class PlacedBlock:
     first_timestamp_us: int
     payloads: tuple[Payload, ...]
     generation: int
+    encoded: EncodedRecords | None = None
 
     @cached_property
     def table(self) -> pa.Table:
@@ -43,6 +58,9 @@ class PlacedBlock:
 
     def block(self) -> Block:
         """Encodes the records as a block for the store."""
+        if self.encoded:
+            data, has_types, _ = self.encoded
+            return Block(self.first_offset, self.records, self.first_timestamp_us, data, has_types)
         # A table that was built from documents has no rest of another buffer to remove.
         is_built = all(isinstance(one.content, list) for one in self.payloads)
         payload = to_bytes(self.table, COMPRESSION) if is_built else payload_of(self.table)
@@ -90,13 +108,14 @@ class Recovered:
 
     ``next_timestamp_us`` is the lowest unused timestamp. ``is_copy`` is True if the log's files may
     be a copy, such as a restored backup. The files count as a copy if they are not the files that
-    :meth:`Storage.confirm` last marked as validated.
+    :meth:`Storage.confirm` last marked as validated. ``intent`` is the stored ``EditIntent``.
     """
 
     topics: Sequence[StoredTopic]
     producers: Mapping[bytes, bytes]
     next_timestamp_us: int
     is_copy: bool
+    intent: bytes | None = None
 
 
 class Storage(Protocol):
@@ -118,7 +137,11 @@ class Storage(Protocol):
         group: Sequence[PlacedBlock],
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
+        entries: Mapping[bytes, bytes | None] = NO_ENTRIES,
     ) -> None: ...
+
+    def entries(self, begin: bytes, end: bytes) -> Generator[tuple[bytes, bytes]]: ...
+    def entry_at(self, key: bytes, prefix: bytes) -> tuple[bytes, bytes] | None: ...
 
     def read(self, wanted: ReadRange) -> memoryview: ...
 

@@ -10,7 +10,7 @@ import time
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from alder.common_errors import invalid
 from alder.conversion.log_records import request_bytes
@@ -37,6 +37,9 @@ from alder_log.appending import (
 )
 from alder_log.archive.reader import ArchiveReader
 from alder_log.budget import ByteBudget
+from alder_log.commits.call import Announcer, CommitCall, LogParts
+from alder_log.commits.edits import UnappliedEdits, awaiting_edits
+from alder_log.commits.index import CommitList
 from alder_log.committer import GroupCommitter
 from alder_log.disk import LogDisk
 from alder_log.erasing import Eraser
@@ -103,6 +106,8 @@ class EmbeddedLog:
         """Applies the changes of the catalog that commits have."""
         self.inspector: Inspector | None = None
         """Finds the appended records that will go to quarantine. The log itself decodes none."""
+        self.announcer: Announcer | None = None
+        """Tells the readers of topics that they must not divide commits."""
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
         self.starts = (
             None if self._place.is_shared else Starts(self._disk, self.reads, self.exclusively)
@@ -117,7 +122,8 @@ class EmbeddedLog:
         self._exclusive = asyncio.Lock()
         self.reservations = Reservations()
         self._pending = ByteBudget(self.settings.pending_bytes_max)
-        self._changes: set[asyncio.Task[object]] = set()
+        self._changes: set[asyncio.Future[Any]] = set()
+        self._edits = UnappliedEdits(self.topics, self._disk, self.exclusively)
 
     async def start(self) -> None:
         """Opens the store and reads its topics. Raises AlderError(UNAVAILABLE, CORRUPT)."""
@@ -132,7 +138,24 @@ class EmbeddedLog:
             self.settings.group_bytes_max,
             self._pending.give_back,
             self._disk.fail,
-            self.reservations.check,
+            self.topics.check_not_changing,
+        )
+        self._edits.adopt(recovered.intent)
+        self._parts = LogParts(
+            self,
+            self.settings,
+            self.topics,
+            self.reads,
+            self._writes,
+            self._disk,
+            self._edits,
+            self.exclusively,
+            self._place.is_shared,
+            self._directory and self._directory.parent,
+            self._store_refusal,
+            self._queue,
+            self._committer.drain,
+            self._run_to_end,
         )
         self.topics.is_open = True
         self._committing = asyncio.create_task(keep_running("log commits", self._committer.run))
@@ -148,6 +171,22 @@ class EmbeddedLog:
         running = self._maintaining, self._committing, *self._changes
         await asyncio.gather(*running, return_exceptions=True)
         await self._disk.close()
+
+    async def redo_edits(self) -> None:
+        """Gives the catalog the changes of an interrupted commit. A failure is retried later.
+
+        Call it after setting :attr:`editor`, and before the log gets calls.
+        """
+        if self.editor and self._edits.exist:
+            try:
+                await self._edits.redo(self.editor)
+            except AlderError as error:
+                logger.error("a commit has yet to change the catalog: %s", error)
+
+    @property
+    def has_unfinished_commit(self) -> bool:
+        """True while the store may have an intent to change the catalog."""
+        return self._edits.exist or self._edits.is_applying or self._edits.is_in_doubt
 
     @property
     def has_topics(self) -> bool:
@@ -224,7 +263,8 @@ class EmbeddedLog:
     ) -> log_pb2.AppendResponse:
         """Appends the records from a stream of messages. Responds when all records are durable.
 
-        If a call fails or is cancelled, some of its records may be in the log, and stay there.
+        If a call fails or is cancelled, some of its records may be in the log, and stay there,
+        unless it is a commit (:mod:`alder_log.commits`).
         Raises AlderError(UNKNOWN_COLLECTION, INVALID_ARGUMENT, LIMIT, UNAVAILABLE, DEADLINE,
         CONFLICT, IDENTITY_CHANGED, CORRUPT).
         """
@@ -261,13 +301,13 @@ class EmbeddedLog:
         Raises AlderError: UNKNOWN_COLLECTION, OUT_OF_RANGE (records of that time were truncated),
         CORRUPT, UNAVAILABLE.
         """
-        topic = self.topics.get(request.topic)
+        topic = self.topics.get(request.topic, request.topic_id)
         if not 0 <= request.hold_ms <= _HOLD_MS_MAX:
             raise invalid(f"hold_ms must be 0 to {_HOLD_MS_MAX}, not {request.hold_ms}")
         topic.held_until_s = max(topic.held_until_s, time.monotonic() + request.hold_ms / 1_000)
         response = log_pb2.OffsetsResponse(
             topic_id=str(topic.spec.topic_id),
-            problem=self._problem(request.topic),
+            problem=self._problem(topic.spec.name),
             warning=topic.warning,
         )
         moment_us = request.at_timestamp_us if request.HasField("at_timestamp_us") else None
@@ -275,11 +315,15 @@ class EmbeddedLog:
             # Records that have a timestamp but are not on disk yet must be visible to the search.
             async with self._exclusive:
                 response.ahead_us = self._writes.advance_past(moment_us)
+        if request.waits_for_commit or (moment_us and not response.ahead_us):
+            await self.wait_for_commit(topic, moment_us or self.now_us())
+        if moment_us is not None and not response.ahead_us:
+            moment_us = await self._before_commit(topic, moment_us)
         if self._place.is_shared and self._disk.failure is not None:
             # Readers may have the records of the failed write, or of another controller.
             raise self._disk.failure.with_traceback(None)
-        response.time_us = self.now_us() - 1
-        for partition in topic.partitions:
+        response.time_us, partitions = self._writes.settled_us(topic), topic.partitions
+        for partition in partitions:
             bounds, history = partition.bounds, partition.history
             entry = response.partitions.add(
                 partition=partition.number,
@@ -292,9 +336,24 @@ class EmbeddedLog:
             )
             for lost in history.lost:
                 entry.lost.add(begin=lost.begin, end=lost.end)
-            if moment_us is not None and not response.ahead_us:
+        if moment_us is not None and not response.ahead_us:
+            for partition, entry in zip(partitions, response.partitions, strict=True):
                 entry.at_offset = await self.reads.first_after(partition, moment_us)
         return response
+
+    async def wait_for_commit(self, topic: Topic, until_us: int) -> None:
+        """Waits until a topic's commits up to a log time are readable. Raises AlderError."""
+        if 0 < topic.unpublished_us <= until_us:
+            async with topic.commit_lock:
+                if topic.unpublished_us:
+                    raise awaiting_edits()
+
+    async def _before_commit(self, topic: Topic, moment_us: int) -> int:
+        """The time itself, or the time just before the topic's commit that it would divide."""
+        commit = await self._disk.read(
+            lambda store: CommitList(store, topic.spec.key).first_ending_after(moment_us + 1)
+        )
+        return min(moment_us, commit.first_us - 1) if commit else moment_us
 
     async def producer(
         self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
@@ -344,7 +403,9 @@ class EmbeddedLog:
             self.check_writable()
             entries = self._writes.producers.of_topic(topic.spec.key)
             saved = SavedLog(
-                time_us=self.now_us(), producer_keys=entries, producer_entries=entries.values()
+                time_us=self._writes.settled_us(topic) + 1,
+                producer_keys=entries,
+                producer_entries=entries.values(),
             )
             for one in topic.partitions:
                 saved.partitions.add(end=one.bounds.end, history=one.history.encode())
@@ -390,24 +451,30 @@ class EmbeddedLog:
     async def _append(
         self, requests: AsyncIterator[log_pb2.AppendRequest]
     ) -> log_pb2.AppendResponse:
-        self.topics.check_open()
         call = AppendCall(self.settings.call_bytes_max)
         topic: Topic | None = None
+        name = ""
         async for request in requests:
+            if topic is None and request.HasField("commit"):
+                return await CommitCall(self._parts).run(request, aiter(requests))
             self.topics.check_open()
             if topic is None:
                 if request.statement.HasField("reserve_s"):
                     await self.exclusively(self._reserve, request)
                     break
                 staged_id = request.topic_id if request.statement.reservation else ""
-                topic = self.topics.get(request.topic, staged_id)
+                name, topic = request.topic, self.topics.get(request.topic, staged_id)
                 if request.HasField("statement"):
                     return await self._statement(topic, request, aiter(requests))
-            elif request.topic not in ("", topic.spec.name):
+            elif request.topic not in ("", name):
                 raise invalid(
-                    f"an append call can write to only one topic, not to {topic.spec.name} and "
+                    f"an append call can write to only one topic, not to {name} and "
                     f"{request.topic}; use a separate call for each topic"
                 )
+            elif topic.spec.name != name:
+                raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was renamed during the append")
+            if request.HasField("commit"):
+                raise invalid("the field commit must be in all messages of a call, or in none")
             await self._submit(call, topic, request)
         await call.budget.emptied()
         call.check()
@@ -425,8 +492,7 @@ class EmbeddedLog:
 
     async def _commit_in_group(self, entry: Submission) -> None:
         await entry.call.budget.take(entry.payload.size_bytes)
-        await self._pending.take(entry.payload.size_bytes)
-        self._committer.submit(entry)
+        await self._queue(entry)
         await entry.call.budget.emptied()
         entry.call.check()
 
@@ -439,6 +505,8 @@ class EmbeddedLog:
         name = topic.spec.name
         if refusal := self._refusal(name):
             raise refusal.with_traceback(None)
+        if topic.awaits_edits:
+            raise awaiting_edits()
         if self.topics.get(name) is not topic or (
             request.topic_id and request.topic_id != str(topic.spec.topic_id)
         ):
@@ -460,20 +528,35 @@ class EmbeddedLog:
         for payload in batches:
             await call.budget.take(payload.size_bytes)
             call.check()
-            await self._pending.take(payload.size_bytes)
             entry = Submission(call, partition, payload, producer, sequence, state)
-            try:
-                if producer and state is None:
-                    await self._check_repeats(entry, request.producer)
-            except BaseException:
-                self._pending.give_back(payload.size_bytes)
-                raise
-            self._committer.submit(entry)
+            await self._queue(entry, request.producer if producer and state is None else "")
             sequence += payload.records
             # A connector has no sender to report to.
             if self.inspector and state is None:
                 inspection = self.inspector(topic.spec.name, payload.content)
                 await call.inspect(inspection, payload.records)
+
+    async def _queue(self, entry: Submission, producer_name: str = "") -> None:
+        """Hands a payload to the committer, at a moment when no commit has locked its topic."""
+        topic, size_bytes = entry.partition.topic, entry.payload.size_bytes
+        while True:
+            await self._pending.take(size_bytes)
+            try:
+                if producer_name:
+                    await self._check_repeats(entry, producer_name)
+            except BaseException:
+                self._pending.give_back(size_bytes)
+                raise
+            if not topic.commit_lock.locked():
+                break
+            # A waiting payload must not use up the budget of other topics.
+            self._pending.give_back(size_bytes)
+            async with topic.commit_lock:
+                if topic.awaits_edits:
+                    raise awaiting_edits()
+                if refusal := self.topics.refusal(topic.spec.name):
+                    raise refusal.with_traceback(None)
+        self._committer.submit(entry)
 
     async def _check_repeats(self, entry: Submission, name: str) -> None:
         """Compares the records that the commit will skip, including those stored meanwhile."""
@@ -508,8 +591,10 @@ class EmbeddedLog:
         return key
 
     def _refusal(self, name: str) -> AlderError | None:
-        disk = self._disk
-        return self.topics.refusal(name) or disk.shortage or disk.failure or self._committer.stall
+        return self.topics.refusal(name) or self._store_refusal()
+
+    def _store_refusal(self) -> AlderError | None:
+        return self._disk.shortage or self._disk.failure or self._committer.stall
 
     def _problem(self, name: str) -> common_pb2.Problem | None:
         error = (
@@ -531,10 +616,18 @@ class EmbeddedLog:
                 self.topics.check_open()
                 return await work(*given)
 
-        task = asyncio.create_task(alone())
+        return await self._run_to_end(alone())
+
+    async def _run_to_end[Result](self, work: Awaitable[Result]) -> Result:
+        task = asyncio.ensure_future(work)
         self._changes.add(task)
         task.add_done_callback(self._changes.discard)
         return await asyncio.shield(task)
+
+    async def _recover(self) -> None:
+        if (recovered := await self._writes.recover()) and not self._edits.is_applying:
+            self._edits.adopt(recovered.intent)
+            self._edits.is_in_doubt = False
 
     async def _maintain(self) -> None:
         # Kafka applies its retention also while no controller runs, so check soon after the start.
@@ -545,7 +638,9 @@ class EmbeddedLog:
             if self._disk.failure is not None:
                 # Reopening needs disk space, and a store that stays open can still be read.
                 if self._disk.shortage is None:
-                    await self.exclusively(self._writes.recover)
+                    await self.exclusively(self._recover)
+            elif self._edits.exist and self.editor:
+                await self.redo_edits()
             elif self.reads.found_expired or time.monotonic() >= due_s:
                 due_s, self.reads.found_expired = time.monotonic() + RETENTION_CHECK_S, False
                 try:

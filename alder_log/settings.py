@@ -28,6 +28,12 @@ class LogSettings:
     """
     pending_bytes_max: int = 64 << 20
     """The maximum number of unwritten bytes of all append calls together."""
+    commit_bytes_max: int = 16 << 30
+    """The maximum size of one commit. Its records wait in a temporary file beside the log."""
+    kafka_commit_bytes_max: int = 256 << 20
+    """The same for a log in Kafka, where a commit is one transaction that is sent from memory."""
+    commit_silence_s: float = 60.0
+    """How long a commit's call may be without a message before its records are discarded."""
     partitions_max: int = 1024
     disk_free_bytes_min: int = 64 << 20
     """The log rejects appends while its disk has less free space than this."""

@@ -42,14 +42,14 @@ class _WrittenKeys:
     """The hashes of the keys that a statement writes, each with the number of its part."""
 
     def __init__(self) -> None:
-        self._parts: list[key_hashes.Hashes] = []
+        self._parts: list[np.ndarray] = []
         self._sorted = self._owners = np.empty(0, np.int64)
         self.count = 0
 
     def add(self, keys: bytes, read: log_pb2.StatementPart) -> None:
         """Adds the keys of the next part, which are encoded like the values of records."""
         decoded = log_records.decode(keys)[log_records.VALUE]
-        self._parts.append(key_hashes.of_keys(decoded, read.key_path, read.key_type))
+        self._parts.append(key_hashes.of_keys(decoded, read.key_path, read.key_type).hashes)
         self.count += len(decoded)
         if self.count > KEYS_MAX:
             raise over_limit(f"a statement may write at most {KEYS_MAX:,} keys")
@@ -66,7 +66,7 @@ class _WrittenKeys:
             order = np.argsort(hashes, kind="stable")
             owners = np.repeat(np.arange(len(self._parts)), list(map(len, self._parts)))
             self._sorted, self._owners = hashes[order], owners[order]
-        wanted = others.view(np.int64)
+        wanted = others.hashes
         last = np.searchsorted(self._sorted, wanted, side="right") - 1
         return bool(((self._sorted[last] == wanted) & (self._owners[last] >= first_part)).any())
 

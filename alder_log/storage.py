@@ -14,15 +14,25 @@ from pathlib import Path
 from typing import Final
 
 from alder.conversion import arrow_ipc
-from alder.v1.storage_pb2 import LogObject
+from alder.v1.storage_pb2 import LogObject, UnfinishedCommit
 from alder_common.store.failures import FIRST_FILE, gone
 from alder_common.store.options import FamilyOptions
 from alder_common.store.purging import purge
 from alder_common.store.rocksdb import Batch, Store, prefix_end
 from alder_log import block as blocks
 from alder_log.block import block_key, corrupt, partition_prefix
+from alder_log.commits import keys
+from alder_log.commits.keys import timed_key
 from alder_log.history import Bounds, History
-from alder_log.place import Archived, PlacedBlock, ReadRange, Recovered, Storage, StoredTopic
+from alder_log.place import (
+    NO_ENTRIES,
+    Archived,
+    PlacedBlock,
+    ReadRange,
+    Recovered,
+    Storage,
+    StoredTopic,
+)
 from alder_log.records import read_blocks
 from alder_log.topics import TopicSpec
 
@@ -76,8 +86,13 @@ class LogStorage:
         The end offset of a partition comes from its last block. Raises AlderError(CORRUPT) if that
         block is damaged, because the next offset to assign is then unknown.
         """
+        for entry in _entries(self._store, keys.UNFINISHED).values():
+            self.abort(UnfinishedCommit.FromString(entry))
         stored = self._store.get(_META, _TIMESTAMP)
         next_timestamp_us = _INT64.unpack(stored)[0] if stored is not None else 0
+        # A repair recognizes the blocks of an aborted commit by their times.
+        for aborted in aborted_in(self._store):
+            next_timestamp_us = max(next_timestamp_us, aborted.end_us)
         topics = []
         known = _entries(self._store, _HISTORY)
         for spec in topics_in(self._store):
@@ -100,7 +115,8 @@ class LogStorage:
             expired = expired_in(self._store, spec)
             topics.append(StoredTopic(spec, bounds, histories, expired, archived))
         is_copy = self._store.get(_META, _CONFIRMED) != self._store.fingerprint()
-        return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy)
+        intent = self._store.get(_META, keys.INTENT)
+        return Recovered(topics, producers_in(self._store), next_timestamp_us, is_copy, intent)
 
     def confirm(self) -> None:
         """Marks the log's files as validated, by storing their fingerprint.
@@ -116,12 +132,19 @@ class LogStorage:
         group: Sequence[PlacedBlock],
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
+        entries: Mapping[bytes, bytes | None] = NO_ENTRIES,
     ) -> None:
         """Writes blocks, partition histories and producer entries atomically and durably.
 
-        A value of None in ``producers`` removes that producer's entry.
+        ``entries`` have the keys of :mod:`alder_log.commits.keys`. A value of None, there or in
+        ``producers``, removes an entry.
         """
         batch = self._store.batch()
+        for key, entry in entries.items():
+            if entry is None:
+                batch.delete(_META, key)
+            else:
+                batch.put(_META, key, entry)
         for key, history in histories.items():
             batch.put(_META, _HISTORY + key, history.encode())
         batch.put_all(_META, {_PRODUCER + key: one for key, one in producers.items() if one})
@@ -131,6 +154,29 @@ class LogStorage:
         for placed in group:
             key = block_key(placed.topic.key, placed.partition, placed.first_offset)
             batch.put(BLOCKS, key, blocks.encode(key, placed.block()))
+        self._store.write(batch, sync=True)
+
+    def entries(self, begin: bytes, end: bytes) -> Generator[tuple[bytes, bytes]]:
+        """Yields the entries of commits with keys in ``[begin, end)``. Close the generator."""
+        return self._store.scan(_META, begin, end)
+
+    def entry_at(self, key: bytes, prefix: bytes) -> tuple[bytes, bytes] | None:
+        """The entry of a commit with the largest key up to ``key`` that begins with ``prefix``."""
+        return self._store.floor(_META, key, prefix)
+
+    def forget_commits(self, topic: TopicSpec, begin_us: int, end_us: int) -> None:
+        """Removes the records of a topic's commits whose ends are in this range of times."""
+        batch = self._store.batch()
+        _forget_commits(batch, topic, begin_us, end_us)
+        self._store.write(batch, sync=True)
+
+    def abort(self, commit: UnfinishedCommit) -> None:
+        """Removes the blocks of a commit that was not decided."""
+        batch = self._store.batch()
+        for prefix, offset in zip(commit.partitions, commit.first_offsets, strict=True):
+            batch.delete_range(BLOCKS, prefix + _INT64.pack(offset), prefix + b"\xff")
+        batch.delete(_META, timed_key(keys.UNFINISHED, commit.first_us))
+        batch.put(_META, timed_key(keys.ABORTED, commit.first_us), commit.SerializeToString())
         self._store.write(batch, sync=True)
 
     def read(self, wanted: ReadRange) -> memoryview:
@@ -284,6 +330,7 @@ class LogStorage:
         batch = self._store.batch()
         batch.put(_META, _TIMESTAMP, _INT64.pack(next_timestamp_us))
         batch.delete(_META, _TOPIC + topic.key)
+        _forget_commits(batch, topic, 0, keys.NEVER_US)
         # Producer names are UTF-8, which never contains the byte 0xff.
         batch.delete_range(_META, _PRODUCER + topic.key, _PRODUCER + topic.key + b"\xff")
         for partition in range(topic.partitions):
@@ -395,6 +442,22 @@ def archived_in(store: Store, topic: TopicSpec) -> list[Archived]:
 def producers_in(store: Store) -> dict[bytes, bytes]:
     """Loads the progress of all producers from a log's store."""
     return _entries(store, _PRODUCER)
+
+
+def aborted_in(store: Store) -> list[UnfinishedCommit]:
+    """Loads the commits that have written blocks, but were not decided."""
+    entries = _entries(store, keys.ABORTED) | _entries(store, keys.UNFINISHED)
+    return list(map(UnfinishedCommit.FromString, entries.values()))
+
+
+def commit_entries_in(store: Store) -> Generator[tuple[bytes, bytes]]:
+    """Yields all entries of commits in a log's store. Close the generator."""
+    return store.scan(_META, keys.PREFIX, prefix_end(keys.PREFIX))
+
+
+def _forget_commits(batch: Batch, topic: TopicSpec, begin_us: int, end_us: int) -> None:
+    for prefix in (keys.ALL + topic.key, keys.SHARED + topic.key):
+        batch.delete_range(_META, timed_key(prefix, begin_us), timed_key(prefix, end_us))
 
 
 def _offset(store: Store, key: bytes) -> int:

@@ -7,6 +7,7 @@ after the new records are on disk.
 import asyncio
 import json
 import secrets
+import time
 import uuid
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
@@ -137,6 +138,22 @@ class Topic:
         self.statement_number = new_statement_number()
         self.statement_lock = asyncio.Lock()
         """Held from the first commit of a statement to its last; see ``alder_log.statements``."""
+        self.commit_lock = asyncio.Lock()
+        """Held while a commit is checked and written. Meanwhile no append is queued."""
+        self.changed_us = 0
+        """No commit that had read something has written to the topic after this log time."""
+        self.truncated_until: dict[int, int] = {}
+        """The offsets after the last commit that has deleted all rows, since the log's start."""
+        self.unpublished_us = 0
+        """The first log time of a commit whose records are not readable yet; 0 if there is none."""
+        self.awaits_edits = False
+        """A commit is stored, but the catalog may lack its changes."""
+        self.edited_at = 0, 0
+        """The end time and the catalog's revision of the last commit that had records and edits."""
+        self.open_commits = 0
+        """The number of running commits of which readers have to know."""
+        self.last_commit_s = time.monotonic()
+        """No such commit has ended after this monotonic time."""
         self.partitions = [Partition(self, number) for number in range(spec.partitions)]
         self.in_rotation = spec.partitions
         """How many partitions get appends by turns. New ones count once tailers know of them."""

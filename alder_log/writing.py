@@ -20,13 +20,23 @@ from alder_log.disk import LogDisk
 from alder_log.group import Group
 from alder_log.history import Bounds, next_generation
 from alder_log.newest_blocks import NewestBlocks
-from alder_log.place import Recovered, Refusal
+from alder_log.place import PlacedBlock, Recovered, Refusal
 from alder_log.producers import Producer, Producers
 from alder_log.registry import Topics
 from alder_log.topics import Partition, Topic, TopicSpec
 
 logger = logging.getLogger(__name__)
 TOPICS_MAX: Final = 10_000
+
+
+def count_written(blocks: Sequence[PlacedBlock]) -> None:
+    """Adds blocks to the metrics of appends."""
+    for block in blocks:
+        APPENDED_RECORDS.add(block.records)
+        if block.encoded:
+            APPENDED_BYTES.add(block.encoded.size_bytes)
+        else:
+            APPENDED_BYTES.add(sum([payload.size_bytes for payload in block.payloads]))
 
 
 class Writes:
@@ -44,7 +54,10 @@ class Writes:
         self._newest = newest
         self._clock_us = clock_us
         self._timestamps = Timestamps(clock_us, 0)
-        self._generation = 0
+        self.generation = 0
+        self._unsettled_us = 0
+        """The first log time of a write that is running, or whose outcome is unknown; else 0."""
+        self._reserved_until_us = 0
 
     def load(self, recovered: Recovered) -> None:
         """Loads the state of a store that was just opened, and begins a new log generation."""
@@ -52,15 +65,20 @@ class Writes:
         self.producers.load(recovered.producers)
         self._timestamps.next_us = max(self._timestamps.next_us, recovered.next_timestamp_us)
         written = [one.last_generation for topic in recovered.topics for one in topic.histories]
-        self._generation = next_generation(max([self._generation, *written]), self._clock_us())
+        self.generation = next_generation(max([self.generation, *written]), self._clock_us())
+        self._unsettled_us = 0
+        # What earlier commits have read is not stored.
+        for topic in self._topics.by_name.values():
+            topic.changed_us = self.now_us() - 1
 
-    async def recover(self) -> None:
+    async def recover(self) -> Recovered | None:
         """Tries to reopen the store after a failed write, and reloads the log's state from it.
 
         The reload is needed because the records of the failed write may have reached the disk.
         """
         if recovered := await self._disk.reopen():
             self.load(recovered)
+        return recovered
 
     def advance_past(self, moment_us: int) -> int:
         """Tries to make all future timestamps later than ``moment_us``.
@@ -73,12 +91,25 @@ class Writes:
         """A time after that of all records so far, and not after that of any later one."""
         return self._timestamps.take(0)
 
+    def settled_us(self, topic: Topic) -> int:
+        """The latest time up to which all of a topic's records are readable."""
+        firsts_us = self.now_us(), self._unsettled_us, topic.unpublished_us
+        return min(filter(None, firsts_us), default=0) - 1
+
+    def reserve_times(self, count: int) -> int:
+        """Reserves consecutive log times for a commit, and returns the first."""
+        first_us = self._timestamps.take(count)
+        self._reserved_until_us = self._clock_us() + count
+        return first_us
+
     def clock_problem(self) -> AlderError | None:
         """Returns an error if the log's timestamps are at least a minute ahead of the clock.
 
         That happens after the clock is set back, because the log's timestamps never decrease.
         """
-        ahead_minutes = (self._timestamps.next_us - self._clock_us()) // 60_000_000
+        # Each record takes a microsecond, so a huge commit runs ahead of the clock by itself.
+        expected_us = max(self._clock_us(), self._reserved_until_us)
+        ahead_minutes = (self._timestamps.next_us - expected_us) // 60_000_000
         if ahead_minutes < 1:
             return None
         return AlderError(
@@ -90,28 +121,35 @@ class Writes:
 
     def new_group(self) -> Group:
         """Creates an empty group for the next group commit."""
-        return Group(self.producers, self._generation, self._clock_us())
+        return Group(self.producers, self.generation, self._clock_us())
 
-    async def write_group(self, group: Group) -> None:
-        """Writes the records of one group commit durably."""
-        blocks = group.blocks(self._timestamps.take)
-        if not blocks and not group.producers:
+    async def write_group(
+        self, group: Group, blocks: Sequence[PlacedBlock] | None = None, first_us: int = 0
+    ) -> None:
+        """Writes a group durably: its own payloads, or the last blocks of a commit."""
+        if blocks is None:
+            blocks = group.blocks(self._timestamps.take)
+            first_us = blocks[0].first_timestamp_us if blocks else 0
+        if not (blocks or group.producers or group.entries):
             return
         histories = {partition.key: history for partition, history in group.histories.items()}
         for partition, end in group.ends.items():
             partition.sent_end = max(partition.sent_end, end)
-        producers = group.producers
+        changes = blocks, histories, group.producers, group.entries
+        self._unsettled_us = self._unsettled_us or first_us
         try:
             with LATENCIES.timing(Timed.APPEND_WRITE):
-                await self._disk.write(lambda store: store.write(blocks, histories, producers))
+                await self._disk.write(lambda store: store.write(*changes))
         except Refusal:
+            self._unsettled_us = 0
             for partition in group.ends:
                 partition.sent_end = partition.bounds.end
             raise
+        self._unsettled_us = 0
         for block in blocks:
-            self._newest.add(block)
-            APPENDED_RECORDS.add(block.records)
-            APPENDED_BYTES.add(sum([payload.size_bytes for payload in block.payloads]))
+            if block.payloads:
+                self._newest.add(block)
+        count_written(blocks)
 
     async def create(self, spec: TopicSpec) -> Topic:
         """Returns the topic with this name, creating it if necessary. Raises AlderError(LIMIT)."""
@@ -154,6 +192,7 @@ class Writes:
             spec = replace(topic.spec, partitions=partitions)
             await self._disk.write(lambda store: store.put_topic(spec))
             topic.grow(spec)
+            topic.changed_us = self._timestamps.take(1)
 
     async def skip_to(self, spec: TopicSpec, ends: Mapping[int, int]) -> None:
         """Advances partitions to the offsets in ``ends``, and marks the skipped offsets as lost.

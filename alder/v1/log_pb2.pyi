@@ -236,14 +236,18 @@ class ReadResponse(_message.Message):
     def __init__(self, offset: _Optional[int] = ..., records: _Optional[bytes] = ..., end_offset: _Optional[int] = ..., waited_us: _Optional[int] = ..., generation: _Optional[int] = ...) -> None: ...
 
 class OffsetsRequest(_message.Message):
-    __slots__ = ("topic", "at_timestamp_us", "hold_ms")
+    __slots__ = ("topic", "at_timestamp_us", "hold_ms", "waits_for_commit", "topic_id")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     AT_TIMESTAMP_US_FIELD_NUMBER: _ClassVar[int]
     HOLD_MS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FOR_COMMIT_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     topic: str
     at_timestamp_us: int
     hold_ms: int
-    def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ..., hold_ms: _Optional[int] = ...) -> None: ...
+    waits_for_commit: bool
+    topic_id: str
+    def __init__(self, topic: _Optional[str] = ..., at_timestamp_us: _Optional[int] = ..., hold_ms: _Optional[int] = ..., waits_for_commit: _Optional[bool] = ..., topic_id: _Optional[str] = ...) -> None: ...
 
 class PartitionOffsets(_message.Message):
     __slots__ = ("partition", "begin_offset", "end_offset", "at_offset", "lost", "generation", "expired_offset", "held_by", "local_offset")

@@ -110,3 +110,37 @@ class LogObject(_message.Message):
     first_us: int
     end_us: int
     def __init__(self, sha256: _Optional[str] = ..., size_bytes: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., first_us: _Optional[int] = ..., end_us: _Optional[int] = ...) -> None: ...
+
+class LogCommit(_message.Message):
+    __slots__ = ("first_us", "end_us", "before", "after", "other_topics")
+    FIRST_US_FIELD_NUMBER: _ClassVar[int]
+    END_US_FIELD_NUMBER: _ClassVar[int]
+    BEFORE_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    OTHER_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    first_us: int
+    end_us: int
+    before: _containers.RepeatedScalarFieldContainer[int]
+    after: _containers.RepeatedScalarFieldContainer[int]
+    other_topics: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, first_us: _Optional[int] = ..., end_us: _Optional[int] = ..., before: _Optional[_Iterable[int]] = ..., after: _Optional[_Iterable[int]] = ..., other_topics: _Optional[_Iterable[bytes]] = ...) -> None: ...
+
+class UnfinishedCommit(_message.Message):
+    __slots__ = ("first_us", "end_us", "partitions", "first_offsets")
+    FIRST_US_FIELD_NUMBER: _ClassVar[int]
+    END_US_FIELD_NUMBER: _ClassVar[int]
+    PARTITIONS_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    first_us: int
+    end_us: int
+    partitions: _containers.RepeatedScalarFieldContainer[bytes]
+    first_offsets: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, first_us: _Optional[int] = ..., end_us: _Optional[int] = ..., partitions: _Optional[_Iterable[bytes]] = ..., first_offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class EditIntent(_message.Message):
+    __slots__ = ("edits", "topics")
+    EDITS_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    edits: bytes
+    topics: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, edits: _Optional[bytes] = ..., topics: _Optional[_Iterable[bytes]] = ...) -> None: ...

@@ -5,11 +5,14 @@ compacted, so it keeps the newest value of each key.
 """
 
 import struct
-from collections.abc import Callable, Mapping
+import threading
+from bisect import bisect_left, bisect_right, insort
+from collections.abc import Callable, Generator, Iterable, Mapping
 from typing import Final
 
 from alder.common_errors import unsupported
 from alder_log.block import partition_prefix
+from alder_log.commits import keys
 from alder_log.history import Bounds, History
 from alder_log.place import Recovered, StoredTopic
 from alder_log.topics import TopicSpec
@@ -35,13 +38,52 @@ class State:
 
     def __init__(self) -> None:
         self._entries: dict[bytes, bytes] = {}
+        self._commit_keys: list[bytes] = []
+        """The keys of the entries of commits, ascending. Reader threads search it too."""
+        self._commit_lock = threading.Lock()
 
     def update(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Applies changes that were read from the state topic or committed to it."""
         for key, value in changes.items():
-            if value is None:
+            if key.startswith(keys.PREFIX):
+                self._update_commit(key, value)
+            elif value is None:
                 self._entries.pop(key, None)
             else:
+                self._entries[key] = value
+
+    def commit_entries(self, begin: bytes, end: bytes) -> Generator[tuple[bytes, bytes]]:
+        """Yields the entries of commits with keys in ``[begin, end)``."""
+        while True:
+            with self._commit_lock:
+                at = bisect_left(self._commit_keys, begin)
+                if at == len(self._commit_keys) or (key := self._commit_keys[at]) >= end:
+                    return
+                value = self._entries[key]
+            yield key, value
+            begin = key + b"\0"
+
+    def last_commit_entry(self, until: bytes) -> tuple[bytes, bytes] | None:
+        """The entry of a commit with the largest key up to ``until``."""
+        with self._commit_lock:
+            at = bisect_right(self._commit_keys, until)
+            return (key := self._commit_keys[at - 1], self._entries[key]) if at else None
+
+    def surplus_commits(self, added: Iterable[bytes]) -> Changes:
+        """The changes that remove old commits from the lists to which these keys are added."""
+        surplus: Changes = {}
+        for prefix in {key[:-8] for key in added if key.startswith((keys.ALL, keys.SHARED))}:
+            begin = bisect_left(self._commit_keys, prefix)
+            end = bisect_left(self._commit_keys, keys.timed_key(prefix, keys.NEVER_US))
+            surplus |= dict.fromkeys(self._commit_keys[begin : max(begin, end - keys.COPIED_MAX)])
+        return surplus
+
+    def _update_commit(self, key: bytes, value: bytes | None) -> None:
+        with self._commit_lock:
+            if self._entries.pop(key, None) is not None:
+                del self._commit_keys[bisect_left(self._commit_keys, key)]
+            if value is not None:
+                insort(self._commit_keys, key)
                 self._entries[key] = value
 
     def number(self, key: bytes) -> int:
@@ -54,9 +96,8 @@ class State:
 
     def without(self, topic: TopicSpec) -> Changes:
         """Returns the changes that remove one log topic's entries from the state topic."""
-        prefixes = tuple(
-            kind + topic.key for kind in (TOPIC, BEGIN, END, EXPIRED, HISTORY, PRODUCER)
-        )
+        kinds = TOPIC, BEGIN, END, EXPIRED, HISTORY, PRODUCER, keys.ALL, keys.SHARED
+        prefixes = tuple(kind + topic.key for kind in kinds)
         return {key: None for key in self._entries if key.startswith(prefixes)}
 
     def recovered(self, exists: Callable[[TopicSpec], bool]) -> Recovered:
@@ -71,7 +112,8 @@ class State:
                 "setting log"
             )
         topics = [self._stored(topic) for topic in self.topics() if exists(topic)]
-        return Recovered(topics, self._under(PRODUCER), self.number(TIMESTAMP), is_copy=False)
+        producers, intent = self._under(PRODUCER), self._entries.get(keys.INTENT)
+        return Recovered(topics, producers, self.number(TIMESTAMP), is_copy=False, intent=intent)
 
     def _stored(self, topic: TopicSpec) -> StoredTopic:
         keys = [partition_prefix(topic.key, number) for number in range(topic.partitions)]

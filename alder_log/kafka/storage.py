@@ -1,6 +1,6 @@
 """Stores the log in Kafka: implements the interfaces of ``alder_log.place``."""
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Final
@@ -19,7 +19,15 @@ from alder_log.kafka.search import FETCH_WAIT_MS, settle, until_end
 from alder_log.kafka.state import INT64, Changes, State
 from alder_log.kafka.url import LogUrl
 from alder_log.kafka.writer import IdExpired, Writer
-from alder_log.place import PlacedBlock, ReadRange, Recovered, Refusal, Storage, StoredTopic
+from alder_log.place import (
+    NO_ENTRIES,
+    PlacedBlock,
+    ReadRange,
+    Recovered,
+    Refusal,
+    Storage,
+    StoredTopic,
+)
 from alder_log.settings import LogSettings
 from alder_log.topics import TopicSpec
 
@@ -100,13 +108,15 @@ class KafkaStorage:
         group: Sequence[PlacedBlock],
         histories: Mapping[bytes, History],
         producers: Mapping[bytes, bytes | None],
+        entries: Mapping[bytes, bytes | None] = NO_ENTRIES,
     ) -> None:
         """Commits blocks, partition histories and producer entries in one Kafka transaction.
 
-        A value of None in ``producers`` removes that producer's entry.
+        A value of None in ``producers`` or ``entries`` removes an entry.
         """
         changes: Changes = {state.PRODUCER + key: entry for key, entry in producers.items()}
         changes |= {state.HISTORY + key: history.encode() for key, history in histories.items()}
+        changes |= {**entries, **self._state.surplus_commits(entries)}
         blocks = [
             (self._partition(one.topic, one.partition), one.block(), one.generation)
             for one in group
@@ -116,6 +126,15 @@ class KafkaStorage:
             changes[state.END + key] = INT64.pack(block.end_offset)
             changes[state.TIMESTAMP] = INT64.pack(block.end_timestamp_us)
         self._commit(changes, [one.encode(block, generation) for one, block, generation in blocks])
+
+    def entries(self, begin: bytes, end: bytes) -> Generator[tuple[bytes, bytes]]:
+        """Yields the entries of commits with keys in ``[begin, end)``."""
+        return self._state.commit_entries(begin, end)
+
+    def entry_at(self, key: bytes, prefix: bytes) -> tuple[bytes, bytes] | None:
+        """The entry of a commit with the largest key up to ``key`` that begins with ``prefix``."""
+        entry = self._state.last_commit_entry(key)
+        return entry if entry and entry[0].startswith(prefix) else None
 
     def read(self, wanted: ReadRange) -> memoryview:
         """Returns a range of records. Raises AlderError(OUT_OF_RANGE, CORRUPT, UNAVAILABLE)."""

@@ -10,13 +10,16 @@ import struct
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from alder.errors import AlderError
+from alder.v1.storage_pb2 import UnfinishedCommit
 from alder_common.store.rocksdb import Store
 from alder_common.store.salvage import readable_copies, unless_damaged
 from alder_log.block import Block, block_key, decode, encode, partition_prefix
+from alder_log.commits import keys
 from alder_log.history import Bounds, History
 from alder_log.offline.rewriting import forget_producers_ahead
 from alder_log.place import Archived
@@ -24,14 +27,17 @@ from alder_log.storage import (
     BLOCKS,
     FAMILIES,
     LogStorage,
+    aborted_in,
     archived_in,
     begin_in,
+    commit_entries_in,
     expired_in,
     producers_in,
     topics_in,
 )
 from alder_log.topics import TopicSpec
 
+_ENTRIES_PER_WRITE: Final = 50_000
 _OFFSET_MAX: Final = 1 << 48
 _KEY_BYTES: Final = len(block_key(b"", 0, 0))
 _BLOB_HEADER: Final = struct.Struct("<QQ16x")
@@ -77,15 +83,40 @@ def salvage(
             with unless_damaged():
                 # The catalog may be outdated, so add the topics that only the log lists.
                 by_name = {spec.name: spec for spec in topics_in(store)} | by_name
+        aborted = _copy_commit_entries(stores, log)
         for spec in by_name.values():
             log.put_topic(spec)
             for number in range(spec.partitions):
                 large = deque(sorted(blobs.get(partition_prefix(spec.key, number), ())))
-                tell(_Remains(spec, number, stores, large).copy_to(log))
+                tell(_Remains(spec, number, stores, large, aborted).copy_to(log))
         for store in stores:
             with suppress(AlderError):
                 log.write((), {}, producers_in(store))
         forget_producers_ahead(log)
+
+
+def _copy_commit_entries(stores: Sequence[Store], log: LogStorage) -> Sequence[range]:
+    """Copies what the log knows of commits. Returns the log times of those without a decision."""
+    aborted, decided = dict[int, UnfinishedCommit](), set[int]()
+    for store in stores:
+        with unless_damaged():
+            aborted |= {commit.first_us: commit for commit in aborted_in(store)}
+    # Only the last copy of the store has the newest writes.
+    ends = {commit.end_us.to_bytes(8): first_us for first_us, commit in aborted.items()}
+    for store in stores:
+        with unless_damaged(), closing(commit_entries_in(store)) as entries:
+            for batch in map(dict, batched(entries, _ENTRIES_PER_WRITE, strict=False)):
+                records = {
+                    key: value
+                    for key, value in batch.items()
+                    if key.startswith((keys.ALL, keys.SHARED))
+                    or (key == keys.INTENT and store is stores[-1])
+                }
+                decided.update(ends[key[-8:]] for key in records if key[-8:] in ends)
+                log.write((), {}, {}, records)
+    return [
+        range(first, commit.end_us) for first, commit in aborted.items() if first not in decided
+    ]
 
 
 class _Remains(NamedTuple):
@@ -95,6 +126,8 @@ class _Remains(NamedTuple):
     number: int
     stores: Sequence[Store]
     blobs: deque[_Blob]
+    aborted: Sequence[range]
+    """The log times of blocks that were written, but never became part of the log."""
 
     def copy_to(self, log: LogStorage) -> Salvaged:
         # Blob files may still hold trimmed blocks, which must not come back.
@@ -150,7 +183,8 @@ class _Remains(NamedTuple):
         while self.blobs:
             if self.blobs[0].key >= self._key(offset):
                 with unless_damaged():
-                    return decode(self.spec.name, *self.blobs[0].read())
+                    if self._is_valid(block := decode(self.spec.name, *self.blobs[0].read())):
+                        return block
             self.blobs.popleft()
         return None
 
@@ -164,9 +198,13 @@ class _Remains(NamedTuple):
         while begin < before:
             scan = store.scan(BLOCKS, self._key(begin), self._key(before))
             with unless_damaged(), closing(scan):
-                return next((decode(self.spec.name, *entry) for entry in scan), None)
+                blocks = (decode(self.spec.name, *entry) for entry in scan)
+                return next(filter(self._is_valid, blocks), None)
             begin += 1 + (begin - offset) // 64
         return None
+
+    def _is_valid(self, block: Block) -> bool:
+        return not any(block.first_timestamp_us in times for times in self.aborted)
 
     def _key(self, offset: int) -> bytes:
         return block_key(self.spec.key, self.number, offset)

@@ -17,7 +17,7 @@ from alder.auth.model import ALL, Identity, Principal, Right
 from alder.catalog.model import Snapshot
 from alder.common_errors import forbidden
 from alder.errors import AlderError, Reason
-from alder.v1 import access_pb2, alert_pb2, catalog_pb2
+from alder.v1 import access_pb2, alert_pb2, catalog_pb2, log_pb2
 from alder_common.rpc.caller import GUARDED_CALL, IDENTITY, RECHECKS, Recheck
 from alder_server.guard.audit import REFUSALS, TEXT_CHARACTERS_MAX, Event
 from alder_server.guard.authenticator import header_of
@@ -87,11 +87,15 @@ class Call:
         if rule.is_change and not rule.field and request.ByteSize() <= _REQUEST_BYTES_MAX:
             self._detail = text_format.MessageToString(request, as_one_line=True, as_utf8=True)
         name = getattr(request, rule.field)[:TEXT_CHARACTERS_MAX] if rule.field else ALL
-        # Later messages of a stream need not repeat the name, and it has no effect there.
-        for earlier in self.names if rule.field and not self.identity.node else ():
-            rule.check(self.identity, earlier, request)
-        if not name and self.names:
-            return
+        # Later messages of a stream need not repeat the name, and it has no effect there. But each
+        # message of a commit has its own topic, and the log refuses a call with both kinds.
+        if not (isinstance(request, log_pb2.AppendRequest) and request.HasField("commit")):
+            for earlier in self.names if rule.field and not self.identity.node else ():
+                rule.check(self.identity, earlier, request)
+            if not name and self.names:
+                return
+        elif not name:
+            return  # It can only have edits, which the controller checks.
         # Aggregators read the part after "@" as a version or an AS OF.
         name = name.partition("@")[0]
         if rule.field:

@@ -49,7 +49,17 @@ def _needs(*rights: Right) -> Check:
 
 
 def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None:
-    caller.require(APPEND, name)
+    commit = request.commit
+    is_commit = request.HasField("commit")
+    # A conflict tells that something was written.
+    has_conditions = is_commit and bool(
+        commit.keys or commit.rows or commit.unchanged_since_us or commit.has_no_later_records
+    )
+    if has_conditions:
+        caller.require(QUERY, name)
+    has_changes = request.records or request.documents or commit.truncates
+    if has_changes or not has_conditions:
+        caller.require(APPEND, name)
     if request.HasField("connector_state"):
         _node()
     if request.statement.number or request.statement.keys:
@@ -58,7 +68,7 @@ def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None
         caller.require(DEFINE, name)
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     contents = (request.records, *request.documents)
-    if any(MARKER in one for one in contents) or request.statement.truncates:
+    if any(MARKER in one for one in contents) or request.statement.truncates or commit.truncates:
         note_action("Log.Delete", name, is_change=False)
         caller.require(Right.DELETE, name)
     if any(ERASURE in one for one in contents):

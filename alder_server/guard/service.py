@@ -27,6 +27,7 @@ from alder_common.interfaces.cluster import ClusterClient
 from alder_common.rpc.caller import CALLER, CREDENTIALS
 from alder_common.rpc.uploads import Single
 from alder_common.tasks.supervisor import Supervisor
+from alder_log.commits.writer import unstored
 from alder_server.guard.append_quotas import AppendQuotas
 from alder_server.guard.audit import TEXT_CHARACTERS_MAX, AuditLog, Event
 from alder_server.guard.authenticator import A_NODE, Authenticator, from_header
@@ -148,13 +149,18 @@ class Guard:
         deadline_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
 
         async def admit(request: Any) -> Any:
-            call.admit(request)
-            self._allowed(call)
             quotas, is_append = call.identity.quotas, isinstance(request, log_pb2.AppendRequest)
-            if quotas.stored_bytes and is_append:
-                await self._storage_quotas.check(call.identity, self._snapshot())
-            if quotas.append_bytes_per_s and is_append:
-                await self._append_quotas.take(call, request_bytes(request), deadline_s)
+            try:
+                call.admit(request)
+                self._allowed(call)
+                if quotas.stored_bytes and is_append:
+                    await self._storage_quotas.check(call.identity, self._snapshot())
+                if quotas.append_bytes_per_s and is_append:
+                    await self._append_quotas.take(call, request_bytes(request), deadline_s)
+            except AlderError as error:
+                if is_append and request.HasField("commit"):
+                    raise unstored(error) from error
+                raise
             return request
 
         async def serve_admitted() -> Any:

@@ -148,6 +148,7 @@ async def lead(
     controller.ask_about_sources(reach)
     log_guard = LogGuard(log, lambda: controller.snapshot, directory)
     await controller.guard_log(log_guard)
+    await log.redo_edits()
     trimmer = LogTrimmer(log, lambda: controller.snapshot, directory, controller.grace_us)
     cluster = controller.cluster(directory, reach)
     erase_log = partial(_erase, log.eraser, data) if log.eraser else None
