@@ -5,12 +5,12 @@ import itertools
 import re
 import time
 import uuid
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractContextManager, aclosing, nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Final, cast
 
 from aggregator import status
 from aggregator.acceleration import Accelerator
@@ -19,6 +19,7 @@ from aggregator.alerts.webhooks import Webhooks
 from aggregator.alerts.worker import NodeAccess, Services
 from aggregator.commands.dry_run import describe_statement
 from aggregator.commands.failing_views import FailingViews
+from aggregator.commands.in_session import run_in_session, stage_records
 from aggregator.commands.late_binding import LateBinder
 from aggregator.commands.model import Answer, Command, Server
 from aggregator.commands.parts import Parts
@@ -30,6 +31,7 @@ from aggregator.commands.writes.quick_insert import PlainInsert, QuickInserts
 from aggregator.execution.model import AggregatorSettings, Run
 from aggregator.execution.outcome import log_missing_shards, observed
 from aggregator.execution.queries import Queries
+from aggregator.execution.session_catalog import SessionFollower
 from aggregator.execution.stalls import HIDDEN_WARNING, Stalls
 from aggregator.execution.unread_results import UnreadResults
 from aggregator.gather.shared_served import ServedJournal, SharedServed
@@ -37,12 +39,16 @@ from aggregator.gone_files.settler import Settler
 from aggregator.parts.opaque_cuts import encrypt_cut, resolve_tokens
 from aggregator.protection.admission import Gate, Place
 from aggregator.protection.query_quotas import QueryQuotas, time_limit_s
-from aggregator.protection.running import Progress, Running, Stage
+from aggregator.protection.running import Progress, Running, RunningQuery, Stage
 from aggregator.proving import VerifyRouter
 from aggregator.quarantine import Quarantine
 from aggregator.statement import privileges
 from aggregator.statement.table_name import TableName
 from aggregator.subscriptions.service import Resources, Subscriptions
+from aggregator.transactions.catalog_client import TransactionalCatalog
+from aggregator.transactions.session import Session
+from aggregator.transactions.sessions import Sessions
+from aggregator.transactions.transaction import Services as TransactionServices
 from alder.auth.model import Right
 from alder.common_errors import invalid
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
@@ -96,6 +102,7 @@ class Aggregator:
         Without ``node``, this aggregator runs no alerts and settles no files. ``served`` keeps
         reads monotonic across siblings that read remote leaves.
         """
+        committed, follower = follower, cast(CatalogFollower, SessionFollower(follower))
         self._follower = follower
         self._directory = directory
         self._log = log
@@ -120,12 +127,18 @@ class Aggregator:
         self._alerts = node and AlertRunner(
             Services(node, follower, self._queries, self.subscriptions, self.execute, webhooks)
         )
+        # A node's own work has no user's credentials for the guarded catalog.
+        own_catalog = node.catalog if node else catalog
+        services = TransactionServices(
+            self._queries, committed, guarded_log or log, catalog, self._settings
+        )
+        self._sessions = Sessions(services, own_catalog, spill)
         self._server = Server(
             self._queries,
             follower,
             log,
             self._running,
-            catalog,
+            cast(CatalogClient, TransactionalCatalog(catalog)),
             self._accelerator,
             cluster,
             guarded_log or log,
@@ -133,11 +146,10 @@ class Aggregator:
             directory,
             self.subscriptions,
             webhooks,
+            self._sessions,
         )
         self._quick_inserts = QuickInserts(self._server, wall_clock_us)
         self.prover = VerifyRouter(self._queries, directory)
-        # Binding is the node's own work, so it has no user's credentials for the guarded catalog.
-        own_catalog = node.catalog if node else catalog
         self._late_binder = LateBinder(replace(self._server, catalog=own_catalog))
         self._settler = node and Settler(replace(self._server, catalog=own_catalog))
         self._failing_views = FailingViews(self._server, siblings)
@@ -149,6 +161,7 @@ class Aggregator:
         await self._queries.inserts.recover(self._log)
         self._loops.supervise("view acceleration", self._accelerator.run_forever)
         self._loops.supervise("view binding", self._late_binder.run_forever)
+        self._loops.supervise("sessions", self._sessions.run_forever)
         if self._settler:
             self._loops.supervise("gone files", self._settler.run_forever)
         if self._alerts:
@@ -158,6 +171,7 @@ class Aggregator:
     async def close(self) -> None:
         """Waits for running work and releases the engines."""
         await self._loops.close()
+        await self._sessions.close()
         await self._failing_views.close()
         await self.subscriptions.close()
         await self._slow_log.close()
@@ -190,39 +204,12 @@ class Aggregator:
             observed(run),
             self._running.listed(run.query_id, run.sql, client, run.progress) as query,
         ):
-            check_size(run.sql)
-            run.now_us = _fixed_now_us(request)
-            if request.as_of or request.min_positions:
-                snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
-                if cut := resolve_tokens(request, snapshot, query.user, now_us):
-                    run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
-            plain = self._quick_inserts.recognize(request)
-            command = self._checked(plain.command) if plain else self._command(request)
-            free = self._bypasses_admission(request.sql, command)
-            with (
-                self._quotas.enforced(limit_s, exempt=free and command is not None),
-                _owned(run, exempt=free),
-            ):
-                place = None if free or plain else self._gate.place(client, limit_s)
-                try:
-                    async with asyncio.timeout(limit_s) as deadline:
-                        query.runs_until(deadline)
-                        if plain:
-                            answer = await self._run_plain(plain, run, limit_s)
-                        else:
-                            answer = await self._run_admitted(place, run, command)
-                        await self._late_binder.after_query(run)
-                    query.runs_until(None)
-                    if run.saved_query:
-                        self._failing_views.note_run(run, None)
-                except AlderError as error:
-                    self._failing_views.note_run(run, error)
-                    raise
-                except TimeoutError as error:
-                    query.check()
-                    raise _deadline_error() from error
-                finally:
-                    self._slow_log.ended(run)
+            if request.session:
+                async with self._sessions.using(request.session) as session:
+                    with session.running(), session.in_view():
+                        answer = await self._run_statement(run, query, limit_s, session)
+            else:
+                answer = await self._run_statement(run, query, limit_s, None)
             run.progress.stage = Stage.SENDING
             trailer = _trailer(run, answer)
             if run.lent_by and answer.reads:
@@ -246,6 +233,54 @@ class Aggregator:
                     yield query_pb2.ExecuteResponse(arrow=piece)
             query.check()
             yield query_pb2.ExecuteResponse(trailer=trailer)
+
+    async def _run_statement(
+        self, run: Run, query: RunningQuery, limit_s: float, session: Session | None
+    ) -> Answer:
+        """Computes the whole result of a statement, within its quotas and its time limit."""
+        request = run.request
+        check_size(run.sql)
+        run.now_us = _fixed_now_us(request)
+        if request.as_of or request.min_positions:
+            snapshot, now_us = self._follower.snapshot, self._wall_clock_us()
+            if cut := resolve_tokens(request, snapshot, query.user, now_us):
+                run.now_us, run.as_of_definitions = cut.now_us, cut.definitions
+        plain = self._quick_inserts.recognize(request)
+        command = self._checked(plain.command) if plain else self._command(request)
+        free = self._bypasses_admission(request.sql, command)
+
+        def work() -> Awaitable[Answer]:
+            if plain:
+                return self._run_plain(plain, run, limit_s)
+            place = None if free else self._gate.place(CALLER.get(), limit_s)
+            return self._run_admitted(place, run, command)
+
+        with (
+            self._quotas.enforced(limit_s, exempt=free and command is not None),
+            _owned(run, exempt=free),
+        ):
+            try:
+                async with asyncio.timeout(limit_s) as deadline:
+                    query.runs_until(deadline)
+                    if session is None:
+                        answer = await work()
+                    else:
+                        answer = await run_in_session(
+                            session, run, self._server, command, plain is not None, work
+                        )
+                    await self._late_binder.after_query(run)
+                query.runs_until(None)
+                if run.saved_query:
+                    self._failing_views.note_run(run, None)
+            except AlderError as error:
+                self._failing_views.note_run(run, error)
+                raise
+            except TimeoutError as error:
+                query.check()
+                raise _deadline_error() from error
+            finally:
+                self._slow_log.ended(run)
+        return answer
 
     def _opaque_cut(self, run: Run, answer: Answer, user: str) -> str:
         read_us = run.prepared.plan.now_us if run.prepared else None
@@ -283,6 +318,12 @@ class Aggregator:
         self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeStatementResponse:
         """Returns a statement's result columns and parameter types, without running it."""
+        async with self._sessions.describing(request.session):
+            return await self._describe_statement(request, timeout_s)
+
+    async def _describe_statement(
+        self, request: query_pb2.DescribeStatementRequest, timeout_s: float | None
+    ) -> query_pb2.DescribeStatementResponse:
         check_size(request.sql)
         limit_s = time_limit_s(self._limit(timeout_s))
         asked = query_pb2.ExecuteRequest(
@@ -304,9 +345,10 @@ class Aggregator:
         self, request: query_pb2.DescribeCollectionRequest, timeout_s: float | None = None
     ) -> query_pb2.DescribeCollectionResponse:
         """Returns a collection's settings, plus its columns if the caller may query it."""
-        caller = IDENTITY.get()
-        privileges.require_any(caller, TableName.decode(request.name).name, self._follower.snapshot)
-        found = await status.described(self._queries, request.name, self._limit(timeout_s))
+        caller, name = IDENTITY.get(), TableName.decode(request.name).name
+        async with self._sessions.describing(request.session):
+            privileges.require_any(caller, name, self._follower.snapshot)
+            found = await status.described(self._queries, request.name, self._limit(timeout_s))
         if not caller.may(Right.QUERY, found.collection.name):
             found.ClearField("columns")
         return found
@@ -364,6 +406,30 @@ class Aggregator:
         else:
             await self._running.cancel_on_server(request.query_id)
         return query_pb2.CancelQueryResponse()
+
+    async def open_session(
+        self, request: query_pb2.OpenSessionRequest, timeout_s: float | None = None
+    ) -> AsyncGenerator[query_pb2.OpenSessionResponse]:
+        """Yields the id of a new session, which lasts until the caller ends the call."""
+        with self._sessions.opened() as session:
+            yield query_pb2.OpenSessionResponse(session=session)
+            await asyncio.Event().wait()
+
+    async def control_transaction(
+        self, request: query_pb2.TransactionRequest, timeout_s: float | None = None
+    ) -> query_pb2.TransactionResponse:
+        """Begins or ends the transaction of a session, or works with its savepoints."""
+        async with self._sessions.using(request.session) as session:
+            return await session.control(request, timeout_s)
+
+    async def stage_records(
+        self, request: query_pb2.StageRequest, timeout_s: float | None = None
+    ) -> query_pb2.StageResponse:
+        """Adds documents to the transaction of a session."""
+        async with self._sessions.using(request.session) as session:
+            with session.running(), session.in_view(reads_rows=False):
+                await stage_records(session, self._server, request.records)
+        return query_pb2.StageResponse()
 
     async def _quarantine(
         self, request: quarantine_pb2.QuarantineRequest, timeout_s: float | None

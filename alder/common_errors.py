@@ -44,6 +44,14 @@ def conflict(message: str) -> AlderError:
     return AlderError(Reason.CONFLICT, message)
 
 
+def transaction_error(state: str, message: str) -> AlderError:
+    """The error for a request that the state of its transaction does not allow.
+
+    ``state`` tells the cases apart for PostgreSQL's SQLSTATEs.
+    """
+    return AlderError(Reason.INVALID_ARGUMENT, message, transaction=state)
+
+
 def unsupported(message: str) -> AlderError:
     """The error for a valid request that Alder does not support."""
     return AlderError(Reason.UNSUPPORTED, message)

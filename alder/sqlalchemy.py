@@ -192,7 +192,7 @@ class AlderDialect(DefaultDialect):
             self.do_execute(cursor, statement, values)
 
     def do_rollback(self, dbapi_connection: Any) -> None:
-        """Does nothing, because Alder has no transactions. SQLAlchemy calls this routinely."""
+        """Does nothing, because this dialect only reads. SQLAlchemy calls this routinely."""
 
     def _get_default_schema_name(self, connection: Connection) -> str:
         return _SCHEMA

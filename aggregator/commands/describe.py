@@ -13,6 +13,7 @@ from aggregator.reads.plan import State
 from aggregator.statement import member_schema
 from aggregator.statement.names import SYSTEM_TYPES, Names
 from alder.catalog.field_types import quote
+from alder.catalog.model import PRIVATE
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql.tokens import Token
 from alder_common.sql import declared_types
@@ -41,8 +42,8 @@ class ShowTables:
                 len(one.shards),
                 [source.shown_url for source in one.sources],
             )
-            for _, one in sorted(server.follower.snapshot.collections.items())
-            if run.rights.sees(one.name)
+            for name, one in sorted(server.follower.snapshot.collections.items())
+            if run.rights.sees(name) and PRIVATE not in name
         ]
         return Answer.of_rows(self.result, rows)
 

@@ -14,6 +14,7 @@ from aggregator.execution.model import Answered, Run
 from aggregator.execution.queries import Queries
 from aggregator.protection.running import Running
 from aggregator.subscriptions.service import Subscriptions
+from aggregator.transactions.sessions import Sessions
 from alder.conversion.arrow_ipc import SQL_TYPE_KEY
 from alder.sql.tokens import Token
 from alder.v1 import query_pb2
@@ -50,6 +51,7 @@ class Server:
     directory: NodeDirectory
     subscriptions: Subscriptions
     webhooks: Webhooks
+    sessions: Sessions
     write_turns: WeakValueDictionary[str, asyncio.Lock] = field(default_factory=WeakValueDictionary)
     """By name, the lock of the statements that read and write the collection."""
 

@@ -14,6 +14,7 @@ from aggregator.execution.model import Run
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import with_explicit_user
 from aggregator.statement.table_name import TableName
+from aggregator.transactions.transaction import TRANSACTION
 from alder.auth.model import Right
 from alder.catalog.definitions import Definition, Version
 from alder.catalog.field_types import quote
@@ -113,7 +114,7 @@ class AlterView:
         request = catalog_pb2.AccelerateRequest(name=view.name, accelerate=self.accelerate)
         response = await server.catalog.accelerate(request, timeout_s=server.queries.left_s(run))
         await wait_for_revision(server, run, response.revision)
-        if self.accelerate:
+        if self.accelerate and TRANSACTION.get() is None:  # Otherwise that follows the commit.
             await server.accelerator.keep(view, server.queries.left_s(run))
         return Answer.of_rows(self.result, [(view.name, self.accelerate)])
 

@@ -4,7 +4,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-from alder.catalog.model import LOG_SOURCE, Collection
+from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict
 from alder.errors import AlderError, Reason
@@ -28,6 +28,10 @@ class LogSnapshot:
     """
 
     time_us: int = 0
+    catalog: Snapshot | None = None
+    """For a transaction, the catalog at that moment."""
+    collections: dict[int, Collection] = field(default_factory=dict)
+    """By id, the collections that were read."""
     ends: dict[int, LogEnd] = field(default_factory=dict)
     """By collection id."""
     cuts: dict[int, PositionVector] = field(default_factory=dict)
@@ -39,9 +43,15 @@ class LogSnapshot:
             return known
         # Only its own session writes to a private collection, and it must see all of that.
         moment_us = None if collection.is_private else self.time_us or None
+        if moment_us and self.catalog and not _has_log_of(self.catalog, collection):
+            raise conflict(
+                f"{collection.name} was created or replaced after this transaction took its cut; "
+                "repeat the transaction"
+            )
         end = await read_log_end(log, collection, timeout_s, moment_us)
         if not collection.is_private:
-            self.time_us = end.time_us
+            self.time_us = self.time_us or end.time_us
+            self.collections[collection.collection_id] = collection
         self.ends[collection.collection_id] = end
         return end
 
@@ -61,13 +71,24 @@ SNAPSHOT: Final[ContextVar[LogSnapshot | None]] = ContextVar("snapshot", default
 """Set for all statements of a transaction that has one cut."""
 
 
+def _has_log_of(catalog: Snapshot, collection: Collection) -> bool:
+    """A rename or a rebuild keeps the log, and so the rows of the past."""
+    known = catalog.collection_of_topic(collection.topic_id)
+    return known is not None and not known.is_private
+
+
 async def read_log_end(
     log: LogClient, collection: Collection, timeout_s: float, moment_us: int | None = None
 ) -> LogEnd:
     """Asks the log where a collection's partitions end, now or at an earlier log time."""
-    request = log_pb2.OffsetsRequest(topic=collection.log_topic, at_timestamp_us=moment_us)
+    request = log_pb2.OffsetsRequest(
+        topic=collection.log_topic,
+        topic_id=collection.topic_id,
+        at_timestamp_us=moment_us,
+        waits_for_commit=True,
+    )
     found = await log.offsets(request, timeout_s=timeout_s)
-    if found.topic_id != collection.source(LOG_SOURCE).topic_id:
+    if found.topic_id != collection.topic_id:
         raise AlderError(Reason.IDENTITY_CHANGED, f"{collection.name} is being replaced")
     if found.ahead_us:
         raise conflict("the log has restarted with an earlier time; repeat the transaction")

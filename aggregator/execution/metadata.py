@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from aggregator.execution.session_catalog import CATALOG_VIEW
 from aggregator.gather.scatter import Scatter
 from aggregator.statement import tables_read, views
 from alder.catalog.model import Collection, Snapshot
@@ -30,7 +31,8 @@ class Metadata:
         Raises AlderError(UNKNOWN_COLLECTION).
         """
         snapshot = self._follower.snapshot
-        if snapshot.revision != self._revision:
+        # A table that only this session has dropped must keep its state.
+        if snapshot.revision != self._revision and CATALOG_VIEW.get() is None:
             self._revision = snapshot.revision
             self._scatter.keep({one.collection_id for one in snapshot.collections.values()})
         try:

@@ -43,6 +43,7 @@ class AggregatorSettings:
     """Limits of an aggregator, in bytes, seconds or counts.
 
     ``killers_refused_s``: how long a statement is refused after leaves crashed while running it.
+    ``transaction_idle_s``: how long a transaction with changes may wait for its next statement.
     ``gathered_total_bytes_max``: the limit for all running queries together; 0 for none. The node's
     gateways read ``index_rules``. A server replaces the defaults of memory limits and thread counts
     by values that follow from its memory budget (``alder_server/nodes/budget.py``).
@@ -61,6 +62,8 @@ class AggregatorSettings:
     catalog_wait_s: float = 0.3
     query_threads: int = 4
     known_values_bytes: int = 128 << 20
+    transaction_bytes_max: int = 16 << 30
+    transaction_idle_s: float = 600.0
     export_to: str | None = None
     webhook_hosts: str | None = None
     index_rules: Mapping[str, object] | None = None

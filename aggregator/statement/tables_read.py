@@ -6,7 +6,7 @@ from functools import partial
 
 from aggregator.statement.names import did_you_mean, nearest_of
 from aggregator.statement.table_name import AsOf, TableName
-from alder.catalog.model import Collection
+from alder.catalog.model import PRIVATE, Collection
 from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder_common.rpc.caller import IDENTITY
@@ -45,7 +45,8 @@ def collections_of(
 
 def unknown_collection(name: str, catalog: Iterable[str]) -> AlderError:
     """The error for an unknown collection. It suggests only names that the caller may see."""
-    hint = did_you_mean(nearest_of(name, filter(IDENTITY.get().sees, catalog)))
+    visible = (known for known in catalog if PRIVATE not in known and IDENTITY.get().sees(known))
+    hint = did_you_mean(nearest_of(name, visible))
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
 
 

@@ -1,14 +1,16 @@
 """Connections for asyncio: appends, writers and queries that don't block the event loop."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from typing import Any, Final, Self
 
 from alder.client.async_appends import AsyncAppends
 from alder.client.async_cursor import AsyncCursor
 from alder.client.connection import Connection, connect
 from alder.client.token import Token
+from alder.client.transactions import Transaction
 from alder.client.writer import AsyncWriter
 from alder.conversion.documents import Document, Target
 from alder.conversion.parameters import Parameters
@@ -55,7 +57,25 @@ class AsyncConnection:
 
         A cancelled append is dropped if it is still queued. Otherwise it may be stored.
         """
+        if self.blocking.open_transaction.get():
+            return await asyncio.to_thread(self.blocking.append, collection, docs, partition)
         return await self._appends.append(Target(collection, partition), docs, timeout_s)
+
+    @asynccontextmanager
+    async def transaction(
+        self, isolation: str = "read committed", *, read_only: bool = False
+    ) -> AsyncIterator[Transaction]:
+        """See :meth:`Connection.transaction`. It includes this task, and those that it starts."""
+        blocking = self.blocking
+        transaction, end = await asyncio.to_thread(blocking.enter_transaction, isolation, read_only)
+        has_failed = True
+        token = blocking.open_transaction.set(transaction)
+        try:
+            yield transaction
+            has_failed = False
+        finally:
+            blocking.open_transaction.reset(token)
+            await asyncio.shield(asyncio.to_thread(end, has_failed))
 
     def writer(self, collection: str, partition: int | None = None, **options: Any) -> AsyncWriter:
         """Returns a buffered writer. Takes the arguments of :meth:`Connection.writer`."""

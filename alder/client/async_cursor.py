@@ -6,6 +6,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterable
 from concurrent.futures import Executor, Future, wait
 from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, Final, Self, TypeVar
 
 import pyarrow as pa
@@ -32,6 +33,7 @@ class _Query:
         self._connection = connection
         self._id = secrets.token_hex(16)
         self._result: ResultStream | None = None
+        self._context = copy_context()  # It has the task's transaction.
 
     @property
     def settings(self) -> Settings:
@@ -42,7 +44,7 @@ class _Query:
 
     def run(self, request: query_pb2.ExecuteRequest, timeout_s: float | None) -> ResultStream:
         request.query_id = self._id
-        self._result = self._connection.run(request, timeout_s)
+        self._result = self._context.run(self._connection.run, request, timeout_s)
         return self._result
 
     def stop(self, call: Future[Any], cursor: Cursor) -> None:

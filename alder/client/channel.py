@@ -19,8 +19,9 @@ from alder.client.credentials import Given, credentials_for
 from alder.client.endpoint import Endpoint, NoAnswer, NotSent, ResponseStream, TlsFailed, nobody_at
 from alder.client.new_sources import proving_sources
 from alder.config import is_address
-from alder.dbapi_errors import OperationalError, invalid_argument
+from alder.dbapi_errors import NotSupportedError, OperationalError, invalid_argument
 from alder.defaults import DEFAULT_ADDRESS, SERVER_VARIABLE
+from alder.errors import Reason
 from alder.sql.tokens import CHANGING_VERBS, verb_of
 from alder.v1 import query_pb2
 
@@ -95,6 +96,7 @@ class Channel:
             (one, credentials_for(one, **credentials)) for one in address.split(",")
         ]
         self._routes_by_pid = {os.getpid(): self._connect()}
+        self.is_in_transaction: Callable[[], bool] = lambda: False
         self._current = 0
         self._down_since_s = math.inf
 
@@ -121,6 +123,8 @@ class Channel:
 
     def unary(self, method: str, request: Message, timeout_s: float | None) -> Any:
         """Calls a method such as ``Query.status`` and returns its response."""
+        if self.is_in_transaction() and method not in {*_READING_METHODS, "Query.cancel_query"}:
+            raise outside_transaction("this call")
         deadline_s = deadline_of(timeout_s)
         with proving_sources(request):
             return self._retried(
@@ -141,6 +145,10 @@ class Channel:
                 lambda: _only_reads(method, request),
                 deadline_s,
             )
+
+    def repeating(self, call: Callable[[Endpoint], _Result]) -> _Result:
+        """Makes a call that is safe to repeat, also while the server is restarting."""
+        return self._retried(call, lambda: True, math.inf)
 
     def at_any(
         self, call: Callable[[Endpoint], _Result], may_repeat: Callable[[], bool]
@@ -206,6 +214,14 @@ class Channel:
         for endpoint in self._endpoints:
             endpoint.close()
             self.append_route(endpoint).close()
+
+
+def outside_transaction(what: str) -> NotSupportedError:
+    """The error for a change that a rollback could not undo."""
+    return NotSupportedError(
+        Reason.UNSUPPORTED,
+        f"{what} can't be part of a transaction; use SQL or append, or move it out of the block",
+    )
 
 
 def _only_reads(method: str, request: Message) -> bool:

@@ -205,7 +205,7 @@ class CollectionCalls(Calls):
         request = catalog_pb2.WatchRequest()
         snapshots = self._open_channel().stream("Catalog.watch", request, timeout_s)
         try:
-            snapshot = Snapshot.from_proto(next(snapshots))
+            snapshot = Snapshot.from_proto(next(snapshots)).without_private()
         except StopIteration as error:
             raise errors.OperationalError(
                 Reason.UNAVAILABLE, "the server stopped before it sent its catalog; retry"

@@ -1,13 +1,17 @@
 """Connections: run queries, append documents and manage collections.
 
-Servers keep no session state. So several threads may share a connection, and a connection keeps
-working after a server restart or a failover to another address.
+Servers keep state only for a transaction, which belongs to the thread or task that began it. So
+several threads may share a connection, and a connection keeps working after a server restart or a
+failover to another address.
 """
 
 import os
 import secrets
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from functools import partial
 from typing import Final
 
 from alder import dbapi_errors as errors
@@ -16,7 +20,7 @@ from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
 from alder.client.access import Access
 from alder.client.appends import Appends
-from alder.client.channel import Channel, resolve_target
+from alder.client.channel import Channel, outside_transaction, resolve_target
 from alder.client.cluster.calls import Cluster
 from alder.client.cluster.status import ClusterStatus
 from alder.client.collection_calls import CATALOG_TIMEOUT_S, CollectionCalls
@@ -32,6 +36,7 @@ from alder.client.results import ResultStream
 from alder.client.settings import Change, Settings
 from alder.client.subscriptions import Subscription
 from alder.client.token import Token, merged
+from alder.client.transactions import Transaction
 from alder.client.write_buffer import BUFFER_BYTES, TIMEOUT_S, WriteBuffer, close_buffers
 from alder.client.writer import Writer
 from alder.conversion.documents import Document, Target
@@ -97,6 +102,10 @@ class Connection(CollectionCalls, QuarantineCalls):
         self._appends = Appends(channel)
         self._settings = Settings()
         self._settings_lock = threading.Lock()
+        self.open_transaction: ContextVar[Transaction | None] = ContextVar("open", default=None)
+        """The transaction of the current thread or task."""
+        current = self.open_transaction.get  # Not a method of self, which would make a cycle.
+        channel.is_in_transaction = lambda: current() is not None
 
     @property
     def settings(self) -> Settings:
@@ -159,7 +168,40 @@ class Connection(CollectionCalls, QuarantineCalls):
         deadline_s = self._timeout_s if timeout_s is None else timeout_s
         request.query_id = request.query_id or secrets.token_hex(16)
         with client_span(request):
+            if transaction := self.open_transaction.get():
+                return ResultStream(transaction.execute(request, deadline_s))
             return ResultStream(self._open_channel().stream("Query.execute", request, deadline_s))
+
+    @contextmanager
+    def transaction(
+        self, isolation: str = "read committed", *, read_only: bool = False
+    ) -> Iterator[Transaction]:
+        """Makes the statements and appends of a ``with`` block one transaction.
+
+        It commits at the end of the block, and an exception undoes it. It includes only the calls
+        of this thread, and no writer or producer. ``isolation`` may also be ``"repeatable read"``
+        or ``"serializable"``. A nested block is a savepoint, and keeps the outer block's arguments.
+
+        A conflict raises OperationalError with the reason CONFLICT; repeat the block then.
+        """
+        transaction, end = self.enter_transaction(isolation, read_only)
+        has_failed = True
+        token = self.open_transaction.set(transaction)
+        try:
+            yield transaction
+            has_failed = False
+        finally:
+            self.open_transaction.reset(token)
+            end(has_failed)
+
+    def enter_transaction(
+        self, isolation: str, read_only: bool
+    ) -> tuple[Transaction, Callable[[bool], None]]:
+        """Begins a block, and returns how to end it. Programs use :meth:`transaction`."""
+        if outer := self.open_transaction.get():
+            return outer, partial(outer.end_savepoint, outer.add_savepoint())
+        transaction = Transaction(self._open_channel(), isolation, read_only)
+        return transaction, transaction.end
 
     def parts(
         self,
@@ -259,7 +301,24 @@ class Connection(CollectionCalls, QuarantineCalls):
 
         If several threads append to this connection at the same time, small appends are sent
         together.
+
+        In a :meth:`transaction`, the documents are stored by its commit. They all go to one
+        partition, and the token is empty.
         """
+        if (transaction := self.open_transaction.get()) is None:
+            return self._append_now(collection, docs, partition, timeout_s)
+        if partition is not None:
+            raise outside_transaction("an append to a given partition")
+        transaction.append(collection, docs)
+        return Token()
+
+    def _append_now(
+        self,
+        collection: str,
+        docs: Iterable[Document] | Table,
+        partition: int | None = None,
+        timeout_s: float | None = None,
+    ) -> Token:
         channel = self._open_channel()
         if self._appends.pid != os.getpid():
             # A forked child needs new producers, or the log would skip its documents as duplicates.
@@ -280,9 +339,9 @@ class Connection(CollectionCalls, QuarantineCalls):
         chooses it. ``buffer_bytes`` limits the memory for unacknowledged documents. ``timeout_s``
         limits how long a send is retried, and how long ``write`` waits while the buffer is full.
         """
-        self._open_channel()
+        self._check_no_transaction("a writer")
         target = Target(collection, partition)
-        return Writer(WriteBuffer(self.append, target, buffer_bytes, timeout_s))
+        return Writer(WriteBuffer(self._append_now, target, buffer_bytes, timeout_s))
 
     def producer(self, collection: str, name: str | None = None) -> Producer:
         """Returns a producer, which appends documents with sequence numbers.
@@ -291,6 +350,7 @@ class Connection(CollectionCalls, QuarantineCalls):
         of this name. So a program can resume after a restart without storing duplicates. ``name``
         has up to 128 characters; None generates a random name.
         """
+        self._check_no_transaction("a producer")
         return Producer(self._open_channel(), collection, name)
 
     def log_end(self, collection: str, timeout_s: float = CATALOG_TIMEOUT_S) -> Token:
@@ -331,14 +391,20 @@ class Connection(CollectionCalls, QuarantineCalls):
         self._unary("Query.cancel_query", request, timeout_s)
 
     def commit(self) -> None:
-        """Does nothing: appended documents are on disk as soon as ``append`` returns."""
-        self._open_channel()
+        """Does nothing: outside :meth:`transaction`, each call commits by itself."""
+        self._check_no_transaction("commit()")
 
     def rollback(self) -> None:
-        """Raises NotSupportedError: appended documents can't be rolled back."""
+        """Raises NotSupportedError. To undo a :meth:`transaction`, raise an exception in it."""
         raise errors.NotSupportedError(
-            Reason.UNSUPPORTED, "there is nothing to roll back: every append commits immediately"
+            Reason.UNSUPPORTED,
+            "rollback() undoes nothing; use `with connection.transaction():`, and raise an "
+            "exception in the block",
         )
+
+    def _check_no_transaction(self, what: str) -> None:
+        if self._open_channel().is_in_transaction():
+            raise outside_transaction(what)
 
     def close(self) -> None:
         """Flushes and closes the writers, cancels running calls, and closes the connection.
@@ -346,7 +412,7 @@ class Connection(CollectionCalls, QuarantineCalls):
         If a writer has failed and has not raised its error yet, this method raises it.
         """
         try:
-            close_buffers(self.append)
+            close_buffers(self._append_now)
         finally:
             channel, self._channel = self._channel, None
             if channel is not None:

@@ -89,6 +89,7 @@ class Endpoint:
         self._uploads: dict[str, Any] = {}
         for module, name in (
             (query_pb2, "Query"),
+            (query_pb2, "Sessions"),
             (log_pb2, "Log"),
             (log_pb2, "Appends"),
             (catalog_pb2, "Catalog"),

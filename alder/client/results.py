@@ -17,6 +17,7 @@ import pyarrow as pa
 from alder.catalog.positions import PositionVector
 from alder.client.endpoint import NoAnswer, ResponseStream
 from alder.client.token import Token
+from alder.client.transactions import Responses
 from alder.conversion.json_type import marked, with_schema
 from alder.conversion.values import Row, rows
 from alder.dbapi_errors import Error, InternalError
@@ -224,7 +225,7 @@ class ResultStream:
     The constructor waits for the schema.
     """
 
-    def __init__(self, responses: ResponseStream) -> None:
+    def __init__(self, responses: ResponseStream | Responses) -> None:
         self._responses = responses
         self._source = _ArrowSource(responses)
         self._trailer: query_pb2.ExecuteTrailer | None = None
@@ -286,7 +287,7 @@ class _ArrowSource(io.RawIOBase):
     The reader also saves the trailer, which follows the data.
     """
 
-    def __init__(self, responses: ResponseStream) -> None:
+    def __init__(self, responses: ResponseStream | Responses) -> None:
         super().__init__()
         self._responses = responses
         self._piece = memoryview(b"")

@@ -52,6 +52,30 @@ CONSISTENCY_UNSPECIFIED: Consistency
 CONSISTENCY_CUT: Consistency
 CONSISTENCY_LATEST: Consistency
 
+class SessionRequest(_message.Message):
+    __slots__ = ("execute", "control", "stage", "timeout_s")
+    EXECUTE_FIELD_NUMBER: _ClassVar[int]
+    CONTROL_FIELD_NUMBER: _ClassVar[int]
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_S_FIELD_NUMBER: _ClassVar[int]
+    execute: ExecuteRequest
+    control: TransactionRequest
+    stage: StageRequest
+    timeout_s: float
+    def __init__(self, execute: _Optional[_Union[ExecuteRequest, _Mapping]] = ..., control: _Optional[_Union[TransactionRequest, _Mapping]] = ..., stage: _Optional[_Union[StageRequest, _Mapping]] = ..., timeout_s: _Optional[float] = ...) -> None: ...
+
+class SessionResponse(_message.Message):
+    __slots__ = ("execute", "control", "stage", "error")
+    EXECUTE_FIELD_NUMBER: _ClassVar[int]
+    CONTROL_FIELD_NUMBER: _ClassVar[int]
+    STAGE_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    execute: ExecuteResponse
+    control: TransactionResponse
+    stage: StageResponse
+    error: bytes
+    def __init__(self, execute: _Optional[_Union[ExecuteResponse, _Mapping]] = ..., control: _Optional[_Union[TransactionResponse, _Mapping]] = ..., stage: _Optional[_Union[StageResponse, _Mapping]] = ..., error: _Optional[bytes] = ...) -> None: ...
+
 class OpenSessionRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
@@ -161,7 +185,7 @@ class SavedQuery(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ...) -> None: ...
 
 class ExecuteRequest(_message.Message):
-    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "return_when_stored", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof", "session")
+    __slots__ = ("sql", "parameters", "min_positions", "consistency", "plan_class", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "policy", "as_of", "saved_query", "join_strategy", "query_id", "traceparent", "time_zone", "min_lsn", "now_us", "exact_lsn", "more_parameters", "inserted_replaces_result", "parts", "owner_proof", "session")
     SQL_FIELD_NUMBER: _ClassVar[int]
     PARAMETERS_FIELD_NUMBER: _ClassVar[int]
     MIN_POSITIONS_FIELD_NUMBER: _ClassVar[int]
@@ -178,7 +202,6 @@ class ExecuteRequest(_message.Message):
     QUERY_ID_FIELD_NUMBER: _ClassVar[int]
     TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
     TIME_ZONE_FIELD_NUMBER: _ClassVar[int]
-    RETURN_WHEN_STORED_FIELD_NUMBER: _ClassVar[int]
     MIN_LSN_FIELD_NUMBER: _ClassVar[int]
     NOW_US_FIELD_NUMBER: _ClassVar[int]
     EXACT_LSN_FIELD_NUMBER: _ClassVar[int]
@@ -203,7 +226,6 @@ class ExecuteRequest(_message.Message):
     query_id: str
     traceparent: str
     time_zone: str
-    return_when_stored: bool
     min_lsn: int
     now_us: int
     exact_lsn: bool
@@ -212,7 +234,7 @@ class ExecuteRequest(_message.Message):
     parts: PartsRequest
     owner_proof: str
     session: str
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., return_when_stored: _Optional[bool] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
 
 class PartsRequest(_message.Message):
     __slots__ = ("sql", "cut", "count", "part")

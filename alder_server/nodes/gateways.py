@@ -24,6 +24,7 @@ from alder_common.interfaces.tiers import QueryService
 from alder_common.sql.postgres_dialect import DATABASE
 from alder_server.gateways.backend import Backend, StartSibling
 from alder_server.gateways.grpc_json.lazy_service import JSON, LazyJsonService
+from alder_server.gateways.grpc_sessions import SESSIONS, SessionService
 from alder_server.gateways.otlp import export as otlp
 from alder_server.index_rules import IndexRules, daily_index_hints
 from alder_server.nodes.controller_states import ControllerStates
@@ -129,7 +130,8 @@ async def serve_users(
             await import_module(f"alder_server.gateways.{name}.server").serve(
                 stack, backend, listener
             )
-    guarded = {**guarded, JSON: LazyJsonService(backend)}  # It calls only the guarded services.
+    # These two call only the guarded services.
+    guarded = {**guarded, JSON: LazyJsonService(backend), SESSIONS: SessionService(backend.query)}
     # The connections whose load starts a sibling must be able to move there. Stopping a gRPC server
     # would cancel the calls on their way to it, and an age limit can't be set later. So a second
     # server with an age limit shares the port. A client reconnects until it gets one without.

@@ -19,15 +19,18 @@ from aggregator.commands.erasure.repeated_members import report_repeated_members
 from aggregator.commands.model import Server
 from aggregator.commands.writes.appending import read_end
 from aggregator.commands.writes.delete import by_partition, matching_rows, query_of
-from aggregator.execution.model import LogEnd, Run
+from aggregator.execution.log_snapshot import LogEnd
+from aggregator.execution.model import Run
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import LeafCall, gather
 from aggregator.gather.routing import Route
 from aggregator.reads.plan import State
+from aggregator.transactions import committing
 from aggregator.values.coercions import can_repeat
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict, over_limit, unavailable, unsupported
+from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2
 from alder.v1.erasure_pb2 import (
     EraseRequest,
@@ -37,10 +40,10 @@ from alder.v1.erasure_pb2 import (
 )
 from alder_common.catalog.sharding import Sharding
 from alder_common.records.erasures import RecordSet, hash_keys
-from alder_common.rpc.uploads import as_stream
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import BaseTable, Select
 
+_ANY_TIME_US: Final = 1 << 62
 KEYS_MAX: Final = 100_000
 """A shard accepts no rows while it resolves the keys of an erasure."""
 
@@ -121,11 +124,20 @@ class Search:
 
         Returns False if one has committed since the search began.
         """
-        request = log_pb2.AppendRequest(topic=self.collection.name, partition=-1)
-        request.statement.last = True
-        log, timeout_s = self.server.log, self.server.queries.left_s(self.run)
-        number = (await log.append(as_stream(request), timeout_s)).statement_number
-        return self.read is None or number in (0, self.read.statement_number + 1)
+        try:
+            await self._fail_readers(self.read.time_us if self.read else _ANY_TIME_US)
+        except AlderError as error:
+            if error.reason is not Reason.CONFLICT:
+                raise
+            await self._fail_readers(_ANY_TIME_US)
+            return False
+        return True
+
+    async def _fail_readers(self, unchanged_since_us: int) -> None:
+        """Commits no records, but counts as a statement that has changed the collection."""
+        request = committing.addressed(log_pb2.AppendRequest(partition=-1), self.collection)
+        request.commit.has_read, request.commit.unchanged_since_us = True, unchanged_since_us
+        await committing.send_only(self.server.log, request, self.server.queries.left_s(self.run))
 
     def _erasing(self, records: RecordSet) -> EraseRequest:
         name, number = self.collection.name, self.collection.collection_id

@@ -50,7 +50,6 @@ class Erase:
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns the receipt, or the state of the job if it outlasts the timeout."""
         run.sql = f"ERASE FROM {self.name} WHERE ..."  # Logs must not get the erased values.
-        run.request.return_when_stored = False
         collection = await server.queries.collection(self.name)
         name = collection.name
         async with turn_of(server, name):

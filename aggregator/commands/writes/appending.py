@@ -1,10 +1,6 @@
-"""Appends the records of a statement to a collection's log, after a tailer has tried them."""
+"""Commits the records of a statement, or stages them in its transaction, after a tailer's check."""
 
-import asyncio
-import secrets
-import time
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Final, NamedTuple
 
@@ -15,32 +11,22 @@ from aggregator.commands.writes import documents
 from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
 from aggregator.execution.log_snapshot import LogEnd
 from aggregator.execution.model import Run
-from alder.auth.model import UNRESTRICTED
-from alder.catalog.field_types import quote
+from aggregator.transactions import committing
+from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector, vectors_text
 from alder.common_errors import invalid
+from alder.conversion import arrow_ipc
 from alder.conversion.documents import Batch, Target, message, small_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 from alder_common.catalog.sharding import Sharding
-from alder_common.rpc.uploads import as_stream
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
-ROWS_STORED: Final = "rows_stored"
-"""The key in an error's metadata that tells clients not to repeat the statement."""
-_WAIT_SHARE: Final = 0.8
-"""How much of its remaining time a statement waits for its rows to become visible."""
-UNAWAITED_ROWS: Final = 20_000
-"""One INSERT in so many records of a partition waits, so that inserts can't outrun indexing."""
-_NOT_VISIBLE: Final = "the rows are stored, but queries may not see them yet"
 _MAY_BE_OUTDATED: Final = (
-    f"{_NOT_VISIBLE}; those with a lower version than their key will be ignored"
+    f"{committing.NOT_VISIBLE}; those with a lower version than their key will be ignored"
 )
 _NO_RESULT: Final = pa.table({})
-_RELEASE_S_MAX: Final = 5.0
-RENEW_S: Final = 15.0
-"""How often a reservation is renewed, which the log keeps for at most a minute."""
 _KEPT_BYTES_MAX: Final = 64 << 20
 """The parts of a larger statement are made twice, instead of staying in memory."""
 
@@ -71,6 +57,8 @@ class Records:
     rows: list[int] = field(default_factory=list)
     """After :meth:`check`, the number of rows of each part."""
     keys: list[bytes] = field(default_factory=list)
+    """With ``removed``: what no other write may have changed since the statement read it."""
+    removed: list[log_pb2.RowLocations] = field(default_factory=list)
     versions: bytearray = field(default_factory=bytearray)
     _kept: list[Part] = field(default_factory=list)
 
@@ -99,7 +87,7 @@ class Records:
         request.collection.ClearField("sources")
         request.collection.ClearField("erasures")
         size_bytes, asks = 0, not self.are_valid
-        async for part in _on_thread(self.make()):
+        async for part in committing.on_thread(self.make()):
             self.rows.append(part.rows)
             if (size_bytes := size_bytes + len(part.records)) <= _KEPT_BYTES_MAX:
                 self._kept.append(part)
@@ -123,16 +111,11 @@ class Records:
     async def parts(self) -> AsyncIterator[Part]:
         """Yields the parts that were checked."""
         if len(self._kept) < len(self.rows):
-            async for part in _on_thread(self.make()):
+            async for part in committing.on_thread(self.make()):
                 yield part
         else:
             for part in self._kept:
                 yield part
-
-
-async def _on_thread(parts: Iterator[Part]) -> AsyncIterator[Part]:
-    while part := await asyncio.to_thread(next, parts, None):
-        yield part
 
 
 async def _tried(
@@ -161,12 +144,12 @@ def read_end(run: Run) -> LogEnd | None:
 async def allow_deletions(run: Run, server: Server, collection: Collection) -> None:
     """Prepares a collection for its first deletion record."""
     if not collection.has_deletions:
-        request = catalog_pb2.AllowDeletionsRequest(collection=collection.name)
+        request = catalog_pb2.AllowDeletionsRequest(collection=collection.log_topic)
         await server.catalog.allow_deletions(request, timeout_s=server.queries.left_s(run))
 
 
 class Stored(NamedTuple):
-    """What a statement has appended."""
+    """What a statement has written. Inside a transaction, it has no position yet."""
 
     rows: int
     position: PositionVector
@@ -175,85 +158,24 @@ class Stored(NamedTuple):
     """The rows are new documents with versions, so the result must say which took effect."""
 
 
-@dataclass(eq=False, repr=False)
-class Reservation:
-    """Keeps other writes away from a name. :func:`commit` needs its ``number``."""
+async def commit(run: Run, server: Server, collection: Collection, records: Records) -> Stored:
+    """Stores checked records, unless another write has changed what the statement read.
 
-    run: Run
-    server: Server
-    name: str
-    number: int = field(default_factory=lambda: 1 + secrets.randbits(62))
-
-    async def renew(self) -> None:
-        """Raises AlderError(CONFLICT) if the collection has changed since the statement read it."""
-        await self._reserve(self.server.queries.left_s(self.run))
-
-    @asynccontextmanager
-    async def held(self) -> AsyncIterator[Reservation]:
-        """Reserves the name, and releases it afterwards."""
-        renewing = asyncio.create_task(self._keep_renewing())
-        try:
-            await self.renew()
-            yield self
-        finally:
-            renewing.cancel()
-            await self._reserve(0)
-
-    async def _keep_renewing(self) -> None:
-        while True:
-            await asyncio.sleep(RENEW_S)
-            with suppress(AlderError):
-                await self.renew()
-
-    async def _reserve(self, seconds: float) -> None:
-        statement = _as_read(read_end(self.run))
-        statement.reservation, statement.reserve_s = self.number, seconds
-        request = log_pb2.AppendRequest(topic=self.name, partition=-1, statement=statement)
-        try:
-            await self.server.guarded_log.append(as_stream(request), seconds or _RELEASE_S_MAX)
-        except AlderError:
-            if seconds:  # A reservation that can't be released expires by itself.
-                raise
-
-
-def _as_read(read: LogEnd | None) -> log_pb2.StatementPart:
-    if read is None:
-        return log_pb2.StatementPart()
-    return log_pb2.StatementPart(read_to=read.positions.to_proto())
-
-
-async def commit(
-    run: Run, server: Server, collection: Collection, records: Records, reservation: int = 0
-) -> Stored:
-    """Appends checked records, unless another write has changed what the statement read.
-
-    An error has :data:`ROWS_STORED` in its metadata unless it is certain that nothing was stored.
+    Inside a transaction, it only stages them, and the conflict shows at the commit.
     """
-    read, total = read_end(run), sum(records.rows)
-    if not (total or read):
+    total, messages = sum(records.rows), log_messages(collection, records, read_end(run))
+    if not records.rows:
         return Stored(0, PositionVector(), records.warnings)
-    header = log_pb2.AppendRequest(
-        topic=collection.name,
-        partition=-1,
-        topic_id=collection.source(LOG_SOURCE).topic_id,
-        statement=_as_read(read),
+    if transaction := TRANSACTION.get():
+        async for request in messages:
+            count = arrow_ipc.from_bytes(request.records).num_rows if request.records else 0
+            await transaction.stage(collection, request, count)
+        return Stored(total, PositionVector(), records.warnings)
+    response = await committing.send_commit(
+        server.guarded_log, messages, server.queries.left_s(run)
     )
-    header.statement.reservation = reservation
-    header.statement.truncates = records.truncates
-    if read is None:
-        records.keys.clear()
-    elif not collection.settings.converts_records:
-        header.statement.key_path = collection.key_path
-        header.statement.key_type = Sharding.of(collection).types.key
-    try:
-        response = await server.guarded_log.append(
-            _messages(header, records), timeout_s=server.queries.left_s(run)
-        )
-    except AlderError as error:
-        _raise_if_partly_stored(error, records.rows)
-        raise
     may_be_outdated = records.are_documents and bool(collection.settings.version_path)
-    position = PositionVector.from_proto(response.token)
+    position = committing.committed_position(response, collection)
     return Stored(total, position, records.warnings, may_be_outdated)
 
 
@@ -262,55 +184,51 @@ async def commit_batch(
 ) -> PositionVector:
     """Like :func:`commit`, for one message of a statement that has read nothing."""
     request = small_message(Target(collection.name, None), batch)
-    request.topic_id = collection.source(LOG_SOURCE).topic_id
-    request.statement.last = True
-    try:
-        response = await server.guarded_log.append(
-            as_stream(request), timeout_s=server.queries.left_s(run)
-        )
-    except AlderError as error:
-        _raise_if_partly_stored(error, [len(batch.values)])
-        raise
+    if transaction := TRANSACTION.get():
+        await transaction.stage(collection, request, len(batch.values))
+        return PositionVector()
+    committing.addressed(request, collection)
+    response = await committing.send_only(server.guarded_log, request, server.queries.left_s(run))
     return PositionVector.from_proto(response.token)
 
 
-def _raise_if_partly_stored(error: AlderError, rows: Sequence[int]) -> None:
-    """Explains a failed append that may have stored rows. ``rows`` counts those of each part."""
-    stored = sum(rows[: int(error.metadata.get("parts_stored", 0))])
-    # Only the log can say how far a statement of several messages has come.
-    is_known = "parts_stored" in error.metadata or len(rows) <= 1
-    if stored or not is_known or error.reason in {Reason.UNAVAILABLE, Reason.DEADLINE}:
-        raise AlderError(
-            error.reason,
-            f"{error.message}; at least {stored} of {sum(rows)} rows were written, so check "
-            "before you repeat the statement",
-            rows_stored=str(stored),
-        ) from error
-
-
-async def _messages(
-    header: log_pb2.AppendRequest, records: Records
+async def log_messages(
+    collection: Collection, records: Records, read: LogEnd | None = None
 ) -> AsyncIterator[log_pb2.AppendRequest]:
-    """All keys go ahead of the records, so that a conflict is found before any is stored."""
+    """The messages of a statement. If it has ``read`` its collection, they have its conditions.
 
-    def new_message(keys: bytes, is_last: bool) -> log_pb2.AppendRequest:
+    A statement on its own behaves as if no other ran beside it, because it can be repeated unseen.
+    In a transaction, only a write to the same rows is a conflict.
+    """
+    header = committing.addressed(log_pb2.AppendRequest(partition=-1), collection)
+    header.commit.truncates = records.truncates
+    keys, removed = (records.keys[:], records.removed[:]) if read else ([], [])
+    if read is not None:
+        header.commit.has_read = True
+        header.commit.read_to.CopyFrom(read.positions.to_proto())
+        if TRANSACTION.get() is None:
+            header.commit.unchanged_since_us = read.time_us
+        if not collection.settings.converts_records:
+            header.commit.key_path = collection.key_path
+            header.commit.key_type = Sharding.of(collection).types.key
+
+    def next_message() -> log_pb2.AppendRequest:
         request = log_pb2.AppendRequest()
         request.CopyFrom(header)
-        request.statement.keys, request.statement.last = keys, is_last
+        if keys:
+            request.commit.keys = keys.pop()
+        if removed:
+            request.commit.rows.append(removed.pop())
         return request
 
-    for keys in records.keys[:-1]:
-        yield new_message(keys, False)
-    keys, left = b"".join(records.keys[-1:]), len(records.rows)
-    if not left:
-        yield new_message(b"", True)
     async for part in records.parts():
-        left -= 1
-        request, keys = new_message(keys, not left), b""
+        request = next_message()
         request.records = part.records
         if part.partition is not None:
             request.partition = part.partition
         yield request
+    while keys or removed:
+        yield next_message()
 
 
 async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer:
@@ -319,34 +237,19 @@ async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer
     While the log is paused, waiting would be in vain, so the result has a warning instead.
     """
     rows, at, warnings, may_be_outdated = stored
-    answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}) if rows else None)])
-    collection = server.follower.snapshot.collections.get(name)
-    if rows and collection and collection.source(LOG_SOURCE).paused:
-        return replace(answer, warnings=[*warnings, _paused_warning(name, may_be_outdated)])
-    if may_be_outdated and rows:
+    if not (rows and at.offsets):
+        return replace(Answer.of_rows(WRITTEN, [(rows, None)]), warnings=warnings)
+    answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}))])
+    if collection := server.follower.snapshot.collections.get(name):
+        server.queries.inserts.record(collection, at, adds_fields=True)
+        if collection.source(LOG_SOURCE).paused:
+            return replace(answer, warnings=[*warnings, committing.paused_warning(collection)])
+    if may_be_outdated:
         return await _with_current_rows(run, server, name, stored, sets=1)
-    if not rows or run.request.return_when_stored:
-        return replace(answer, warnings=warnings)
-    request = query_pb2.ExecuteRequest(sql=f"SELECT 1 FROM {quote(name)}")
-    request.min_positions.add(collection=name, positions=at.to_proto())
-    deadline_s = time.monotonic() + server.queries.left_s(run) * _WAIT_SHARE
-    try:
-        probe = Run(run.query_id, request, request.sql, deadline_s, rights=UNRESTRICTED)
-        await server.queries.prepare(probe)
-    except AlderError:
-        # An error would make the client repeat a statement that has succeeded.
-        warnings = [*warnings, _NOT_VISIBLE]
-    return replace(answer, warnings=warnings)
-
-
-def _paused_warning(name: str, has_versions: bool) -> str:
-    warning = (
-        f"the change is committed, but the log of {name} is paused, so queries may not see it "
-        f"until you run `alder source {name} resume`"
+    late = await committing.await_visible(
+        server.queries, run.query_id, {name: at}, server.queries.left_s(run)
     )
-    if has_versions:
-        warning += "; rows with a lower version than their key will be ignored"
-    return warning
+    return replace(answer, warnings=[*warnings, *late])
 
 
 async def _with_current_rows(
@@ -381,19 +284,16 @@ async def inserted(
     rows, at, warnings, _ = stored
     if not rows:
         return await written(run, server, collection.name, stored)
-    position = vectors_text({collection.name: at})
-    is_recorded = server.queries.inserts.record(collection, at, adds_fields)
-    is_paused = collection.source(LOG_SOURCE).paused
-    if collection.settings.version_path and not is_paused:
-        return await _with_current_rows(run, server, collection.name, stored, sets)
-    must_wait = not is_paused and any(end % UNAWAITED_ROWS < rows for end in at.offsets.values())
-    if must_wait or not is_recorded:
-        warnings = (await written(run, server, collection.name, Stored(*stored[:3]))).warnings
-    else:
-        if is_paused:
-            has_versions = bool(collection.settings.version_path)
-            warnings = [*warnings, _paused_warning(collection.name, has_versions)]
-        run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
-        if run.request.inserted_replaces_result:
-            return Answer(_NO_RESULT, warnings=warnings)
+    position = vectors_text({collection.name: at}) if at.offsets else None
+    if at.offsets:
+        is_recorded = server.queries.inserts.record(collection, at, adds_fields)
+        if collection.source(LOG_SOURCE).paused:
+            warnings = [*warnings, committing.paused_warning(collection)]
+        elif collection.settings.version_path:
+            return await _with_current_rows(run, server, collection.name, stored, sets)
+        elif committing.is_due_to_wait(at, rows) or not is_recorded:
+            warnings = (await written(run, server, collection.name, Stored(*stored[:3]))).warnings
+    run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
+    if run.request.inserted_replaces_result:
+        return Answer(_NO_RESULT, warnings=warnings)
     return replace(Answer.of_rows(WRITTEN, [(rows // sets, position)] * sets), warnings=warnings)

@@ -1,4 +1,4 @@
-"""Repeats a statement that has lost a race; see ``alder_log.statements`` for the log's part."""
+"""Repeats a statement that has lost a race; the log's commit finds that out."""
 
 import asyncio
 import random
@@ -8,8 +8,9 @@ from contextlib import nullcontext
 from typing import Final
 
 from aggregator.commands.model import Answer, Server
-from aggregator.commands.writes.appending import ROWS_STORED, Stored, written
+from aggregator.commands.writes.appending import Stored, written
 from aggregator.execution.model import Run
+from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.model import Collection
 from alder.common_errors import conflict
 from alder.errors import AlderError, Reason
@@ -51,15 +52,18 @@ async def repeated(
 ) -> Stored:
     """Calls ``attempt`` again while it loses races with other writes to ``name``."""
     request, run.writes_to, number = run.request, name, 0
-    async with turn_of(server, name) if takes_turns else nullcontext():
+    transaction = TRANSACTION.get()
+    async with turn_of(server, name) if takes_turns and not transaction else nullcontext():
         while True:
             begun_s, number = time.monotonic(), number + 1
             run.request, run.prepared, run.node = request, None, None
             try:
                 return await attempt()
             except AlderError as error:
-                if error.reason not in RACES or ROWS_STORED in error.metadata:
+                if error.reason not in RACES:
                     raise
+                if transaction and transaction.has_one_cut:
+                    raise conflict(error.message) from error  # Its cut would stay the same.
                 lacks_time = server.queries.left_s(run) < 2 * (time.monotonic() - begun_s)
                 if number == ATTEMPTS_MAX or lacks_time:
                     raise conflict(

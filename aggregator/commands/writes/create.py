@@ -1,36 +1,33 @@
 """``CREATE COLLECTION``, also written ``CREATE TABLE``."""
 
-import asyncio
 import re
-from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager, suppress
+from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import takewhile
 from typing import ClassVar, Final
 
 from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import (
-    WRITTEN,
-    Records,
-    Reservation,
-    Stored,
-    commit,
-    written,
-)
+from aggregator.commands.writes.appending import WRITTEN, Records, Stored, log_messages, read_end
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
 from aggregator.statement.dialect import check_precisions
 from aggregator.statement.privileges import resolved
+from aggregator.transactions.catalog_client import check_free_for_temporary, rename
+from aggregator.transactions.pending_catalog import TemporaryTable
+from aggregator.transactions.session import SESSION
+from aggregator.transactions.transaction import TRANSACTION, Transaction
 from alder.catalog import paths
-from alder.catalog.model import COLUMNS_MAX, LOG_SOURCE, Collection
+from alder.catalog.model import COLUMNS_MAX, Collection
 from alder.catalog.periods import parse_period
-from alder.catalog.sources import Source
-from alder.common_errors import invalid, over_limit, unsupported
+from alder.catalog.positions import PositionVector, vectors_text
+from alder.catalog.source_kinds import kind_of
+from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
 from alder.v1.catalog_pb2 import Collection as CollectionMessage
@@ -40,8 +37,8 @@ from alder_common.sql.token_reader import TokenReader
 from alder_common.sql.zone_names import checked_zone
 
 _FORM: Final = (
-    "CREATE [OR REPLACE] TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] [PRIMARY KEY], ...)] "
-    "[WITH (OPTION = VALUE, ...)] [AS SELECT ...]"
+    "CREATE [OR REPLACE] [TEMPORARY] TABLE [IF NOT EXISTS] NAME [(COLUMN TYPE [NOT NULL] "
+    "[PRIMARY KEY], ...)] [WITH (OPTION = VALUE, ...)] [AS SELECT ...]"
 )
 _OPTIONS: Final = {
     "KEY": "key_path", "TIME": "time_path", "SHARD_BY": "shard_by_path", "SHARDS": "shards",
@@ -61,7 +58,8 @@ _AFTER_TYPE: Final = frozenset({",", ")", ";", "NULL", *CONSTRAINTS})
 _LENGTH: Final = re.compile(r"[a-z ]*char[a-z ]*\(\s*(\d{1,9})\s*\)", re.IGNORECASE)
 """DuckDB would keep more digits than such a type says."""
 _ONE_COLUMN: Final = "a key must be one column, or one and the shard key; combine several into one"
-_DROP_S_MAX: Final = 10.0
+_TEMPORARY: Final = frozenset({"TEMP", "TEMPORARY"})
+_MODIFIERS: Final = frozenset({"OR", "REPLACE", "LOCAL", "UNLOGGED", *_TEMPORARY})
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,37 +75,54 @@ class CreateCollection:
     if_not_exists: bool
     sql: str
     fills: bool
+    or_replace: bool = False
+    is_temporary: bool = False
+    drops_on_commit: bool = False
 
     async def run(self, run: Run, server: Server) -> Answer:
         """Returns one row with the number of rows and their position; none if the name exists."""
         self.request.owner_proof = run.request.owner_proof
         name, snapshot = self.request.name, server.follower.snapshot
-        if self.request.or_replace and (known := resolved(name, snapshot)) != name:
+        if self.or_replace and (known := resolved(name, snapshot)) != name:
             raise invalid(f"{known} exists; to replace it, write its name in the exact letter case")
-        if not (self.if_not_exists and name in snapshot.collections):
-            try:
-                return await (self._filled if self.fills else self._empty)(run, server)
-            except AlderError as error:
-                if error.reason is not Reason.ALREADY_EXISTS or not self.if_not_exists:
-                    raise
-        return Answer.of_rows(WRITTEN, [])
-
-    async def _empty(self, run: Run, server: Server) -> Answer:
-        types = await declared_types(run, server, self.sql)
-        for column, sql_type in zip(self.request.settings.columns, types, strict=True):
-            column.sql_type = sql_type
-        if self.request.or_replace:
-            await _replace(run, server, self.request)
-            return Answer.of_rows(WRITTEN, [(0, None)])
-        async with new_collection(run, server, self.request):
-            return Answer.of_rows(WRITTEN, [(0, None)])
-
-    async def _filled(self, run: Run, server: Server) -> Answer:
-        name, attempt = self.request.name, partial(self._attempt, run, server)
-        return await written(run, server, name, await repeated(run, server, name, attempt, True))
+        if self.is_temporary and SESSION.get() is None:
+            raise unsupported(
+                "a temporary table needs a session; use the PostgreSQL port, or `with "
+                "connection.transaction():` in Python"
+            )
+        if self.is_temporary and any(kind_of(url).is_database for url in self.request.source_urls):
+            raise unsupported("a temporary table can't follow a table of PostgreSQL")
+        if self.if_not_exists and name in snapshot.collections and not self.is_temporary:
+            return Answer.of_rows(WRITTEN, [])
+        try:
+            attempt = partial(self._attempt, run, server)
+            rows, at, warnings, _ = await repeated(run, server, name, attempt, self.fills)
+        except AlderError as error:
+            if error.reason is not Reason.ALREADY_EXISTS or not self.if_not_exists:
+                raise
+            return Answer.of_rows(WRITTEN, [])
+        position = vectors_text({name: at}) if at.offsets else None
+        return replace(Answer.of_rows(WRITTEN, [(rows, position)]), warnings=warnings)
 
     async def _attempt(self, run: Run, server: Server) -> Stored:
-        request = deepcopy(self.request)
+        request, records = deepcopy(self.request), None
+        if self.fills:
+            records = await self._first_rows(run, server, request)
+        else:
+            types = await declared_types(run, server, self.sql)
+            for column, sql_type in zip(request.settings.columns, types, strict=True):
+                column.sql_type = sql_type
+            _check_columns(request)
+        if records or self.or_replace or self.is_temporary or TRANSACTION.get():
+            return await self._create_privately(run, server, request, records)
+        created = await server.catalog.create_collection(request, server.queries.left_s(run))
+        await wait_for_revision(server, run, created.revision)
+        return Stored(0, PositionVector())
+
+    async def _first_rows(
+        self, run: Run, server: Server, request: CreateCollectionRequest
+    ) -> Records:
+        """Runs the query, and declares its columns in the request."""
         source = await source_rows(run, server, self.sql)
         rows = source.rows
         keys = ["" if name == paths.escape("") else name for name in rows.column_names]
@@ -117,41 +132,52 @@ class CreateCollection:
         rows = await converted(run, server, rows, keys, [columns.Target()] * len(keys))
         planned = _planned(request)
         records = Records.of_rows(planned, rows, source.warnings)
-        filling = replace(run, prepared=None)  # What the query has read is not the new table.
-        await records.check(filling, server, planned)
-        async with Reservation(run, server, request.name).held() as reservation:
-            if not request.or_replace:
-                async with new_collection(run, server, request) as collection:
-                    return await commit(filling, server, collection, records, reservation.number)
-            topic_id = await _stage(run, server, request)
-            staged = replace(planned, sources=(Source(LOG_SOURCE, "", topic_id=topic_id),))
-            try:
-                stored = await commit(filling, server, staged, records, reservation.number)
-            except AlderError as error:
-                # The count of stored rows in the error is that of the staged topic.
-                cause = error.__cause__ if isinstance(error.__cause__, AlderError) else error
-                message = f"{request.name} was not replaced: {cause.message}"
-                raise AlderError(cause.reason, message, cause.retry_s) from error
-            await reservation.renew()
-            request.staged_topic_id = topic_id
-            await _replace(run, server, request)
-            return stored
+        # What the query has read is not the new table.
+        await records.check(replace(run, prepared=None), server, planned)
+        _check_columns(request)
+        return records
 
+    async def _create_privately(
+        self, run: Run, server: Server, request: CreateCollectionRequest, records: Records | None
+    ) -> Stored:
+        """Creates and fills a table that only the commit shows to others."""
+        left_s, at = partial(server.queries.left_s, run), PositionVector()
+        warnings = [*records.warnings] if records else []
+        if other := server.follower.snapshot.collections.get(request.colocate_with):
+            request.colocate_with = other.log_topic
+        try:
+            async with server.sessions.atomic(run.deadline_s, warnings) as transaction:
+                private = await transaction.create_private(request, left_s())
+                await self._name(run, server, transaction, private)
+                if records and records.rows:
+                    at = await transaction.fill(private, log_messages(private, records), left_s())
+        except AlderError as error:
+            if error.reason is Reason.ALREADY_EXISTS and self._has_lost_race(server):
+                raise conflict(f"another statement has created {request.name}") from error
+            raise
+        rows = sum(records.rows) if records else 0
+        return Stored(rows, at if transaction.is_implicit else PositionVector(), warnings)
 
-async def _stage(run: Run, server: Server, request: CreateCollectionRequest) -> str:
-    """Creates the topic for a replacement's rows, and returns its id."""
-    _check_columns(request)
-    staging = deepcopy(request)
-    staging.stage = True
-    response = await server.catalog.create_collection(staging, server.queries.left_s(run))
-    return response.staged_topic_id
+    async def _name(
+        self, run: Run, server: Server, transaction: Transaction, private: Collection
+    ) -> None:
+        name, or_replace = self.request.name, self.or_replace
+        if self.is_temporary or (or_replace and name in transaction.catalog.temporary):
+            if not or_replace:
+                check_free_for_temporary(transaction, name)
+            transaction.name_temporary(name, TemporaryTable(private.name, self.drops_on_commit))
+            return
+        if or_replace and (old := server.follower.snapshot.collections.get(name)):
+            if (read := read_end(run)) and not old.is_private:
+                transaction.require_unchanged(old, read)  # Or the new table would lack that write.
+            drop = DropCollectionRequest(name=name, keep_readers=True)
+            await server.catalog.drop_collection(drop, server.queries.left_s(run))
+        await rename(transaction, private.name, name, server.queries.left_s(run))
 
-
-async def _replace(run: Run, server: Server, request: CreateCollectionRequest) -> None:
-    """Unlike :func:`new_collection`, it never drops the new table, which is complete."""
-    _check_columns(request)
-    created = await server.catalog.create_collection(request, server.queries.left_s(run))
-    await wait_for_revision(server, run, created.revision)
+    def _has_lost_race(self, server: Server) -> bool:
+        """True if a name that is taken can be replaced in another attempt."""
+        taken = resolved(self.request.name, server.follower.snapshot)
+        return self.or_replace and taken not in server.follower.snapshot.definitions
 
 
 def _check_columns(request: CreateCollectionRequest) -> None:
@@ -184,24 +210,6 @@ async def declared_types(run: Run, server: Server, sql: str) -> list[str]:
     return [columns.plain_type(columns.sql_type(one)) for one in fields]
 
 
-@asynccontextmanager
-async def new_collection(
-    run: Run, server: Server, request: CreateCollectionRequest
-) -> AsyncIterator[Collection]:
-    """Creates a collection, and drops it again if filling it fails."""
-    _check_columns(request)
-    created = await server.catalog.create_collection(request, timeout_s=server.queries.left_s(run))
-    try:
-        await wait_for_revision(server, run, created.revision)
-        yield Collection.from_proto(created.collection)
-    except AlderError, asyncio.CancelledError:
-        with suppress(AlderError):
-            drop = DropCollectionRequest(name=request.name)
-            dropped = await server.catalog.drop_collection(drop, timeout_s=_DROP_S_MAX)
-            await wait_for_revision(server, run, dropped.revision)
-        raise
-
-
 @dataclass(frozen=True, slots=True)
 class CreateIndex:
     """``CREATE INDEX``, which tools such as pandas send. Every field has an index already."""
@@ -231,14 +239,15 @@ def _create_index(sql: str) -> CreateIndex:
 def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | None:
     """Parses CREATE COLLECTION, TABLE and INDEX; returns None for other statements."""
     or_replace = [token.word for token in first[1:3]] == ["OR", "REPLACE"]
-    words = [token.word for token in first[: 4 if or_replace else 2]]
+    modifiers = list(takewhile(_MODIFIERS.__contains__, (token.word for token in first[1:])))
+    words = [token.word for token in first[: 2 + len(modifiers)]]
     if words == ["CREATE", "INDEX"]:
         return _create_index(sql)
     if words[:1] != ["CREATE"] or words[-1] not in {"TABLE", "COLLECTION"}:
         return None
     reader = reader_after(sql, " ".join(words), _FORM)
     if_not_exists = not or_replace and reader.accept_all("IF", "NOT", "EXISTS")
-    request = CreateCollectionRequest(name=plain_name(reader), or_replace=or_replace)
+    request = CreateCollectionRequest(name=plain_name(reader))
     types: list[str] = []
     primary_key: list[str] = []
     more = reader.accept("(")
@@ -251,10 +260,18 @@ def parse(sql: str, first: Sequence[Token]) -> CreateCollection | CreateIndex | 
         more = reader.expect(",", ")")
     if primary_key:
         _set_key(request, primary_key)
-    if not types and reader.accept("AS"):
-        return CreateCollection(request, if_not_exists, blanked(sql, reader.take().begin), True)
-    reader.end()
-    return CreateCollection(request, if_not_exists, select_types(types), False)
+    is_temporary, drops_on_commit = not _TEMPORARY.isdisjoint(modifiers), False
+    if is_temporary and reader.accept_all("ON", "COMMIT"):
+        drops_on_commit = reader.expect("DROP", "PRESERVE") == "DROP"
+        reader.accept("ROWS")
+    if fills := not types and bool(reader.accept("AS")):
+        query = blanked(sql, reader.take().begin)
+    else:
+        query = select_types(types)
+        reader.end()
+    return CreateCollection(
+        request, if_not_exists, query, fills, or_replace, is_temporary, drops_on_commit
+    )
 
 
 def _column_or_key(

@@ -25,6 +25,7 @@ from aggregator.execution.model import Run
 from aggregator.functions.allowed import CHANGING_ROWS
 from aggregator.statement.names import SYSTEM
 from aggregator.statement.table_name import STORED, AsOf, TableName
+from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PartitionKey
@@ -35,7 +36,8 @@ from alder.conversion.arrow_ipc import to_bytes
 from alder.conversion.documents import MESSAGE_RECORDS_MAX
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import Token
-from alder_common.records.row_deletions import OFFSETS_MAX, RowDeletion
+from alder.v1.log_pb2 import RowLocations
+from alder_common.records.row_deletions import OFFSETS_MAX, UNCOMMITTED, RowDeletion
 from alder_common.sql.token_reader import TokenReader
 from alder_common.syntax import tree
 from alder_common.syntax.nodes import Node, Select, Star, Subquery
@@ -43,6 +45,8 @@ from alder_common.syntax.nodes import Node, Select, Star, Subquery
 ROWS_MAX: Final = 10_000_000
 """Leaves hold 32 bytes in memory for each deleted row."""
 _LOCATION: Final = ("_source", "_partition", "_offset")
+_STAGED_IN: Final = "staged in"
+"""The column with the log partition of each row that the transaction itself has written."""
 _AFTER_TABLE: Final = frozenset({";", "WHERE", "SET", "USING", "RETURNING", "ORDER", "LIMIT"})
 _Maker = Callable[[pa.Table], Iterator[Part]]
 
@@ -69,7 +73,8 @@ class Delete:
         return len(await self._rows(run, server, collection))
 
     async def _rows(self, run: Run, server: Server, collection: Collection) -> pa.Table:
-        run.node = await query_of(run, server, collection, self.sql, _needs_keys(collection))
+        with_keys = _needs_keys(collection) or _guards_keys(collection)
+        run.node = await query_of(run, server, collection, self.sql, with_keys)
         return await matching_rows(run, server, collection, self.sql)
 
     async def _attempt(self, run: Run, server: Server, collection: Collection) -> Stored:
@@ -78,7 +83,9 @@ class Delete:
             return await append_truncation(run, server, collection, rows.num_rows)
         if rows.num_rows and not is_patched:
             await allow_deletions(run, server, collection)
-        makers = [_by_location] * (not is_patched) + [_by_key] * _needs_keys(collection)
+        makers: list[_Maker] = [] if is_patched else [_by_location]
+        if _needs_keys(collection):
+            makers.append(_by_key)
         records = Records(
             partial(_parts, makers, rows), are_valid=not is_patched, truncates=self.truncates
         )
@@ -98,6 +105,13 @@ class Delete:
                 "versions will be ignored; to load older data, use TRUNCATE"
             )
         await records.check(run, server, collection, with_keys=is_patched)
+        records.removed = removed_rows(rows)
+        if _guards_keys(collection) and not is_patched:
+            keys = rows["_id"].cast(pa.binary())
+            records.keys = [
+                log_records.encode(keys.slice(begin, MESSAGE_RECORDS_MAX).combine_chunks())
+                for begin in range(0, len(keys), MESSAGE_RECORDS_MAX)
+            ]
         return await commit(run, server, collection, records)
 
 
@@ -111,6 +125,26 @@ def _needs_keys(collection: Collection) -> bool:
         for one in collection.sources
     )
     return collection.settings.merge or (collection.keyed and has_files)
+
+
+def _guards_keys(collection: Collection) -> bool:
+    """True if a transaction's DELETE must conflict with another's UPDATE, which writes the key."""
+    may_be_updated = collection.keyed and not collection.settings.converts_records
+    return may_be_updated and TRANSACTION.get() is not None
+
+
+def removed_rows(rows: pa.Table) -> list[RowLocations]:
+    """The committed rows that a transaction replaces or deletes, which no other may delete too."""
+    return [
+        RowLocations(
+            source=key[0],
+            partition=key[1],
+            offsets=own["_offset"].slice(begin, OFFSETS_MAX).to_numpy().astype("<i8").tobytes(),
+        )
+        for key, _, own in (by_partition(rows.select(_LOCATION)) if TRANSACTION.get() else ())
+        if key != UNCOMMITTED
+        for begin in range(0, own.num_rows, OFFSETS_MAX)
+    ]
 
 
 def _parts(makers: Sequence[_Maker], rows: pa.Table) -> Iterator[Part]:
@@ -149,8 +183,12 @@ def by_partition(rows: pa.Table) -> Iterator[tuple[PartitionKey, int, pa.Table]]
     groups = rows.group_by(_LOCATION[:2]).aggregate([([], "count_all")])
     begin = 0
     for source, partition, count in sorted(zip(*groups.to_pydict().values(), strict=True)):
-        yield (source, partition), partition * (source == LOG_SOURCE), rows.slice(begin, count)
-        begin += count
+        own, begin = rows.slice(begin, count), begin + count
+        if (source, partition) == UNCOMMITTED and _STAGED_IN in rows.column_names:
+            for target in sorted(own[_STAGED_IN].unique().to_pylist()):
+                yield UNCOMMITTED, target, own.filter(pc.equal(own[_STAGED_IN], target))
+        else:
+            yield (source, partition), partition if source == LOG_SOURCE else 0, own
 
 
 async def query_of(
@@ -193,9 +231,13 @@ async def matching_rows(run: Run, server: Server, collection: Collection, sql: s
     if found.rows.num_rows > ROWS_MAX:
         raise over_limit(f"a statement may change at most {ROWS_MAX:,} rows; narrow its condition")
     appends_patches = collection.settings.merge and not run.may_read_stored
-    if appends_patches and pc.any(pc.not_equal(found.rows["_source"], LOG_SOURCE)).as_py():
+    rows, sources = found.rows, set(found.rows["_source"].unique().to_pylist())
+    if appends_patches and sources - {LOG_SOURCE, UNCOMMITTED[0]}:
         raise unsupported("all patches of a key must be in one source; change the row there")
-    return found.rows
+    if (transaction := TRANSACTION.get()) and UNCOMMITTED[0] in sources:
+        staged = transaction.staging.by_id[collection.collection_id]
+        return rows.append_column(_STAGED_IN, [staged.partitions_of(rows["_offset"].to_numpy())])
+    return rows
 
 
 def _multiplies_rows(node: Node) -> bool:

@@ -26,6 +26,7 @@ from aggregator.commands.writes.attempts import repeated, until_stored
 from aggregator.commands.writes.json_types import MEMBER_TYPES, copied_types
 from aggregator.engine.engine import Input
 from aggregator.execution.model import Run
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.statement import parameters
 from alder.auth.model import Right
 from alder.catalog.model import Collection
@@ -82,7 +83,7 @@ class Insert:
     async def _attempt(
         self, run: Run, server: Server, query: Query, collection: Collection
     ) -> Stored:
-        fields, written = await fields_to_insert(run, server, collection), None
+        fields, written = await fields_to_insert(run, server, collection, self.listed), None
         values = columns.rows_of(query)
         if values and not (self.by_name or query.has_modifiers):
             keys = fields.keys_of(self.listed, len(values[0]))
@@ -107,7 +108,8 @@ class Insert:
 
     async def parameter_types(self, run: Run, server: Server) -> dict[str, str]:
         """The type of the field for each parameter that is a whole value of a VALUES list."""
-        fields = await fields_to_insert(run, server, await server.queries.collection(self.name))
+        collection = await server.queries.collection(self.name)
+        fields = await fields_to_insert(run, server, collection, self.listed)
         values = columns.rows_of((await server.queries.statement(self.sql)).statement.node)
         keys = fields.keys_of(self.listed, len(values[0])) if values else []
         return columns.parameter_types(values, fields.of_keys(keys))
@@ -143,11 +145,17 @@ async def fields_of(run: Run, server: Server, collection: Collection) -> columns
     return columns.Fields(declared_types(collection), schema)
 
 
-async def fields_to_insert(run: Run, server: Server, collection: Collection) -> columns.Fields:
+async def fields_to_insert(
+    run: Run, server: Server, collection: Collection, listed: Sequence[str]
+) -> columns.Fields:
     """Like :func:`fields_of`, but members of objects may be missing, which saves waiting."""
     schema = NO_SCHEMA
     if _sees_fields(run, collection):
-        schema = await server.queries.schema_to_insert(collection, server.queries.left_s(run))
+        # Indexing a transaction's earlier rows for each INSERT would make a load quadratic. Only
+        # values without any column names depend on the fields that those rows have added.
+        has_names = listed or collection.settings.columns
+        with OWN_CHANGES.set({} if has_names else OWN_CHANGES.get()):
+            schema = await server.queries.schema_to_insert(collection, server.queries.left_s(run))
     return columns.Fields(declared_types(collection), schema)
 
 

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 from aggregator.commands.model import Answer, Server
 from aggregator.commands.registry import command_of
 from aggregator.commands.writes import plain_rows, plain_values
-from aggregator.commands.writes.appending import ROWS_STORED, Stored, commit_batch, inserted
+from aggregator.commands.writes.appending import Stored, commit_batch, inserted
 from aggregator.commands.writes.attempts import RACES
 from aggregator.commands.writes.columns import Fields
 from aggregator.commands.writes.insert import NO_SCHEMA, Insert, declared_types, fields_to_insert
@@ -101,7 +101,7 @@ class QuickInserts:
         try:
             at = await commit_batch(run, server, collection, batch)
         except AlderError as error:
-            if error.reason in RACES and ROWS_STORED not in error.metadata:
+            if error.reason in RACES:
                 return None
             raise
         stored = Stored(len(sizes), at)
@@ -129,7 +129,7 @@ class QuickInserts:
         if len(names) == count and all(declared.get(name) for name in names):
             fields = Fields(declared, NO_SCHEMA)  # The stored fields make no difference.
         else:
-            fields = await fields_to_insert(run, self._server, collection)
+            fields = await fields_to_insert(run, self._server, collection, listed)
         key = insert.values.head, count, fields.schema is NO_SCHEMA
         known = self._formats.get(key)
         if known is None or known.collection is not collection or known.schema is not fields.schema:

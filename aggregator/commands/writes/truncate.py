@@ -10,6 +10,7 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Server
 from aggregator.commands.writes.appending import Part, Records, Stored, commit, read_end
 from aggregator.execution.model import Run
+from aggregator.gather.own_changes import OWN_CHANGES
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.conversion import log_records
@@ -23,10 +24,12 @@ async def append_truncation(run: Run, server: Server, collection: Collection, ro
     Raises AlderError(UNSUPPORTED) if the collection has a source besides its log.
     """
     read = read_end(run)
-    if read and not any(read.positions.offsets.values()) and not collection.has_external_sources:
+    has_records = read is None or any(read.positions.offsets.values())
+    is_staged = collection.collection_id in OWN_CHANGES.get()
+    if not (has_records or is_staged or collection.has_external_sources):
         return Stored(0, PositionVector())
     if not collection.has_truncations:
-        request = AllowDeletionsRequest(collection=collection.name, truncations=True)
+        request = AllowDeletionsRequest(collection=collection.log_topic, truncations=True)
         allowed = await server.catalog.allow_deletions(request, server.queries.left_s(run))
         await wait_for_revision(server, run, allowed.revision)
         collection = await server.queries.collection(collection.name)  # Its partitions are final.

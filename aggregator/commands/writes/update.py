@@ -135,7 +135,7 @@ class Update:
         twins = await _names_in_several_cases(run, server, collection, changed, fields)
         changes = _Changes(collection, changed, plan.kept, other_spellings, twins)
         make = partial(changes.parts, rows)
-        records = appending.Records(make)
+        records = appending.Records(make, removed=delete.removed_rows(rows))
         await records.check(run, server, collection, with_keys=collection.keyed)
         version = collection.settings.version_path
         if version and len(rows) and any(_overlap(path, version) for path in changed):

@@ -42,7 +42,7 @@ async def catalog(call: Call) -> None:
         first = await anext(snapshots, None)
     if first is None:
         raise unavailable("the server is shutting down")
-    snapshot = Snapshot.from_proto(first)
+    snapshot = Snapshot.from_proto(first).without_private()
     views = {one.name for one in first.definitions if one.kind == catalog_pb2.DEFINITION_KIND_VIEW}
     collections = [
         _fields(one, "name key_path time_path replicas", shards=len(one.shards))

@@ -19,11 +19,16 @@ class State(enum.StrEnum):
     INVALID_TEXT = "22P02"
     INVALID_BINARY = "22P03"
     BAD_COPY_FORMAT = "22P04"
+    ACTIVE_TRANSACTION = "25001"
     READ_ONLY = "25006"
+    NO_TRANSACTION = "25P01"
+    FAILED_TRANSACTION = "25P02"
+    IDLE_TRANSACTION = "25P03"
     UNKNOWN_STATEMENT = "26000"
     NOT_AUTHORIZED = "28000"
     WRONG_PASSWORD = "28P01"
     UNKNOWN_CURSOR = "34000"
+    UNKNOWN_SAVEPOINT = "3B001"
     COMPLETION_UNKNOWN = "40003"
     SYNTAX = "42601"
     UNKNOWN_SETTING = "42704"
@@ -63,6 +68,15 @@ STATES: Final[Mapping[Reason, str]] = {
 }
 _FINER_STATES: Final = {"Could not convert": State.INVALID_TEXT, "there is no function": "42883"}
 """SQLSTATEs by message prefix, for errors that PostgreSQL classifies more finely than Alder."""
+_TRANSACTION_STATES: Final = {
+    "active": State.ACTIVE_TRANSACTION,
+    "read only": State.READ_ONLY,
+    "none": State.NO_TRANSACTION,
+    "failed": State.FAILED_TRANSACTION,
+    "idle": State.IDLE_TRANSACTION,
+    "no savepoint": State.UNKNOWN_SAVEPOINT,
+}
+"""SQLSTATEs by the argument of :func:`alder.common_errors.transaction_error`."""
 _MESSAGE_CHARACTERS_MAX: Final = 2_000
 
 
@@ -103,6 +117,7 @@ def translated(error: AlderError | PgError) -> PgError:
     kind = Fatal if error.reason is Reason.UNAUTHENTICATED else PgError
     finer = (state for begin, state in _FINER_STATES.items() if error.message.startswith(begin))
     state = next(finer, STATES[error.reason])
+    state = _TRANSACTION_STATES.get(error.metadata.get("transaction", ""), state)
     if state == STATES[Reason.CONFLICT] and "rows_stored" in error.metadata:
         state = State.COMPLETION_UNKNOWN  # After 40001, programs repeat the statement.
     failure = kind(state, error.message)

@@ -72,6 +72,21 @@ class InStep:
         await self._catch_up()
         return await self.aggregator.describe_collection(request, timeout_s)
 
+    async def control_transaction(
+        self, request: query_pb2.TransactionRequest, timeout_s: float | None = None
+    ) -> query_pb2.TransactionResponse:
+        """Runs :meth:`Aggregator.control_transaction`, whose commit may change the catalog."""
+        response = await self.aggregator.control_transaction(request, timeout_s)
+        self._note_shown()
+        return response
+
+    async def stage_records(
+        self, request: query_pb2.StageRequest, timeout_s: float | None = None
+    ) -> query_pb2.StageResponse:
+        """Catches up, then runs :meth:`Aggregator.stage_records`."""
+        await self._catch_up()
+        return await self.aggregator.stage_records(request, timeout_s)
+
     async def status(
         self, request: query_pb2.StatusRequest, timeout_s: float | None = None
     ) -> query_pb2.StatusResponse:

@@ -23,6 +23,8 @@ class SessionInfo:
     pid: int
     settings: Mapping[str, str]
     zone: str = ""
+    session: str = ""
+    """The aggregator's session, which has the temporary and uncommitted tables."""
     activity: Sequence[tuple[int, str, int, str]] = ()
     """The running statements that the caller may see: pid, user, start in microseconds, text."""
 

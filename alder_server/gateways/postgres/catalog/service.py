@@ -76,10 +76,12 @@ class SystemCatalog:
         """
         caller = await self._admit(sql)
         inputs = await self._engine.call("inputs", sql)
-        relations = await self._relations(caller) if inputs & {"relations", "columns"} else []
+        relations = []
+        if inputs & {"relations", "columns"}:
+            relations = await self._relations(caller, session)
         failures: dict[str, AlderError] = {}
         if "columns" in inputs:
-            relations, failures = await self._described(relations, session.database == DATABASE)
+            relations, failures = await self._described(relations, session)
         running = await self._running() if "activity" in inputs else {}
         activity = [
             (pid, one.user or session.user, one.started_us, one.sql.removeprefix(PREFIX))
@@ -123,9 +125,9 @@ class SystemCatalog:
         login = self._backend.login
         return UNRESTRICTED if login is None else await login.authenticate("postgres.catalog")
 
-    async def _relations(self, caller: Identity) -> list[Relation]:
-        tables = await self._ask("SHOW TABLES")
-        views = await self._ask("SHOW VIEWS")
+    async def _relations(self, caller: Identity, session: SessionInfo) -> list[Relation]:
+        tables = await self._ask("SHOW TABLES", session)
+        views = await self._ask("SHOW VIEWS", session)
         definitions = {one["name"]: one["sql"] or "" for one in views.to_pylist()}
         oids = oids_of([*tables["name"].to_pylist(), *definitions])
         return [
@@ -134,7 +136,7 @@ class SystemCatalog:
         ]
 
     async def _described(
-        self, relations: Sequence[Relation], is_postgres: bool
+        self, relations: Sequence[Relation], session: SessionInfo
     ) -> tuple[list[Relation], dict[str, AlderError]]:
         """Looks up the columns of each relation.
 
@@ -144,7 +146,7 @@ class SystemCatalog:
         described, failures = [], {}
         for one in relations:
             try:
-                described.append(replace(one, columns=await self._columns(one, is_postgres)))
+                described.append(replace(one, columns=await self._columns(one, session)))
             except AlderError as error:
                 if error.reason in _NOT_OF_A_RELATION:
                     raise
@@ -152,16 +154,17 @@ class SystemCatalog:
                 failures[one.name] = error
         return described, failures
 
-    async def _columns(self, relation: Relation, is_postgres: bool) -> list[Column]:
+    async def _columns(self, relation: Relation, session: SessionInfo) -> list[Column]:
         if not relation.readable:
             return []  # Looking up the columns would add a refusal to the audit log.
         # Tools for PostgreSQL rely on `*` having exactly the columns that the catalog lists.
-        items = "*"
+        items, is_postgres = "*", session.database == DATABASE
         if relation.definition is None and not is_postgres:
             items += f", {system_column('_id')}, {system_column('_time')}"
         sql = f"{PREFIX * is_postgres}SELECT {items} FROM {quote(relation.name)}"
         try:
-            answer = await self._backend.query.describe_statement(DescribeStatementRequest(sql=sql))
+            request = DescribeStatementRequest(sql=sql, session=session.session)
+            answer = await self._backend.query.describe_statement(request)
         except AlderError as error:
             if error.reason in _UNREADABLE:
                 return []
@@ -170,6 +173,6 @@ class SystemCatalog:
         schema = postgres_schema(schema) if is_postgres else schema
         return [Column(one.name, oid_of_field(one), modifier_of(one.type)) for one in schema]
 
-    async def _ask(self, sql: str) -> pa.Table:
-        request = ExecuteRequest(sql=sql)
+    async def _ask(self, sql: str, session: SessionInfo) -> pa.Table:
+        request = ExecuteRequest(sql=sql, session=session.session)
         return join_chunks([one.arrow async for one in self._backend.query.execute(request)])

@@ -98,10 +98,7 @@ class Reader:
             )
 
     def batches(self, data: bytes, last: bool) -> Iterator[documents.Batch]:
-        """Takes the next chunk of COPY data, and yields the rows completed so far as documents.
-
-        All of these rows are validated before the first batch is yielded.
-        """
+        """Takes the next chunk of COPY data, and yields the rows completed so far as documents."""
         columns = self._splitter.columns(data, last)
         if not columns:
             return

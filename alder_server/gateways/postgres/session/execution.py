@@ -10,9 +10,6 @@ import pyarrow as pa
 from pygwire import messages
 
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
-from alder.conversion.documents import Target
-from alder.conversion.rejections import Rejections
-from alder.errors import AlderError
 from alder.sql.tokens import ROW_VERBS
 from alder.v1.query_pb2 import Parameter
 from alder_common.sql.postgres_dialect import DATABASE
@@ -39,27 +36,20 @@ from alder_server.gateways.postgres.session.statements import (
     Show,
     Statement,
 )
-from alder_server.gateways.postgres.session.transaction import Transaction, may_have_written
 from alder_server.gateways.postgres.values.rows import data_rows
 from alder_server.gateways.postgres.wire import Wire, decoded
 
 COPY_BLOCK_BYTES: Final = 8 << 20
-"""Incoming COPY data is processed in blocks of this size.
-
-A whole block is validated before any of its rows is stored.
-"""
+"""Incoming COPY data is converted in blocks of this size."""
+_ENDINGS: Final = ("COMMIT", "ROLLBACK")
+"""All that a transaction accepts after an error."""
 Encode = Callable[[pa.RecordBatch], bytes | memoryview]
 
 
 class Executor:
-    """Executes the statements of one PostgreSQL session, and holds the session's state.
-
-    Transactions provide no isolation or rollback here. They only determine how long cursors and SET
-    LOCAL values last.
-    """
+    """Executes the statements of one PostgreSQL session, and holds the session's state."""
 
     def __init__(self, wire: Wire, queries: Queries) -> None:
-        self.in_transaction = False
         self.statements: Named[Prepared] = Named(
             "prepared statement", STATEMENTS_MAX, State.UNKNOWN_STATEMENT, State.DUPLICATE_STATEMENT
         )
@@ -69,8 +59,7 @@ class Executor:
         self._wire = wire
         self._queries = queries
         self._settings = queries.settings
-        self._transaction = Transaction()
-        self._read_only = False
+        self._transactions = queries.transactions
         self._owes_notice = not self._settings.is_postgres
 
     async def start(self, portal: Portal) -> pa.Schema | None:
@@ -79,11 +68,12 @@ class Executor:
         Returns the result's columns, or None for a statement that returns no rows.
         """
         statement = portal.prepared.statement
+        if statement and not (isinstance(statement, Control) and statement.tag in _ENDINGS):
+            self._transactions.check_usable()
         if self.is_write(statement):
             return None
         if portal.result is None and isinstance(statement, Query):
             portal.result = await self._queries.run(statement, portal.values)
-            self._transaction.has_defined |= self.in_transaction and bool(statement.change)
         elif portal.result is None and isinstance(statement, Show):
             portal.result = Result(self._shown(statement.name))
         return self.columns(statement) if portal.result is None else portal.result.schema
@@ -126,6 +116,7 @@ class Executor:
         """
         query = portal.prepared.statement
         assert isinstance(query, Query)
+        self._transactions.check_usable()
         tag, *others = await self._write(query, portal, more)
         self._complete(query, messages.CommandComplete(tag))
         return others
@@ -139,11 +130,15 @@ class Executor:
                     f"PostgreSQL's meaning, connect to the database {DATABASE}"
                 )
             )
+        self.send_notices()
+        self._wire.send(end)
+
+    def send_notices(self) -> None:
+        """Sends the warnings and notices that have been collected."""
         while self._queries.warnings:
             self._wire.send(warning(self._queries.warnings.pop(0)))
         while self._queries.notices:
             self._wire.send(notice(self._queries.notices.pop(0)))
-        self._wire.send(end)
 
     async def close_portals(self, names: Iterable[str] | None = None) -> None:
         """Closes the portals listed in ``names``, or all portals if ``names`` is None."""
@@ -153,11 +148,10 @@ class Executor:
                 await portal.result.close()
 
     async def end_transaction(self) -> None:
-        """Ends the current transaction: discards SET LOCAL values and closes cursors without HOLD.
+        """Cleans up after a transaction: discards SET LOCAL values and closes cursors without HOLD.
 
         Statements outside BEGIN run in an implicit transaction, which also ends with this method.
         """
-        self.in_transaction, self._transaction = False, Transaction(self._read_only)
         self._settings.end_transaction()
         await self.close_portals(name for name, one in self.portals.items.items() if not one.hold)
 
@@ -169,7 +163,8 @@ class Executor:
             case Control():
                 return await self._control(statement)
             case Set(name, value, local, tag):
-                self._queries.change_setting(name, value, local)
+                self._settings.change(name, value, local)
+                await self._transactions.set_modes({})
                 return tag
             case Declare():
                 await self._declare(statement, portal)
@@ -190,40 +185,37 @@ class Executor:
         self, query: Query, portal: Portal, more: Sequence[Sequence[Parameter]] = ()
     ) -> list[str]:
         """Returns a command tag for each time that the statement ran."""
-        self._transaction.check_writable()
-        self._transaction.changes += 1  # A statement that is cancelled may have had an effect.
-        try:
-            counts = await self._queries.write(query, portal.values, self.in_transaction, more)
-        except AlderError as error:
-            self._transaction.changes -= not may_have_written(error)
-            raise
+        counts = await self._queries.write(query, portal.values, more)
         if query.change in ROW_VERBS:
-            self._transaction.changes += sum(map(bool, counts)) - 1
             verb = "INSERT 0" if query.change == "INSERT" else query.change
             return [f"{verb} {rows}" for rows in counts]
-        self._transaction.changes -= query.change == "REFRESH MATERIALIZED VIEW"  # Does nothing.
         rows = counts[0]
         return [f"SELECT {rows}" if rows and query.change == "CREATE TABLE" else query.change]
 
     async def _control(self, statement: Control) -> str:
-        transaction = self._transaction
-        if statement.read_only is not None:
-            transaction.read_only = statement.read_only
+        transactions = self._transactions
         match statement:
             case Control("BEGIN"):
-                self.in_transaction = True
+                await transactions.begin(dict(statement.modes))
             case Control("COMMIT"):
-                if transaction.changes:  # A pool may use another connection for the next query.
-                    await self._queries.await_own_writes()
-                await self.end_transaction()
-            case Control("SAVEPOINT", str(name)):
-                transaction.save(name)
-            case Control("ROLLBACK", savepoint):
-                if savepoint is None:
+                try:
+                    return await transactions.commit()
+                finally:
                     await self.end_transaction()
-                self._queries.warnings += transaction.rollback_warnings(savepoint)
-            case Control("SET", "session", bool(read_only)):
-                self._read_only = read_only
+            case Control("SAVEPOINT", str(name)):
+                await transactions.add_savepoint(name)
+            case Control("RELEASE", str(name)):
+                await transactions.release(name)
+            case Control("ROLLBACK", str(name)):
+                await transactions.roll_back_to(name)
+            case Control("ROLLBACK"):
+                await transactions.roll_back()
+                await self.end_transaction()
+            case Control("SET", "session"):
+                for name, value in statement.modes:
+                    self._settings.change(f"default_{name}", value)
+            case Control("SET"):
+                await transactions.set_modes(dict(statement.modes))
             case Control("CLOSE CURSOR", str(name)):
                 self.portals.get(name)
                 await self.close_portals([name])
@@ -236,12 +228,19 @@ class Executor:
                 for name in list(self.statements.items):
                     self.statements.remove(name)
                 return "DEALLOCATE ALL"
+            case Control("DISCARD TEMP" | "DISCARD TEMPORARY"):
+                await self._drop_temporary_tables()
             case Control("DISCARD ALL"):
+                await self._drop_temporary_tables()
                 await self._control(Control("DEALLOCATE"))
                 await self.close_portals()
                 self._settings.change("all", None)
-                self._read_only = False
         return statement.tag
+
+    async def _drop_temporary_tables(self) -> None:
+        if self._transactions.is_open:
+            raise PgError(State.ACTIVE_TRANSACTION, "DISCARD can't run inside a transaction")
+        await self._transactions.close_session()
 
     def _shown(self, name: str) -> pa.Table:
         if name != "all":
@@ -303,36 +302,21 @@ class Executor:
         return count
 
     async def _copy_in(self, statement: CopyIn) -> int:
-        if self._settings.is_postgres:
-            self._transaction.check_writable()
+        self._transactions.check_writable()
         columns, known = await self._queries.columns_to_append(statement.collection)
         options = replace(statement.options, quotes_anywhere=self._settings.is_postgres)
         reader = Reader(options, statement.columns, columns, known, self._settings.zone)
         self._wire.send(messages.CopyInResponse(reader.binary, [reader.binary] * len(reader.names)))
         await self._wire.flush()
-        target, stored, last = Target(statement.collection, None), 0, False
-        rejections = Rejections()
-        try:
+        rows, last = 0, False
+        async with self._transactions.atomic():
             while not last:
                 data, last = await self._copy_block()
                 batches = reader.batches(data, last)
                 while batch := await asyncio.to_thread(next, batches, None):
-                    target = await self._queries.append(target, batch, rejections, stored)
-                    stored += len(batch.values)
-        except BaseException:
-            if stored:
-                self._wire.send(warning(f"COPY failed, but its first {stored} rows stay stored"))
-            raise
-        finally:
-            if rejections.count:
-                reasons = "; ".join(rejections.explain("row"))
-                message = f"{rejections.count:,} of {stored:,} rows go to quarantine: {reasons}"
-                self._wire.send(warning(message))
-            if self._settings.is_postgres:
-                self._transaction.changes += bool(stored)
-            else:
-                self._transaction.rows_copied += stored
-        return stored
+                    await self._queries.stage(known.name, batch)
+                    rows += len(batch.values)
+        return rows
 
     async def _copy_block(self) -> tuple[bytes, bool]:
         """Returns the next block of COPY data, and a flag that is true for the last block."""

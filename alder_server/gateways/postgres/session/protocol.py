@@ -9,7 +9,6 @@ from typing import Final
 
 import pyarrow as pa
 from pygwire import messages
-from pygwire.constants import TransactionStatus
 
 from alder.errors import AlderError, Reason
 from alder_common.logs.queries import QUERY_ID
@@ -25,6 +24,7 @@ from alder_server.gateways.postgres.session.statements import (
     Declare,
     Query,
     Statement,
+    is_atomic_script,
     parse,
 )
 from alder_server.gateways.postgres.types import Oid
@@ -50,6 +50,7 @@ class Session:
         self._wire = wire
         self._login = login
         self._queries = queries
+        self._transactions = queries.transactions
         self._executor = Executor(wire, queries)
         self._pipeline = Pipeline(wire, self._executor, queries.settings)
         self._running: asyncio.Timeout | None = None
@@ -78,11 +79,17 @@ class Session:
                 elif kind not in REQUESTS and kind not in _COPY_KINDS:
                     raise Fatal(State.PROTOCOL_VIOLATION, f"unknown message type {kind!r}")
         finally:
-            await self._executor.close_portals()
+            try:
+                await self._executor.close_portals()
+            finally:
+                await self._transactions.close_session()
 
     def cancel(self) -> None:
-        """Cancels the running statement, if any, including its work on the leaves."""
-        if self._running is not None and not self._running.expired():
+        """Cancels the running statement, if any, including its work on the leaves.
+
+        A commit goes on, because its client could not tell afterwards whether it had happened.
+        """
+        if self._running and not self._running.expired() and not self._transactions.is_committing:
             self._running.reschedule(0)
 
     async def _answer(self, kind: bytes, payload: bytes) -> bool:
@@ -113,6 +120,7 @@ class Session:
             self._running = None
         if isinstance(failure, Fatal):
             raise failure
+        self._transactions.note_error()
         self._wire.send(failure.to_message())
         await self._wire.flush()
         return False
@@ -131,17 +139,23 @@ class Session:
         )
 
     async def _ready(self) -> None:
-        status = TransactionStatus.IN_TRANSACTION
-        if not self._executor.in_transaction:
-            status = TransactionStatus.IDLE
+        if not self._transactions.is_open:
             await self._executor.end_transaction()
         for name, value in self._queries.settings.unreported():
             self._wire.send(messages.ParameterStatus(name, value.replace("\0", "")))
-        self._wire.send(messages.ReadyForQuery(status))
+        self._wire.send(messages.ReadyForQuery(self._transactions.status))
         await self._wire.flush()
 
     async def _query(self, payload: bytes) -> None:
         statements, _ = await _analysed(decoded(messages.Query, payload).query_string, (), False)
+        if is_atomic_script(statements):
+            async with self._transactions.atomic():
+                await self._run_script(statements)
+            self._executor.send_notices()
+        else:
+            await self._run_script(statements)
+
+    async def _run_script(self, statements: Sequence[Statement]) -> None:
         for statement in statements or (None,):
             portal = Portal(Prepared(statement))
             await self._open("", portal)

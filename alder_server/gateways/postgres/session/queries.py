@@ -4,24 +4,18 @@ import itertools
 import json
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
 
 import pyarrow as pa
 
 from alder.auth.model import UNRESTRICTED, Right
 from alder.catalog import paths
-from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
-from alder.catalog.positions import PositionVector
 from alder.client.results import describe_quarantined
-from alder.client.token import Token
 from alder.conversion import documents
 from alder.conversion.arrow_ipc import from_bytes, join_chunks
 from alder.conversion.parameters import Parameters, Value, to_proto
-from alder.conversion.rejections import Rejections
 from alder.errors import AlderError, Reason
 from alder.rpc.subscriptions import subscription_of
-from alder.sql.tokens import ROW_VERBS
 from alder.v1 import log_pb2, query_pb2
 from alder_common.rpc.caller import RECHECKS, Recheck
 from alder_common.rpc.uploads import as_stream
@@ -36,11 +30,9 @@ from alder_server.gateways.postgres.errors import PgError
 from alder_server.gateways.postgres.session.results import Result
 from alder_server.gateways.postgres.session.settings import Settings
 from alder_server.gateways.postgres.session.statements import CopyOut, Query
+from alder_server.gateways.postgres.session.transaction import Transactions
 from alder_server.gateways.postgres.types import oid_of_sql_type
 from alder_server.gateways.postgres.wire import Wire
-
-_LOG_S_MAX: Final = 10.0
-_FIELDS_S_MAX: Final = 30.0
 
 
 class Queries:
@@ -69,21 +61,17 @@ class Queries:
             pid_of(session_id) or 0,
         )
         self._query_ids = (f"{session_id}-{number}" for number in itertools.count(1))
-        self._unread: dict[str, PositionVector] = {}
-        """For read-your-writes: the positions of appends that no query result has included yet."""
-        self._topic_ids: dict[str, str] = {}
+        self.transactions = Transactions(backend.query, self.settings, self.warnings)
 
     async def run(self, query: Query, values: Sequence[Value]) -> Result:
         """Starts a query, and returns its result once the first rows have arrived."""
         if query.of_catalog:
-            await self.await_own_writes()
             table = await self._catalog.run(query.sql, values, self._info(), self.warnings.append)
             for name, value, is_local in json.loads(table.schema.metadata[SETTINGS_KEY]):
-                self.change_setting(name, value, is_local)
+                self.settings.change(name, value, is_local)
+            await self.transactions.set_modes({})
             return Result(table)
         request = self._request(query, values)
-        if self._unread:
-            request.min_positions.extend((await self._own_writes()).to_proto())
         tables = self._tables(request, self.settings.timeout_s)
         rechecks: list[Recheck] = []
         outer = RECHECKS.set(rechecks)
@@ -92,14 +80,8 @@ class Queries:
         finally:
             RECHECKS.reset(outer)
 
-    def change_setting(self, name: str, value: str | None, is_local: bool) -> None:
-        """Carries out SET or ``set_config``."""
-        if not self.settings.change(name, value, is_local):
-            self.warnings.append(f"{name} can't be changed and stays {self.settings.show(name)}")
-
     async def subscribe(self, wire: Wire, statement: CopyOut, values: Sequence[Value]) -> None:
         """Sends the changes of a query to the client, until it is cancelled or fails."""
-        await self.await_own_writes()
         query = query_pb2.ExecuteRequest(
             sql=self._sql(Query(statement.subscription, False)),
             parameters=to_proto(values),
@@ -113,22 +95,18 @@ class Queries:
         self,
         query: Query,
         values: Sequence[Value],
-        in_transaction: bool,
         more: Iterable[Sequence[query_pb2.Parameter]] = (),
     ) -> list[int]:
         """Runs a statement that changes something, and perhaps again for the first of ``more``.
 
-        Returns the number of rows that each run wrote. In a transaction, it does not wait for its
-        rows to be indexed, because many may follow.
+        Returns the number of rows that each run wrote.
         """
+        if query.change == "CREATE TABLE":  # It may be temporary.
+            await self.transactions.open_session()
         request = self._request(query, values)
-        request.return_when_stored = in_transaction and query.change in ROW_VERBS
         request.inserted_replaces_result = True
         for parameters in more:
             request.more_parameters.add(elements=parameters)
-        # An INSERT reads all acknowledged appends anyway.
-        if self._unread and query.change != "INSERT":
-            request.min_positions.extend((await self._own_writes()).to_proto())
         responses = [
             one async for one in self._backend.query.execute(request, self.settings.timeout_s)
         ]
@@ -137,24 +115,25 @@ class Queries:
         trailer = responses[-1].trailer
         self._note(trailer)
         if trailer.HasField("inserted"):
-            with suppress(PgError):
-                self.settings.report_position(trailer.inserted.position)
+            self._report(trailer.inserted.position)
             return [trailer.inserted.rows] * trailer.inserted.sets
         runs = trailer.rows if request.more_parameters else 1
         rows = join_chunks([one.arrow for one in responses]).slice(0, runs).to_pylist()
-        written = rows[0] if rows else {}
-        if position := written.get("position"):
-            # The statement has succeeded, so nothing here may make the client repeat it.
-            with suppress(AlderError, PgError):
-                [(name, token)] = Token.from_text(position).positions.items()
-                if name not in self._unread:
-                    self._topic_ids[name] = await self._topic_id(name)
-                self._unread[name] = self._unread.get(name, token).merged(token)
-                self.settings.report_position(position)
+        self._report(rows[0].get("position") if rows else None)
         return [int(row.get("rows", 0)) for row in rows] or [0]
 
+    def _report(self, position: str | None) -> None:
+        if position:
+            # The statement has succeeded, so nothing here may make the client repeat it.
+            with suppress(PgError):
+                self.settings.report_position(position)
+
     def _request(self, query: Query, values: Sequence[Value]) -> query_pb2.ExecuteRequest:
-        request = query_pb2.ExecuteRequest(sql=self._sql(query), query_id=next(self._query_ids))
+        if query.change:
+            self.transactions.check_writable()
+        request = query_pb2.ExecuteRequest(
+            sql=self._sql(query), query_id=next(self._query_ids), session=self.transactions.session
+        )
         request.MergeFrom(self.settings.request)
         if values:
             request.parameters.extend(to_proto(values))
@@ -165,12 +144,11 @@ class Queries:
 
         The parameter types are a dict that maps each parameter's number to its type OID.
         """
-        await self.await_own_writes()
         if query.of_catalog:
             oids, schema = await self._catalog.describe(query.sql)
             return {str(number): oid for number, oid in enumerate(oids, 1)}, schema
         request = query_pb2.DescribeStatementRequest(
-            sql=self._sql(query), parameters=to_proto(values)
+            sql=self._sql(query), parameters=to_proto(values), session=self.transactions.session
         )
         request.time_zone = self.settings.request.time_zone
         answer = await self._backend.query.describe_statement(request, self.settings.timeout_s)
@@ -193,10 +171,9 @@ class Queries:
         if not self.identity.may(Right.APPEND, collection):
             # Let the log refuse an empty append, so that the refusal is in the audit log.
             await self._backend.log.append(as_stream(log_pb2.AppendRequest(topic=collection)))
-        await self.await_own_writes()
-        request = query_pb2.DescribeCollectionRequest(name=collection)
+        session = self.transactions.session
+        request = query_pb2.DescribeCollectionRequest(name=collection, session=session)
         described = await self._backend.query.describe_collection(request)
-        self._topic_ids[collection] = await self._topic_id(collection)
         declared = {
             paths.escape(one.name): one.sql_type for one in described.collection.settings.columns
         }
@@ -208,51 +185,11 @@ class Queries:
             *(one for one in described.columns if one.path not in declared),
         ], Collection.from_proto(described.collection)
 
-    async def append(
-        self, target: documents.Target, batch: documents.Batch, rejections: Rejections, first: int
-    ) -> documents.Target:
-        """Appends a batch of documents, from the index ``first`` of a COPY on, to the log.
-
-        Returns the target for the next batch. That target specifies the partition that received
-        this batch, so that all batches go to one partition and stay in order.
-        """
-        answer = await self._backend.log.append(as_stream(documents.message(target, batch)))
-        rejections.add_response(first, answer)
-        name, token = target.collection, PositionVector.from_proto(answer.token)
-        self._unread[name] = self._unread.get(name, token).merged(token)
-        return documents.Target(name, answer.token.positions[0].partition)
-
-    async def _own_writes(self) -> Token:
-        """Returns a position token that makes the next query wait for this session's appends.
-
-        The token omits appends that an earlier query has already seen. It also omits collections
-        that were dropped, because a query would wait forever for their positions.
-        """
-        for name in list(self._unread):
-            try:
-                same = await self._topic_id(name) == self._topic_ids[name]
-            except AlderError as error:
-                same = error.reason not in (Reason.UNKNOWN_COLLECTION, Reason.FORBIDDEN)
-            if not same or not self.identity.may(Right.QUERY, name):
-                del self._unread[name]
-        return Token(dict(self._unread))
-
-    async def _topic_id(self, collection: str) -> str:
-        request = log_pb2.OffsetsRequest(topic=collection)
-        return (await self._backend.log.offsets(request, _LOG_S_MAX)).topic_id
-
-    async def await_own_writes(self) -> None:
-        """Waits, with a timeout, until this session's appends and any new fields are visible.
-
-        A request for metadata can't carry a position token. Before such a request, this method
-        therefore runs a ``LIMIT 0`` query that carries the token.
-        """
-        for written in (await self._own_writes()).to_proto():
-            sql = f"SELECT 1 FROM {quote(written.collection)} LIMIT 0"
-            request = query_pb2.ExecuteRequest(sql=sql, min_positions=[written])
-            with suppress(AlderError):
-                async for _ in self._tables(request, _FIELDS_S_MAX):
-                    pass
+    async def stage(self, collection: str, batch: documents.Batch) -> None:
+        """Adds the documents of a COPY to the transaction."""
+        records = documents.message(documents.Target(collection, None), batch)
+        request = query_pb2.StageRequest(session=self.transactions.session, records=records)
+        await self._backend.query.stage_records(request)
 
     async def _tables(
         self, request: query_pb2.ExecuteRequest, timeout_s: float | None
@@ -287,13 +224,11 @@ class Queries:
                     f"the result covers {read.coverage:.0%} of {read.collection}; missing shards: "
                     f"{shards}"
                 )
-            elif read.collection in self._unread:
-                cut = PositionVector.from_proto(read.positions)
-                if cut.merged(self._unread[read.collection]) == cut:
-                    del self._unread[read.collection]
 
     def _info(self) -> SessionInfo:
-        return SessionInfo(*self._who, self.settings.values, self.settings.zone)
+        return SessionInfo(
+            *self._who, self.settings.values, self.settings.zone, self.transactions.session
+        )
 
 
 def _incomplete() -> AlderError:

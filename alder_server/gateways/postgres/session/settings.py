@@ -4,7 +4,7 @@ import dataclasses
 import difflib
 import re
 from collections.abc import Mapping, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 import pyarrow as pa
 
@@ -19,7 +19,6 @@ from alder_server.gateways.postgres.values.rows import each_format
 SETTINGS_MAX: Final = 100
 SETTING_CHARACTERS_MAX: Final = 16_000
 _OWN: Final = frozenset(field.name for field in dataclasses.fields(own.Settings))
-_CONSTANT: Final = standard.FIXED | standard.OF_TRANSACTIONS
 _REPORTED: Final = (
     "application_name", "client_encoding", "DateStyle", "default_transaction_read_only",
     "in_hot_standby", "integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding",
@@ -79,6 +78,13 @@ def _named_zone(zone: str) -> str:
     return f"Etc/GMT{'-' if is_east else '+'}{int(hours[1])}" if int(hours[1]) else "UTC"
 
 
+class Saved(NamedTuple):
+    """The values from SET and from SET LOCAL, to which a rollback returns."""
+
+    session: dict[str, str | None]
+    local: dict[str, str | None]
+
+
 class Settings:
     """The settings of one PostgreSQL session, which SET changes and SHOW reads.
 
@@ -94,6 +100,8 @@ class Settings:
         given = _startup_settings(parameters)
         self._initial = {name: self._checked(name, value) for name, value in given.items()}
         self._reported: dict[str, str] = {}
+        self._begun_with: dict[str, str] = {}
+        """In a transaction, the defaults of its settings when it began."""
         self._apply({}, {})
 
     def show(self, name: str) -> str:
@@ -102,27 +110,24 @@ class Settings:
             raise self._unknown(name)
         return self.values[name]
 
-    def change(self, name: str, value: str | None, local: bool = False) -> bool:
+    def change(self, name: str, value: str | None, local: bool = False) -> None:
         """Changes a setting. A ``value`` of None resets the setting to its default.
 
-        Returns false if the setting is one of transactions, and keeps another value. Raises PgError
-        for any other value that would not take effect.
+        Raises PgError for a value that would not take effect.
         """
         if name == "all" and value is None:
-            self._apply({}, {})
-            return True
+            kept = self._local.keys() & standard.OF_TRANSACTIONS
+            self._apply({}, {name: self._local[name] for name in kept})
+            return
         if value is not None:
             value = self._checked(name, value)
         elif not _is_setting(name):
             raise self._unknown(name)
-        if name in standard.OF_TRANSACTIONS:
-            return value is None or value.lower() == standard.OF_TRANSACTIONS[name]
-        if local:
+        if local or name in standard.OF_TRANSACTIONS:
             self._apply(self._session, self._local | {name: value})
         else:
             others = {key: text for key, text in self._local.items() if key != name}
             self._apply(self._session | {name: value}, others)
-        return True
 
     def check_output(self, schema: pa.Schema, formats: Sequence[int] = ()) -> None:
         """Refuses a result whose intervals would not have the style that the session has set.
@@ -146,9 +151,25 @@ class Settings:
         elif len(_POSITION) + len(position) <= SETTING_CHARACTERS_MAX:
             self._session[_POSITION] = self.values[_POSITION] = position
 
+    def save(self) -> Saved:
+        """The present values. A change replaces the dictionaries, so they need no copy."""
+        return Saved(self._session, self._local)
+
+    def restore(self, saved: Saved) -> None:
+        """Undoes the changes since :meth:`save`."""
+        if saved.session is not self._session or saved.local is not self._local:
+            self._apply(*saved)
+
+    def begin_transaction(self, modes: Mapping[str, str]) -> None:
+        """Fixes the settings of a new transaction. ``modes`` override their defaults."""
+        self._begun_with = {name: self.values[name] for name in standard.OF_TRANSACTIONS}
+        if any(self.values[name] != value for name, value in modes.items()):
+            self._apply(self._session, {**self._local, **modes})
+
     def end_transaction(self) -> None:
-        """Discards the values set by SET LOCAL."""
-        if self._local:
+        """Discards the values set by SET LOCAL, and those of the transaction."""
+        begun_with, self._begun_with = self._begun_with, {}
+        if self._local or any(self.values[f"default_{k}"] != v for k, v in begun_with.items()):
             self._apply(self._session, {})
 
     def unreported(self) -> list[tuple[str, str]]:
@@ -167,7 +188,7 @@ class Settings:
             raise self._unknown(name)
         if (name, value) != ("session_authorization", self._user):
             standard.check_value(name, value)
-        return _named_zone(value) if name == "timezone" else value
+        return _named_zone(value) if name == "timezone" else standard.normalize_value(name, value)
 
     def _apply(self, session: dict[str, str | None], local: dict[str, str | None]) -> None:
         """Applies the values from SET (``session``) and from SET LOCAL (``local``).
@@ -193,7 +214,10 @@ class Settings:
         self.timeout_s = _seconds(given.get("statement_timeout", "0")) or settings.timeout_s
         self.request = request_of(settings, None)
         shown = {name: _shown(getattr(settings, name)) for name in _OWN}
-        self.values: dict[str, str] = standard.DEFAULTS | given | shown | _CONSTANT
+        self.values: dict[str, str] = standard.DEFAULTS | given | shown | standard.FIXED
+        for name in standard.OF_TRANSACTIONS:
+            default = self._begun_with.get(name, self.values[f"default_{name}"])
+            self.values[name] = local.get(name) or default
         self.values["session_authorization"] = self._user
         self._session, self._local, self.zone = session, local, zone
 

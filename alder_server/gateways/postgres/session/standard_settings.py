@@ -17,11 +17,14 @@ FIXED: Final = {
     "lc_collate": "C", "lc_ctype": "C", "role": "none", "session_authorization": "",
 }  # fmt: skip
 """They can only be set to what they are."""
-OF_TRANSACTIONS: Final = {
-    "transaction_isolation": "read committed", "default_transaction_isolation": "read committed",
-    "transaction_read_only": "off", "default_transaction_read_only": "off",
-}  # fmt: skip
-"""They stay as they are, with a warning."""
+ISOLATION: Final = "transaction_isolation"
+READ_ONLY: Final = "transaction_read_only"
+TRANSACTION_DEFAULTS: Final = {
+    f"default_{ISOLATION}": "read committed",
+    f"default_{READ_ONLY}": "off",
+}
+OF_TRANSACTIONS: Final = (ISOLATION, READ_ONLY)
+"""They last for one transaction, which begins with the values of their defaults."""
 IGNORED: Final = {
     "application_name": "", "client_min_messages": "notice", "extra_float_digits": "1",
     "idle_in_transaction_session_timeout": "0", "idle_session_timeout": "0", "jit": "off",
@@ -31,7 +34,11 @@ IGNORED: Final = {
 }  # fmt: skip
 """SHOW returns what was set, and nothing else depends on them."""
 DEFAULTS: Final = (
-    FIXED | OF_TRANSACTIONS | IGNORED | {"statement_timeout": "0", "intervalstyle": "postgres"}
+    FIXED
+    | TRANSACTION_DEFAULTS
+    | {name.removeprefix("default_"): value for name, value in TRANSACTION_DEFAULTS.items()}
+    | IGNORED
+    | {"statement_timeout": "0", "intervalstyle": "postgres"}
 )
 
 
@@ -41,11 +48,18 @@ class _Allowed(NamedTuple):
 
 
 _ENGLISH: Final = _Allowed(r"(c|posix|en_us)(\.utf-?8)?|", "C")
+_LEVELS: Final = _Allowed("read (un)?committed|repeatable read|serializable", "serializable")
+_TRUE: Final = "on|true|yes|1"
+_BOOLEAN: Final = _Allowed(f"{_TRUE}|off|false|no|0", "on")
 _ALLOWED: Final[Mapping[str, _Allowed]] = {
+    ISOLATION: _LEVELS,
+    f"default_{ISOLATION}": _LEVELS,
+    READ_ONLY: _BOOLEAN,
+    f"default_{READ_ONLY}": _BOOLEAN,
     # With SQL_ASCII, PostgreSQL converts nothing either. asyncpg sends the quotes.
     "client_encoding": _Allowed(r"'?(utf[-_]?8|unicode|sql_ascii)'?", "UTF8"),
     "datestyle": _Allowed(r"(iso|mdy|us)(, *(iso|mdy|us))?|iso, *ymd", "ISO, MDY"),
-    "standard_conforming_strings": _Allowed("on|true|yes|1", "on"),
+    "standard_conforming_strings": _Allowed(_TRUE, "on"),
     "intervalstyle": _Allowed("postgres|postgres_verbose|sql_standard|iso_8601", "postgres"),
     "extra_float_digits": _Allowed("[123]", "1"),
     "lc_monetary": _ENGLISH,
@@ -54,6 +68,13 @@ _ALLOWED: Final[Mapping[str, _Allowed]] = {
     # postgres_fdw and pg_dump leave the schema out, and then qualify every name.
     "search_path": _Allowed(r"""(.*,)? *["']?(public|main)["']? *(,.*)?|pg_catalog|""", "public"),
 }
+
+
+def normalize_value(name: str, value: str) -> str:
+    """The value as SHOW returns it."""
+    if name.endswith(READ_ONLY) and name in _ALLOWED:
+        return "on" if re.fullmatch(_TRUE, value.strip(), re.IGNORECASE) else "off"
+    return value.strip().lower() if name.endswith(ISOLATION) and name in _ALLOWED else value
 
 
 def check_value(name: str, value: str) -> None:

@@ -3,7 +3,7 @@
 Any other statement becomes a :class:`Query`, whose SQL text is passed on unparsed.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -17,6 +17,7 @@ from alder_server.gateways.postgres.catalog.recognition import is_catalog_query
 from alder_server.gateways.postgres.copying.options import Options, parse_options
 from alder_server.gateways.postgres.dialects import difference_in
 from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.session.standard_settings import ISOLATION, READ_ONLY
 from alder_server.gateways.postgres.words import folded_name, reader_of, value
 
 
@@ -33,9 +34,11 @@ class Query:
     difference: str = ""
     change: str = ""
     """The command tag if the statement changes something, such as ``CREATE VIEW``."""
+    fits_transaction: bool = True
+    """False if a transaction would refuse it, or would delay the start of its sources."""
 
     def is_write(self, is_postgres: bool) -> bool:
-        """True for a change that returns no rows, and after which a ROLLBACK fails.
+        """True for a change that returns no rows.
 
         In Alder's dialect, changes of views and replicas return their rows.
         CREATE ALERT has to return its secret.
@@ -49,12 +52,12 @@ class Control:
 
     ``tag`` is the command tag to send in the response. ``name`` is the savepoint, cursor or
     prepared statement that the statement refers to. ``name`` is None for a statement such as CLOSE
-    ALL.
+    ALL. ``modes`` are the settings that BEGIN or SET TRANSACTION gives values.
     """
 
     tag: str
     name: str | None = None
-    read_only: bool | None = None
+    modes: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,10 +130,25 @@ _WRITES: Final = ROW_VERBS | {"CREATE TABLE", "DROP TABLE", "ALTER TABLE", "TRUN
 _CHANGES: Final = "CREATE", "ALTER", "DROP", "REFRESH", "TRUNCATE", *ROW_VERBS
 _LISTS: Final = ("tables", "collections", "views", "queries", "erasures")
 """Alder's own SHOW commands. After SHOW, any other single word is the name of a setting."""
-_MODES: Final = (
-    "WORK", "TRANSACTION", "ISOLATION", "LEVEL", "SERIALIZABLE", "REPEATABLE", "READ", "COMMITTED",
-    "UNCOMMITTED", "WRITE", "ONLY", "NOT", "DEFERRABLE", "AS", ",",
-)  # fmt: skip
+_MODE_WORDS: Final = (
+    "WORK",
+    "TRANSACTION",
+    "ISOLATION",
+    "LEVEL",
+    "READ",
+    "NOT",
+    "DEFERRABLE",
+    "AS",
+    ",",
+)
+_MODES: Final = {
+    "SERIALIZABLE": (ISOLATION, "serializable"),
+    "REPEATABLE": (ISOLATION, "repeatable read"),
+    "COMMITTED": (ISOLATION, "read committed"),
+    "UNCOMMITTED": (ISOLATION, "read uncommitted"),
+    "ONLY": (READ_ONLY, "on"),
+    "WRITE": (READ_ONLY, "off"),
+}
 
 
 def parse(sql: str) -> tuple[Statement, ...]:
@@ -151,6 +169,21 @@ def parse(sql: str) -> tuple[Statement, ...]:
     return tuple(found)
 
 
+def is_atomic_script(script: Sequence[Statement]) -> bool:
+    """True if the statements of one message are one transaction, as they are in PostgreSQL."""
+    changes = any(
+        isinstance(one, CopyIn) or (isinstance(one, Query) and one.change) for one in script
+    )
+    return (
+        len(script) > 1
+        and changes
+        and all(
+            one.fits_transaction if isinstance(one, Query) else isinstance(one, Set | CopyIn)
+            for one in script
+        )
+    )
+
+
 def _query(sql: str) -> Query:
     return Query(sql, True) if is_catalog_query(sql) else Query(sql, False, difference_in(sql))
 
@@ -163,6 +196,8 @@ def _inner_query(sql: str) -> Query:
 
 def _change(verb: str, reader: TokenReader) -> Query:
     reader.accept_all("OR", "REPLACE")
+    while reader.accept("LOCAL", "TEMP", "TEMPORARY", "UNLOGGED"):
+        pass
     kinds = "TABLE", "COLLECTION", "VIEW", "QUERY", "INDEX", "ALERT"
     what = "" if verb in ROW_VERBS else reader.accept(*kinds)
     if not what and reader.accept_all("MATERIALIZED", "VIEW"):
@@ -170,15 +205,22 @@ def _change(verb: str, reader: TokenReader) -> Query:
     alters = verb == "ALTER" and any(one.word in {"RENAME", "ADD"} for one in tokens(reader.sql))
     if alters or verb == "TRUNCATE" or (what == "COLLECTION" and verb != "ALTER"):
         what = "TABLE"
-    return replace(_query(reader.sql), change=f"{verb} {what}".strip())
+    has_source = verb == "CREATE" and "://" in reader.sql
+    stands_alone = verb == "ERASE" or what == "ALERT" or (verb == "ALTER" and not alters)
+    return replace(
+        _query(reader.sql),
+        change=f"{verb} {what}".strip(),
+        fits_transaction=not (stands_alone or has_source),
+    )
 
 
 def _with_modes(tag: str, reader: TokenReader, name: str | None = None) -> Control:
-    read_only = None
-    while word := reader.accept(*_MODES):
-        read_only = {"ONLY": True, "WRITE": False}.get(word, read_only)
+    modes = []
+    while word := reader.accept(*_MODE_WORDS, *_MODES):
+        if word in _MODES:
+            modes.append(_MODES[word])
     reader.end()
-    return Control(tag, name, read_only)
+    return Control(tag, name, tuple(modes))
 
 
 def _named(tag: str, reader: TokenReader, filler: str = "") -> Control:
