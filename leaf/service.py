@@ -36,6 +36,7 @@ from leaf.calls.fragment import FragmentCalls, fragment_tools
 from leaf.calls.index_check import IndexCheckCalls
 from leaf.calls.kept_partials import keep_partials
 from leaf.calls.log_needs import LogNeedsCalls
+from leaf.calls.own_changes import OwnChangesCalls
 from leaf.calls.proof import VerifyCalls
 from leaf.calls.push import PushCalls
 from leaf.calls.quarantine import QuarantineCalls
@@ -157,6 +158,9 @@ class Leaf:
         )
         self._create_copier(history, documents, peers)
         self._create_background_work(history)
+        self.own_changes = OwnChangesCalls(
+            self._shards, self._query_workers, documents, settings.scan_bytes_max
+        )
         self._create_calls()
         self._loops = Supervisor()
 
@@ -230,7 +234,14 @@ class Leaf:
         self.advances = AdvanceCalls(shards, readiness, self._maintenance, self._apply_threads)
         self._quarantine = QuarantineCalls(shards, readiness, self._apply_threads)
         self._fragments = FragmentCalls(
-            shards, readiness, repair.on_error, self._query_workers, tools, activity, settings
+            shards,
+            readiness,
+            repair.on_error,
+            self._query_workers,
+            tools,
+            activity,
+            settings,
+            own_changes=self.own_changes,
         )
         self._index_checks = IndexCheckCalls(shards, readiness, repair, queries, tools, settings)
         self.prover = VerifyCalls(shards, readiness, repair, queries, tools)
@@ -288,6 +299,7 @@ class Leaf:
         self._loops.supervise(
             "snapshot release", partial(release_snapshots_forever, self._shards.active)
         )
+        self._loops.supervise("own changes", self.own_changes.expire_forever)
         self._loops.supervise("view partials", self._view_partials.run_forever)
         self._loops.supervise("scrubber", self._scrubber.scrub_forever)
         self._loops.supervise("scrubber of copies", self._scrubber.scrub_copies_forever)

@@ -23,9 +23,11 @@ from aggregator.execution.model import (
 )
 from aggregator.execution.unread_results import moved_to_file
 from aggregator.gather.answers import Gathered
+from aggregator.gather.change_delivery import name_changes
 from aggregator.gather.coverage import LeafError
 from aggregator.gather.distinct_count import SealedValuesCache, count_distinct, key_of
 from aggregator.gather.estimates import Estimates
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.preaggregated import Attempt, Preaggregator
 from aggregator.gather.scatter import Scatter
 from aggregator.gather.some_groups import narrowed
@@ -349,7 +351,21 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         request.record_range.CopyFrom(run.record_ranges[read.collection])
     if colocated is not None:
         request.joined.CopyFrom(_joined_rows(run, at, colocated))
+    if OWN_CHANGES.get():
+        _name_own_changes(run, read, request)
+        if colocated is not None:
+            _name_own_changes(run, colocated, request.joined)
     return request
+
+
+def _name_own_changes(
+    run: Run, read: Read, request: leaf_pb2.FragmentRequest | leaf_pb2.JoinedRows
+) -> None:
+    """Makes a table without AS OF include the changes of the statement's transaction."""
+    staged = OWN_CHANGES.get().get(request.collection_id)
+    is_past = run.request.as_of or TableName.decode(read.collection).as_of is not None
+    if staged is not None and staged.versions and not is_past:
+        request.own_changes.CopyFrom(name_changes(staged.versions))
 
 
 def _joined_rows(run: Run, at: Cut, colocated: Read) -> leaf_pb2.JoinedRows:

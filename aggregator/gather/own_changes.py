@@ -1,6 +1,6 @@
 """Lets the queries of a transaction see the changes that it has not committed yet."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextvars import ContextVar
 from types import MappingProxyType
 from typing import Final, Protocol
@@ -10,15 +10,15 @@ class StagedRecords(Protocol):
     """What a transaction has written to one collection so far."""
 
     @property
-    def version(self) -> str:
-        """Identifies these records. It is random, and changes whenever they do."""
+    def versions(self) -> Sequence[str]:
+        """A random token for each batch, which identifies the records up to its end."""
 
     @property
     def size_bytes(self) -> int:
         """The size of all batches."""
 
-    def batches(self) -> Iterator[bytes]:
-        """Yields the records in order, encoded as in an append message. It blocks."""
+    def batches(self, first: int = 0) -> Iterator[bytes]:
+        """Yields the batches from an index on, encoded as in an append message. It blocks."""
 
 
 OWN_CHANGES: Final[ContextVar[Mapping[int, StagedRecords]]] = ContextVar(

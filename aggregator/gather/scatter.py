@@ -6,10 +6,19 @@ partial (invariant I5). The total bytes that a query gathers from all leaves are
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Container, Hashable, Mapping, Sequence, Set
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Container,
+    Hashable,
+    Iterable,
+    Mapping,
+    Sequence,
+    Set,
+)
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import partial, reduce
 from itertools import chain
 from operator import attrgetter
 from pathlib import Path
@@ -18,10 +27,12 @@ from typing import Final
 from aggregator.gather import decisions
 from aggregator.gather.answers import Answer, Gathered, gathered, leaf_answer
 from aggregator.gather.assumed_cut import AssumedCut
+from aggregator.gather.change_delivery import ATTEMPTS_MAX, ChangeDelivery, SentChanges
 from aggregator.gather.coverage import Coverage, leaf_of, share_of
 from aggregator.gather.hedging import Call, Hedger
 from aggregator.gather.last_seen import LastSeen
 from aggregator.gather.leaf_calls import HANGS_S, LeafCall, gather
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.gather.routing import Route, Router
 from aggregator.gather.schemas import LeafSchema, Schemas, schema_in
 from aggregator.gather.served import Served
@@ -38,12 +49,14 @@ from alder.common_errors import unavailable
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
-from alder_common.fragments.fragment_answer import Take
+from alder_common.catalog.schema import Schema
+from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.own_changes import are_changes_missing, reads_own_changes
 from alder_common.fragments.request_kinds import kind_of
 from alder_common.interfaces.tiers import NodeDirectory
 from alder_common.lru import LruCache
 from alder_common.sql.inner_strings import merged_for
-from alder_common.sql.spellings import NONE
+from alder_common.sql.spellings import NONE, Spellings
 
 LATE_SHARE: Final = 1 / 3
 """After this fraction of its timeout, a fragment request counts as late and can be hedged."""
@@ -78,6 +91,7 @@ class Scatter:
         self._directory = directory
         self.schemas = Schemas()
         self.spellings = SpellingsMemory()
+        self.own_changes = ChangeDelivery(directory, snapshot)
         self.served: defaultdict[int, Served] = defaultdict(Served)
         self.last_seen: defaultdict[int, LastSeen] = defaultdict(LastSeen)
         self.brief_shapes: LruCache[tuple[int, int], None] = LruCache(_SHAPES_MAX)
@@ -104,24 +118,27 @@ class Scatter:
         DEADLINE if ``wanted`` is not reached within ``wait_s``.
         """
         collection, asked_s = route.collection, time.monotonic()
+        changes = self.own_changes.changes_to(collection)
 
-        async def ask(leaf: str, shards: list[int]) -> _Report:
+        async def ask(leaf: str, shards: list[int], own: leaf_pb2.OwnChanges | None) -> _Report:
             request = leaf_pb2.PositionsRequest(
                 collection=collection.name,
                 collection_id=collection.collection_id,
                 shards=shards,
                 min_positions=wanted.to_proto() if wanted.offsets else None,
                 wait_ms=max(0, int(wait_s * 1000)),
+                own_changes=own,
             )
-            async with LeafCall(self.circuits, collection, leaf, shards):
+            async with LeafCall(self.circuits, collection, leaf, shards, runs=own is not None):
                 report = await self._positions(leaf, request, timeout_s)
                 for one in () if report.answer.reached else report.answer.shards:
                     if one.incomplete:
                         raise unavailable(f"shard {one.shard} {one.incomplete}")
                 return report
 
-        kind = collection.collection_id, wait_s > 0
-        reported = await self._hedger.ask_all(route, Call(ask, kind, cheap=True))
+        kind = collection.collection_id, wait_s > 0, changes is None
+        send = self._delivering(changes, collection, ask, timeout_s)
+        reported = await self._hedger.ask_all(route, Call(send, kind, cheap=True))
         reported.sort(key=lambda one: one.leaf)
         entries = [entry for one in reported for entry in one.answer.shards]
         decisions.check_answers(
@@ -139,7 +156,7 @@ class Scatter:
         parts = seen.schemas.parts
         if route.missing:  # Otherwise the fields of skipped shards count too.
             parts = tuple(one.schema for one in reported)
-        return route, State(
+        state = State(
             positions,
             self.schemas.union(collection, parts),
             route.missing,
@@ -149,6 +166,32 @@ class Scatter:
             {entry.shard: entry.rewrites for entry in entries if entry.rewrites},
             all(entry.only_appended for entry in entries),
             seen.quarantined,
+        )
+        if changes is None:
+            return route, state
+        own_schemas = (Schema.from_proto(report.answer.own_schema) for report in reported)
+        return route, replace(
+            state,
+            schema=self.schemas.union_with_own(
+                collection, parts, reduce(Schema.merged, own_schemas)
+            ),
+            rows_stored=state.rows_stored + sum(report.answer.own_rows for report in reported),
+            spellings=(changes.spellings or self.spellings).of(collection.collection_id),
+            only_appended=False,
+        )
+
+    def _delivering[T](
+        self,
+        changes: SentChanges | None,
+        collection: Collection,
+        ask: Callable[[str, list[int], leaf_pb2.OwnChanges | None], Awaitable[T]],
+        timeout_s: float,
+    ) -> Callable[[str, list[int]], Awaitable[T]]:
+        """Makes a positions request also send the changes of the statement's transaction."""
+        if changes is None:
+            return lambda leaf, shards: ask(leaf, shards, None)
+        return lambda leaf, shards: self.own_changes.deliver(
+            changes, collection, leaf, shards, partial(ask, leaf, shards), timeout_s
         )
 
     async def survey(self, collection: Collection) -> None:
@@ -204,28 +247,70 @@ class Scatter:
 
         Raises AlderError.
         """
-        collection = route.collection
+        collection, key = route.collection, route.collection.collection_id
+        changes = self.own_changes.changes_to(collection)
+        ask = partial(self._ask_spellings, collection, paths, timeout_s)
+        send = self._delivering(changes, collection, ask, timeout_s)
+        call = Call(send, (key, "spellings"), delay_s_max=timeout_s * LATE_SHARE)
+        answers = await self._hedger.ask_all(route, call)
+        committed = _merge_spellings(paths, [answer.spellings for answer in answers])
+        known = self.spellings.learn(key, committed)
+        if changes is None:
+            return known
+        with_own = _merge_spellings(paths, [answer.own_spellings for answer in answers])
+        if changes.spellings is None and with_own == committed:
+            return known
+        changes.spellings = changes.spellings or SpellingsMemory()
+        return changes.spellings.learn(key, with_own)
 
-        async def ask(leaf: str, shards: list[int]) -> leaf_pb2.PositionsResponse:
-            request = leaf_pb2.PositionsRequest(
-                collection=collection.name,
-                collection_id=collection.collection_id,
-                shards=shards,
-                omit_schema=True,
-                spellings_of=paths,
-            )
-            async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
-                return await self._directory.leaf(leaf_of(leaf)).positions(
-                    request, timeout_s=timeout_s
-                )
+    async def _ask_spellings(
+        self,
+        collection: Collection,
+        paths: Sequence[str],
+        timeout_s: float,
+        leaf: str,
+        shards: list[int],
+        own: leaf_pb2.OwnChanges | None,
+    ) -> leaf_pb2.PositionsResponse:
+        request = leaf_pb2.PositionsRequest(
+            collection=collection.name,
+            collection_id=collection.collection_id,
+            shards=shards,
+            omit_schema=True,
+            spellings_of=paths,
+            own_changes=own,
+        )
+        async with LeafCall(self.circuits, collection, leaf, shards, runs=True):
+            return await self._directory.leaf(leaf_of(leaf)).positions(request, timeout_s=timeout_s)
 
-        kind = collection.collection_id, "spellings"
-        call = Call(ask, kind, delay_s_max=timeout_s * LATE_SHARE)
-        found = dict.fromkeys(paths, NONE)
-        for answer in await self._hedger.ask_all(route, call):
-            for path, own in zip(paths, answer.spellings, strict=True):
-                found[path] = merged_for(path, found[path], frozenset(own.flags))
-        return self.spellings.learn(collection.collection_id, found)
+    async def _with_own_changes[T](
+        self,
+        call: Callable[[], Awaitable[T]],
+        reads: Sequence[tuple[Collection, list[int]]],
+        leaf: str,
+        timeout_s: float,
+    ) -> T:
+        """Runs a fragment that reads uncommitted changes to some shards of these collections."""
+        changed = [
+            (changes, collection, shards)
+            for collection, shards in reads
+            if (changes := self.own_changes.changes_to(collection))
+        ]
+        attempts = 0
+        while True:
+            try:
+                return await call()
+            except AlderError as error:
+                if "spellings" in error.metadata:
+                    # The shared spellings may be fetched again before the next attempt, unchanged.
+                    for changes, _, _ in changed:
+                        changes.spellings = SpellingsMemory()
+                attempts += 1
+                if not are_changes_missing(error) or attempts == ATTEMPTS_MAX:
+                    raise
+            for changes, collection, shards in changed:
+                ask = partial(self._ask_spellings, collection, (), timeout_s, leaf, shards)
+                await self.own_changes.deliver(changes, collection, leaf, shards, ask, timeout_s)
 
     async def _report(
         self, collection: Collection, leaf: str, shards: list[int], timeout_s: float
@@ -260,6 +345,8 @@ class Scatter:
     def stamp(self, collection: Collection) -> Hashable | None:
         """A value that changes whenever :meth:`state` might; None if only a call can tell."""
         key, by_leaf = collection.collection_id, collection.shards_by_leaf()
+        if key in OWN_CHANGES.get():
+            return None
         spellings = self.spellings.of(key)
         found: list[Hashable | None] = [spellings.version, len(spellings.paths)]
         try:
@@ -317,9 +404,21 @@ class Scatter:
             is_first = assumed is not None and not assumed.is_confirmed
             report = partial(self._report, route.collection, leaf, shards, timeout_s)
             probe = report if is_first else None
-            async with LeafCall(self.circuits, route.collection, leaf, shards, True, note, probe):
-                client = self._directory.leaf(leaf_of(leaf))
-                answer = await client.answer(own, take, timeout_s, unfinished)
+
+            async def call() -> FragmentAnswer:
+                async with LeafCall(
+                    self.circuits, route.collection, leaf, shards, True, note, probe
+                ):
+                    client = self._directory.leaf(leaf_of(leaf))
+                    return await client.answer(own, take, timeout_s, unfinished)
+
+            if reads_own_changes(own):
+                reads = [(route.collection, shards)]
+                if joined is not None:
+                    reads.append((joined.collection, joined_shards[first]))
+                answer = await self._with_own_changes(call, reads, leaf, timeout_s)
+            else:
+                answer = await call()
             if answer.release is not None:
                 budget.streams.callback(answer.release)
             if hedge and request.latest and not request.fragment.HasField("estimate"):
@@ -418,6 +517,16 @@ class Scatter:
         )
         checks.sort(key=lambda one: (one.shard, one.path, _SEVERITY.get(one.verdict, 0)))
         return list({(one.shard, one.path): one for one in checks}.values())
+
+
+def _merge_spellings(
+    paths: Sequence[str], by_leaf: Iterable[Sequence[leaf_pb2.Spellings]]
+) -> dict[str, Spellings]:
+    merged = dict.fromkeys(paths, NONE)
+    for reported in by_leaf:
+        for path, spellings in zip(paths, reported, strict=True):
+            merged[path] = merged_for(path, merged[path], frozenset(spellings.flags))
+    return merged
 
 
 def _positions_in(

@@ -8,7 +8,7 @@ changes only when the columns change. The plan cache is keyed by that version.
 
 import itertools
 from collections import defaultdict
-from collections.abc import Sequence, Set
+from collections.abc import Hashable, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import reduce
 from typing import Final
@@ -16,7 +16,7 @@ from typing import Final
 from alder.catalog.model import Collection, CollectionSettings, DeclaredColumn
 from alder.catalog.table_copy import TableCopy
 from alder.v1 import leaf_pb2
-from alder_common.catalog.schema import Schema
+from alder_common.catalog.schema import FirstSeen, Schema
 from alder_common.lru import LruCache
 from alder_common.telemetry.metrics import Cache
 
@@ -26,6 +26,8 @@ ROUTES_MAX: Final = 8
 A leaf's cache has one entry per set of shards. A collection's cache has one entry per combination
 of leaves.
 """
+_WITH_OWN_MAX: Final = 32
+_LAST: Final = FirstSeen(1 << 62, "", 0, 0, 0)
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -58,6 +60,8 @@ class _CollectionState:
     unions: LruCache[tuple[LeafSchema, ...], Schema] = field(
         default_factory=lambda: LruCache(ROUTES_MAX)
     )
+    with_own: LruCache[Hashable, Schema] = field(default_factory=lambda: LruCache(_WITH_OWN_MAX))
+    """The schemas of transactions, by the version of a union and by what they add to it."""
     newest: Schema = field(default_factory=Schema)
     declared: tuple[DeclaredColumn, ...] = ()
     table: TableCopy = field(default_factory=TableCopy)
@@ -90,6 +94,28 @@ class Schemas:
             union = known.newest
             known.unions.put(tuple(parts), union)
         return union
+
+    def union_with_own(
+        self, collection: Collection, parts: Sequence[LeafSchema], own: Schema
+    ) -> Schema:
+        """Like :meth:`union`, with the fields of a transaction's changes, which come last."""
+        union, known = self.union(collection, parts), self._known[collection.collection_id]
+        added = tuple(
+            (path, own.fields[path])
+            for path in own.in_order()
+            if union.is_empty or path not in union.fields or own.fields[path] - union.fields[path]
+        )
+        if not added and (union.overflow or not own.overflow):
+            return union
+        key = union.version, added, own.overflow
+        if (schema := known.with_own.get(key)) is None:
+            last = {path: _LAST._replace(place=place) for place, (path, _) in enumerate(added)}
+            merged = reduce(Schema.merged, (part.schema for part in parts), Schema())
+            merged = merged.merged(Schema(0, dict(added), own.overflow, last))
+            merged = add_declared_columns(merged, collection.settings, known.table)
+            schema = replace(merged, version=next(self._versions))
+            known.with_own.put(key, schema)
+        return schema
 
     def keep(self, collection_ids: Set[int]) -> None:
         """Drops the cached schemas of all collections except the given ones."""

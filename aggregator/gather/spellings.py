@@ -10,6 +10,8 @@ from alder_common.sql.spellings import NONE, Spellings
 
 PATHS_MAX: Final = 4_096
 """If more paths of one collection would be remembered, the earlier ones are forgotten."""
+_VERSIONS: Final = itertools.count(1)
+"""Plans are cached by these, so the memory of a transaction must not repeat a shared one."""
 
 
 class SpellingsMemory:
@@ -21,13 +23,12 @@ class SpellingsMemory:
     def __init__(self) -> None:
         self._known: dict[int, KnownSpellings] = {}
         self._widest: dict[int, dict[str, Spellings]] = {}
-        self._versions = itertools.count(1)
 
     def of(self, collection_id: int) -> KnownSpellings:
         """The spellings that plans may assume. The returned object never changes."""
         known = self._known.get(collection_id)
         if known is None:
-            known = self._known[collection_id] = KnownSpellings(next(self._versions), {})
+            known = self._known[collection_id] = KnownSpellings(next(_VERSIONS), {})
         return known
 
     def learn(self, collection_id: int, reported: Mapping[str, Spellings]) -> KnownSpellings:
@@ -42,7 +43,7 @@ class SpellingsMemory:
         widest.update(found)
         known = self.of(collection_id)
         grown = any(known.paths.get(path, own) != own for path, own in found.items())
-        version = next(self._versions) if grown else known.version
+        version = next(_VERSIONS) if grown else known.version
         known = self._known[collection_id] = KnownSpellings(version, {**known.paths, **found})
         return known
 

@@ -142,8 +142,20 @@ class AdvanceResponse(_message.Message):
     hurry: bool
     def __init__(self, requests: _Optional[int] = ..., refused_collections: _Optional[_Iterable[int]] = ..., hurry: _Optional[bool] = ...) -> None: ...
 
+class OwnChanges(_message.Message):
+    __slots__ = ("id", "version", "pushes", "after_version")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    PUSHES_FIELD_NUMBER: _ClassVar[int]
+    AFTER_VERSION_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    version: str
+    pushes: _containers.RepeatedCompositeFieldContainer[ApplyRequest]
+    after_version: str
+    def __init__(self, id: _Optional[str] = ..., version: _Optional[str] = ..., pushes: _Optional[_Iterable[_Union[ApplyRequest, _Mapping]]] = ..., after_version: _Optional[str] = ...) -> None: ...
+
 class PositionsRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of", "beyond")
+    __slots__ = ("collection", "collection_id", "shards", "min_positions", "wait_ms", "known_schema_version", "omit_schema", "spellings_of", "beyond", "own_changes")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
@@ -153,6 +165,7 @@ class PositionsRequest(_message.Message):
     OMIT_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_OF_FIELD_NUMBER: _ClassVar[int]
     BEYOND_FIELD_NUMBER: _ClassVar[int]
+    OWN_CHANGES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     shards: _containers.RepeatedScalarFieldContainer[int]
@@ -162,7 +175,8 @@ class PositionsRequest(_message.Message):
     omit_schema: bool
     spellings_of: _containers.RepeatedScalarFieldContainer[str]
     beyond: _common_pb2.PositionVector
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ..., beyond: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
+    own_changes: OwnChanges
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., min_positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., wait_ms: _Optional[int] = ..., known_schema_version: _Optional[int] = ..., omit_schema: _Optional[bool] = ..., spellings_of: _Optional[_Iterable[str]] = ..., beyond: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
 
 class ShardPositions(_message.Message):
     __slots__ = ("shard", "positions", "rows_stored", "leader_epochs", "opening", "incomplete", "rewrites", "only_appended", "quarantined", "schema_fingerprint")
@@ -199,16 +213,22 @@ class LeaderEpoch(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class PositionsResponse(_message.Message):
-    __slots__ = ("shards", "schema", "reached", "spellings")
+    __slots__ = ("shards", "schema", "reached", "spellings", "own_schema", "own_rows", "own_spellings")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
     SPELLINGS_FIELD_NUMBER: _ClassVar[int]
+    OWN_SCHEMA_FIELD_NUMBER: _ClassVar[int]
+    OWN_ROWS_FIELD_NUMBER: _ClassVar[int]
+    OWN_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardPositions]
     schema: _common_pb2.Schema
     reached: bool
     spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
+    own_schema: _common_pb2.Schema
+    own_rows: int
+    own_spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., own_schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., own_rows: _Optional[int] = ..., own_spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
 
 class Spellings(_message.Message):
     __slots__ = ("flags", "keys")
@@ -374,7 +394,7 @@ class KeyFilter(_message.Message):
     def __init__(self, column: _Optional[str] = ..., sql_type: _Optional[str] = ..., keys: _Optional[bytes] = ...) -> None: ...
 
 class JoinedRows(_message.Message):
-    __slots__ = ("name", "collection", "collection_id", "epoch", "shards", "at", "columns", "terms", "latest", "all_stored")
+    __slots__ = ("name", "collection", "collection_id", "epoch", "shards", "at", "columns", "terms", "latest", "all_stored", "own_changes")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
@@ -385,6 +405,7 @@ class JoinedRows(_message.Message):
     TERMS_FIELD_NUMBER: _ClassVar[int]
     LATEST_FIELD_NUMBER: _ClassVar[int]
     ALL_STORED_FIELD_NUMBER: _ClassVar[int]
+    OWN_CHANGES_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection: str
     collection_id: int
@@ -395,7 +416,8 @@ class JoinedRows(_message.Message):
     terms: _containers.RepeatedCompositeFieldContainer[Term]
     latest: bool
     all_stored: bool
-    def __init__(self, name: _Optional[str] = ..., collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., columns: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., latest: _Optional[bool] = ..., all_stored: _Optional[bool] = ...) -> None: ...
+    own_changes: OwnChanges
+    def __init__(self, name: _Optional[str] = ..., collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., columns: _Optional[_Iterable[_Union[ColumnBinding, _Mapping]]] = ..., terms: _Optional[_Iterable[_Union[Term, _Mapping]]] = ..., latest: _Optional[bool] = ..., all_stored: _Optional[bool] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
 
 class WantedGroups(_message.Message):
     __slots__ = ("threshold", "keys", "all", "apart", "known")
@@ -485,7 +507,7 @@ class AssumedState(_message.Message):
     def __init__(self, schemas: _Optional[_Iterable[int]] = ..., reads_newest: _Optional[bool] = ...) -> None: ...
 
 class FragmentRequest(_message.Message):
-    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explains", "shape_id", "hands_over_only_few", "assumed", "record_range")
+    __slots__ = ("collection", "collection_id", "epoch", "shards", "fragment", "at", "latest", "query_id", "no_memoised_partials", "no_code_kernels", "no_direct_lookup", "no_index_kinds", "except_at", "groups", "joined", "memory_bytes_max", "traceparent", "user", "all_stored", "explains", "shape_id", "hands_over_only_few", "assumed", "record_range", "own_changes")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
@@ -510,6 +532,7 @@ class FragmentRequest(_message.Message):
     HANDS_OVER_ONLY_FEW_FIELD_NUMBER: _ClassVar[int]
     ASSUMED_FIELD_NUMBER: _ClassVar[int]
     RECORD_RANGE_FIELD_NUMBER: _ClassVar[int]
+    OWN_CHANGES_FIELD_NUMBER: _ClassVar[int]
     collection: str
     collection_id: int
     epoch: int
@@ -534,7 +557,8 @@ class FragmentRequest(_message.Message):
     hands_over_only_few: bool
     assumed: AssumedState
     record_range: RecordRange
-    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ...) -> None: ...
+    own_changes: OwnChanges
+    def __init__(self, collection: _Optional[str] = ..., collection_id: _Optional[int] = ..., epoch: _Optional[int] = ..., shards: _Optional[_Iterable[int]] = ..., fragment: _Optional[_Union[Fragment, _Mapping]] = ..., at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., latest: _Optional[bool] = ..., query_id: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., except_at: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., groups: _Optional[_Union[WantedGroups, _Mapping]] = ..., joined: _Optional[_Union[JoinedRows, _Mapping]] = ..., memory_bytes_max: _Optional[int] = ..., traceparent: _Optional[str] = ..., user: _Optional[str] = ..., all_stored: _Optional[bool] = ..., explains: _Optional[bool] = ..., shape_id: _Optional[int] = ..., hands_over_only_few: _Optional[bool] = ..., assumed: _Optional[_Union[AssumedState, _Mapping]] = ..., record_range: _Optional[_Union[RecordRange, _Mapping]] = ..., own_changes: _Optional[_Union[OwnChanges, _Mapping]] = ...) -> None: ...
 
 class RecordRange(_message.Message):
     __slots__ = ("begin", "end")

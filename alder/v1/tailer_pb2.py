@@ -25,40 +25,43 @@ _sym_db = _symbol_database.Default()
 from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 from alder.v1 import common_pb2 as alder_dot_v1_dot_common__pb2
 from alder.v1 import erasure_pb2 as alder_dot_v1_dot_erasure__pb2
+from alder.v1 import leaf_pb2 as alder_dot_v1_dot_leaf__pb2
 from alder.v1 import quarantine_pb2 as alder_dot_v1_dot_quarantine__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/tailer.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x16\x61lder/v1/erasure.proto\x1a\x19\x61lder/v1/quarantine.proto\"c\n\x13\x43heckRecordsRequest\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x11\n\twith_keys\x18\x03 \x01(\x08\"G\n\x14\x43heckRecordsResponse\x12\x0f\n\x07refusal\x18\x01 \x01(\t\x12\x0c\n\x04keys\x18\x02 \x01(\x0c\x12\x10\n\x08versions\x18\x03 \x01(\x0c\"i\n\x11\x46indCommitRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0b\n\x03lsn\x18\x03 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x10\n\x08\x65\x61rliest\x18\x05 \x01(\x08\"]\n\x12\x46indCommitResponse\x12\x0b\n\x03lsn\x18\x01 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x0e\n\x06server\x18\x03 \x01(\t\x12\x15\n\rtable_version\x18\x04 \x01(\x03\"P\n\x14ReleaseSourceRequest\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12\x0e\n\x06source\x18\x02 \x01(\t\"\x17\n\x15ReleaseSourceResponse\"\x85\x01\n\x0cReachRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12\'\n\x05since\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12!\n\x07sources\x18\x04 \x03(\x0b\x32\x10.alder.v1.Source\"J\n\rReachResponse\x12\x0f\n\x07missing\x18\x01 \x01(\t\x12(\n\x06\x62\x65gins\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\"O\n\x15\x44\x65scribeTailerRequest\x12\x12\n\ncollection\x18< \x01(\t\x12\x0c\n\x04look\x18= \x01(\x08\x12\x14\n\x0cwith_machine\x18_ \x01(\x08\"-\n\x07\x45ndSeen\x12\x12\n\nend_offset\x18\x01 \x01(\x03\x12\x0e\n\x06\x61ge_us\x18\x02 \x01(\x03\"\xfb\x03\n\x11PartitionProgress\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\x0f\n\x07records\x18\x06 \x01(\x03\x12\x13\n\x0bquarantined\x18\x07 \x01(\x03\x12\r\n\x05\x65rror\x18\x08 \x01(\t\x12\x1f\n\x04\x65nds\x18< \x03(\x0b\x32\x11.alder.v1.EndSeen\x12\x1b\n\x13\x61pplied_log_time_us\x18= \x01(\x03\x12\x1b\n\x13waiting_log_time_us\x18> \x01(\x03\x12\x0e\n\x06paused\x18? \x01(\x08\x12\x12\n\nheld_bytes\x18@ \x01(\x03\x12\x1b\n\x13\x61t_open_transaction\x18\x41 \x01(\x08\x12\x19\n\x0c\x62\x65gin_offset\x18\x42 \x01(\x03H\x00\x88\x01\x01\x12\x15\n\rreplica_error\x18\x43 \x01(\t\x12\x1a\n\rbacklog_bytes\x18\x44 \x01(\x03H\x01\x88\x01\x01\x12\x1d\n\x10\x63onnector_lag_us\x18\x45 \x01(\x03H\x02\x88\x01\x01\x12\x10\n\x08\x61\x63tivity\x18\x46 \x01(\tB\x0f\n\r_begin_offsetB\x10\n\x0e_backlog_bytesB\x13\n\x11_connector_lag_us\"\xa3\x01\n\x16\x44\x65scribeTailerResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12/\n\npartitions\x18\x02 \x03(\x0b\x32\x1b.alder.v1.PartitionProgress\x12#\n\x08warnings\x18\x03 \x03(\x0b\x32\x11.alder.v1.Problem\x12\"\n\x07machine\x18_ \x01(\x0b\x32\x11.alder.v1.Machine2\xcf\x04\n\x06Tailer\x12M\n\x08\x44\x65scribe\x12\x1f.alder.v1.DescribeTailerRequest\x1a .alder.v1.DescribeTailerResponse\x12\x44\n\x07Redrive\x12\x1e.alder.v1.TailerRedriveRequest\x1a\x19.alder.v1.RedriveResponse\x12\x38\n\x05Reach\x12\x16.alder.v1.ReachRequest\x1a\x17.alder.v1.ReachResponse\x12J\n\x0b\x46indRecords\x12\x1c.alder.v1.FindRecordsRequest\x1a\x1d.alder.v1.FindRecordsResponse\x12M\n\x0c\x43heckRecords\x12\x1d.alder.v1.CheckRecordsRequest\x1a\x1e.alder.v1.CheckRecordsResponse\x12G\n\nFindCommit\x12\x1b.alder.v1.FindCommitRequest\x1a\x1c.alder.v1.FindCommitResponse\x12P\n\rReleaseSource\x12\x1e.alder.v1.ReleaseSourceRequest\x1a\x1f.alder.v1.ReleaseSourceResponse\x12@\n\nListTables\x12\x18.alder.v1.TableSelection\x1a\x18.alder.v1.MirrorResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15\x61lder/v1/tailer.proto\x12\x08\x61lder.v1\x1a\x16\x61lder/v1/catalog.proto\x1a\x15\x61lder/v1/common.proto\x1a\x16\x61lder/v1/erasure.proto\x1a\x13\x61lder/v1/leaf.proto\x1a\x19\x61lder/v1/quarantine.proto\"\x8c\x01\n\x13\x43heckRecordsRequest\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12\x0f\n\x07records\x18\x02 \x01(\x0c\x12\x11\n\twith_keys\x18\x03 \x01(\x08\x12\'\n\x06staged\x18\x04 \x01(\x0b\x32\x17.alder.v1.StagedBatches\"H\n\rStagedBatches\x12\x14\n\x0c\x66irst_offset\x18\x01 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x02 \x03(\x0c\x12\x10\n\x08times_us\x18\x03 \x03(\x03\"\x84\x01\n\x14\x43heckRecordsResponse\x12\x0f\n\x07refusal\x18\x01 \x01(\t\x12\x0c\n\x04keys\x18\x02 \x01(\x0c\x12\x10\n\x08versions\x18\x03 \x01(\x0c\x12&\n\x06pushes\x18\x04 \x03(\x0b\x32\x16.alder.v1.ApplyRequest\x12\x13\n\x0bnext_offset\x18\x05 \x01(\x03\"i\n\x11\x46indCommitRequest\x12\x10\n\x08topic_id\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x0b\n\x03lsn\x18\x03 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x10\n\x08\x65\x61rliest\x18\x05 \x01(\x08\"]\n\x12\x46indCommitResponse\x12\x0b\n\x03lsn\x18\x01 \x01(\x04\x12\x13\n\x0bnext_offset\x18\x02 \x01(\x03\x12\x0e\n\x06server\x18\x03 \x01(\t\x12\x15\n\rtable_version\x18\x04 \x01(\x03\"P\n\x14ReleaseSourceRequest\x12(\n\ncollection\x18\x01 \x01(\x0b\x32\x14.alder.v1.Collection\x12\x0e\n\x06source\x18\x02 \x01(\t\"\x17\n\x15ReleaseSourceResponse\"\x85\x01\n\x0cReachRequest\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x15\n\rcollection_id\x18\x02 \x01(\x03\x12\'\n\x05since\x18\x03 \x01(\x0b\x32\x18.alder.v1.PositionVector\x12!\n\x07sources\x18\x04 \x03(\x0b\x32\x10.alder.v1.Source\"J\n\rReachResponse\x12\x0f\n\x07missing\x18\x01 \x01(\t\x12(\n\x06\x62\x65gins\x18\x02 \x01(\x0b\x32\x18.alder.v1.PositionVector\"O\n\x15\x44\x65scribeTailerRequest\x12\x12\n\ncollection\x18< \x01(\t\x12\x0c\n\x04look\x18= \x01(\x08\x12\x14\n\x0cwith_machine\x18_ \x01(\x08\"-\n\x07\x45ndSeen\x12\x12\n\nend_offset\x18\x01 \x01(\x03\x12\x0e\n\x06\x61ge_us\x18\x02 \x01(\x03\"\xfb\x03\n\x11PartitionProgress\x12\x12\n\ncollection\x18\x01 \x01(\t\x12\x0e\n\x06source\x18\x02 \x01(\t\x12\x11\n\tpartition\x18\x03 \x01(\x05\x12\x13\n\x0bnext_offset\x18\x04 \x01(\x03\x12\x12\n\nend_offset\x18\x05 \x01(\x03\x12\x0f\n\x07records\x18\x06 \x01(\x03\x12\x13\n\x0bquarantined\x18\x07 \x01(\x03\x12\r\n\x05\x65rror\x18\x08 \x01(\t\x12\x1f\n\x04\x65nds\x18< \x03(\x0b\x32\x11.alder.v1.EndSeen\x12\x1b\n\x13\x61pplied_log_time_us\x18= \x01(\x03\x12\x1b\n\x13waiting_log_time_us\x18> \x01(\x03\x12\x0e\n\x06paused\x18? \x01(\x08\x12\x12\n\nheld_bytes\x18@ \x01(\x03\x12\x1b\n\x13\x61t_open_transaction\x18\x41 \x01(\x08\x12\x19\n\x0c\x62\x65gin_offset\x18\x42 \x01(\x03H\x00\x88\x01\x01\x12\x15\n\rreplica_error\x18\x43 \x01(\t\x12\x1a\n\rbacklog_bytes\x18\x44 \x01(\x03H\x01\x88\x01\x01\x12\x1d\n\x10\x63onnector_lag_us\x18\x45 \x01(\x03H\x02\x88\x01\x01\x12\x10\n\x08\x61\x63tivity\x18\x46 \x01(\tB\x0f\n\r_begin_offsetB\x10\n\x0e_backlog_bytesB\x13\n\x11_connector_lag_us\"\xa3\x01\n\x16\x44\x65scribeTailerResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12/\n\npartitions\x18\x02 \x03(\x0b\x32\x1b.alder.v1.PartitionProgress\x12#\n\x08warnings\x18\x03 \x03(\x0b\x32\x11.alder.v1.Problem\x12\"\n\x07machine\x18_ \x01(\x0b\x32\x11.alder.v1.Machine2\xcf\x04\n\x06Tailer\x12M\n\x08\x44\x65scribe\x12\x1f.alder.v1.DescribeTailerRequest\x1a .alder.v1.DescribeTailerResponse\x12\x44\n\x07Redrive\x12\x1e.alder.v1.TailerRedriveRequest\x1a\x19.alder.v1.RedriveResponse\x12\x38\n\x05Reach\x12\x16.alder.v1.ReachRequest\x1a\x17.alder.v1.ReachResponse\x12J\n\x0b\x46indRecords\x12\x1c.alder.v1.FindRecordsRequest\x1a\x1d.alder.v1.FindRecordsResponse\x12M\n\x0c\x43heckRecords\x12\x1d.alder.v1.CheckRecordsRequest\x1a\x1e.alder.v1.CheckRecordsResponse\x12G\n\nFindCommit\x12\x1b.alder.v1.FindCommitRequest\x1a\x1c.alder.v1.FindCommitResponse\x12P\n\rReleaseSource\x12\x1e.alder.v1.ReleaseSourceRequest\x1a\x1f.alder.v1.ReleaseSourceResponse\x12@\n\nListTables\x12\x18.alder.v1.TableSelection\x1a\x18.alder.v1.MirrorResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'alder.v1.tailer_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_CHECKRECORDSREQUEST']._serialized_start=133
-  _globals['_CHECKRECORDSREQUEST']._serialized_end=232
-  _globals['_CHECKRECORDSRESPONSE']._serialized_start=234
-  _globals['_CHECKRECORDSRESPONSE']._serialized_end=305
-  _globals['_FINDCOMMITREQUEST']._serialized_start=307
-  _globals['_FINDCOMMITREQUEST']._serialized_end=412
-  _globals['_FINDCOMMITRESPONSE']._serialized_start=414
-  _globals['_FINDCOMMITRESPONSE']._serialized_end=507
-  _globals['_RELEASESOURCEREQUEST']._serialized_start=509
-  _globals['_RELEASESOURCEREQUEST']._serialized_end=589
-  _globals['_RELEASESOURCERESPONSE']._serialized_start=591
-  _globals['_RELEASESOURCERESPONSE']._serialized_end=614
-  _globals['_REACHREQUEST']._serialized_start=617
-  _globals['_REACHREQUEST']._serialized_end=750
-  _globals['_REACHRESPONSE']._serialized_start=752
-  _globals['_REACHRESPONSE']._serialized_end=826
-  _globals['_DESCRIBETAILERREQUEST']._serialized_start=828
-  _globals['_DESCRIBETAILERREQUEST']._serialized_end=907
-  _globals['_ENDSEEN']._serialized_start=909
-  _globals['_ENDSEEN']._serialized_end=954
-  _globals['_PARTITIONPROGRESS']._serialized_start=957
-  _globals['_PARTITIONPROGRESS']._serialized_end=1464
-  _globals['_DESCRIBETAILERRESPONSE']._serialized_start=1467
-  _globals['_DESCRIBETAILERRESPONSE']._serialized_end=1630
-  _globals['_TAILER']._serialized_start=1633
-  _globals['_TAILER']._serialized_end=2224
+  _globals['_CHECKRECORDSREQUEST']._serialized_start=155
+  _globals['_CHECKRECORDSREQUEST']._serialized_end=295
+  _globals['_STAGEDBATCHES']._serialized_start=297
+  _globals['_STAGEDBATCHES']._serialized_end=369
+  _globals['_CHECKRECORDSRESPONSE']._serialized_start=372
+  _globals['_CHECKRECORDSRESPONSE']._serialized_end=504
+  _globals['_FINDCOMMITREQUEST']._serialized_start=506
+  _globals['_FINDCOMMITREQUEST']._serialized_end=611
+  _globals['_FINDCOMMITRESPONSE']._serialized_start=613
+  _globals['_FINDCOMMITRESPONSE']._serialized_end=706
+  _globals['_RELEASESOURCEREQUEST']._serialized_start=708
+  _globals['_RELEASESOURCEREQUEST']._serialized_end=788
+  _globals['_RELEASESOURCERESPONSE']._serialized_start=790
+  _globals['_RELEASESOURCERESPONSE']._serialized_end=813
+  _globals['_REACHREQUEST']._serialized_start=816
+  _globals['_REACHREQUEST']._serialized_end=949
+  _globals['_REACHRESPONSE']._serialized_start=951
+  _globals['_REACHRESPONSE']._serialized_end=1025
+  _globals['_DESCRIBETAILERREQUEST']._serialized_start=1027
+  _globals['_DESCRIBETAILERREQUEST']._serialized_end=1106
+  _globals['_ENDSEEN']._serialized_start=1108
+  _globals['_ENDSEEN']._serialized_end=1153
+  _globals['_PARTITIONPROGRESS']._serialized_start=1156
+  _globals['_PARTITIONPROGRESS']._serialized_end=1663
+  _globals['_DESCRIBETAILERRESPONSE']._serialized_start=1666
+  _globals['_DESCRIBETAILERRESPONSE']._serialized_end=1829
+  _globals['_TAILER']._serialized_start=1832
+  _globals['_TAILER']._serialized_end=2423
 # @@protoc_insertion_point(module_scope)

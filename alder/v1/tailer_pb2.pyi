@@ -1,6 +1,7 @@
 from alder.v1 import catalog_pb2 as _catalog_pb2
 from alder.v1 import common_pb2 as _common_pb2
 from alder.v1 import erasure_pb2 as _erasure_pb2
+from alder.v1 import leaf_pb2 as _leaf_pb2
 from alder.v1 import quarantine_pb2 as _quarantine_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -11,24 +12,40 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class CheckRecordsRequest(_message.Message):
-    __slots__ = ("collection", "records", "with_keys")
+    __slots__ = ("collection", "records", "with_keys", "staged")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     WITH_KEYS_FIELD_NUMBER: _ClassVar[int]
+    STAGED_FIELD_NUMBER: _ClassVar[int]
     collection: _catalog_pb2.Collection
     records: bytes
     with_keys: bool
-    def __init__(self, collection: _Optional[_Union[_catalog_pb2.Collection, _Mapping]] = ..., records: _Optional[bytes] = ..., with_keys: _Optional[bool] = ...) -> None: ...
+    staged: StagedBatches
+    def __init__(self, collection: _Optional[_Union[_catalog_pb2.Collection, _Mapping]] = ..., records: _Optional[bytes] = ..., with_keys: _Optional[bool] = ..., staged: _Optional[_Union[StagedBatches, _Mapping]] = ...) -> None: ...
+
+class StagedBatches(_message.Message):
+    __slots__ = ("first_offset", "batches", "times_us")
+    FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    BATCHES_FIELD_NUMBER: _ClassVar[int]
+    TIMES_US_FIELD_NUMBER: _ClassVar[int]
+    first_offset: int
+    batches: _containers.RepeatedScalarFieldContainer[bytes]
+    times_us: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, first_offset: _Optional[int] = ..., batches: _Optional[_Iterable[bytes]] = ..., times_us: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class CheckRecordsResponse(_message.Message):
-    __slots__ = ("refusal", "keys", "versions")
+    __slots__ = ("refusal", "keys", "versions", "pushes", "next_offset")
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
     KEYS_FIELD_NUMBER: _ClassVar[int]
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
+    PUSHES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_OFFSET_FIELD_NUMBER: _ClassVar[int]
     refusal: str
     keys: bytes
     versions: bytes
-    def __init__(self, refusal: _Optional[str] = ..., keys: _Optional[bytes] = ..., versions: _Optional[bytes] = ...) -> None: ...
+    pushes: _containers.RepeatedCompositeFieldContainer[_leaf_pb2.ApplyRequest]
+    next_offset: int
+    def __init__(self, refusal: _Optional[str] = ..., keys: _Optional[bytes] = ..., versions: _Optional[bytes] = ..., pushes: _Optional[_Iterable[_Union[_leaf_pb2.ApplyRequest, _Mapping]]] = ..., next_offset: _Optional[int] = ...) -> None: ...
 
 class FindCommitRequest(_message.Message):
     __slots__ = ("topic_id", "source", "lsn", "next_offset", "earliest")

@@ -66,6 +66,10 @@ class DocumentColumns(Protocol):
         """
         ...
 
+    def forget_fields(self) -> None:
+        """Makes the fields of earlier documents no longer count towards the limit on columns."""
+        ...
+
     def slot_texts(self, rows: pa.Table) -> pa.Array:
         """Returns one string per row. The hash of that string determines the row's slot.
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import partial, reduce
 from pathlib import Path
 from typing import Final
 
@@ -24,6 +24,7 @@ from alder.common_errors import level_of
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
 from alder.v1 import leaf_pb2
+from alder_common.catalog.schema import Schema
 from alder_common.fragments.assumed_state import outdated
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
 from alder_common.fragments.physical_plan import FragmentMode
@@ -36,6 +37,7 @@ from leaf.calls import assumed
 from leaf.calls.activity import Activity
 from leaf.calls.brief_runs import BriefRuns
 from leaf.calls.input_builds import InputBuilds
+from leaf.calls.own_changes import OwnChangesCalls, as_shards, join_scans
 from leaf.calls.readiness import Readiness
 from leaf.calls.responses import fragment_answer, positions_response
 from leaf.calls.result_cache import CachedResult, CachedTables
@@ -50,6 +52,7 @@ from leaf.query.executor import run_fragment
 from leaf.query.model import FragmentResult, FragmentTools, JoinedCollection
 from leaf.scan.threads import ScanThreads
 from leaf.settings import LeafSettings
+from leaf.shard.overlay import with_uncommitted
 from leaf.snapshot.partial_cache import PartialCache
 from leaf.snapshot.spellings import StoredSpellings
 from leaf.snapshot.view import ShardView
@@ -83,7 +86,8 @@ class FragmentCalls:
     """Serves the position requests and fragment requests that aggregators send to a leaf.
 
     If a fragment fails, ``on_error`` is called with the error and the keys of the fragment's
-    shards. It returns the error to raise. For ``brief_s``, see :class:`BriefRuns`.
+    shards. It returns the error to raise. For ``brief_s``, see :class:`BriefRuns`. A query process
+    has no ``own_changes``, because only the writer process has the key maps.
     """
 
     shards: ServedShards
@@ -94,6 +98,7 @@ class FragmentCalls:
     activity: Activity
     settings: LeafSettings
     brief_s: float = 0.0
+    own_changes: OwnChangesCalls | None = None
     _spellings: StoredSpellings = field(default_factory=StoredSpellings, init=False)
 
     def __post_init__(self) -> None:
@@ -139,15 +144,48 @@ class FragmentCalls:
         response = positions_response(shards, request, reached)
         if request.spellings_of:
             response.spellings.extend(await self._spellings_of(request, keys, timeout_s))
+        if request.HasField("own_changes"):
+            await self._report_own_changes(request, shards, response, timeout_s)
         return response
 
+    async def _report_own_changes(
+        self,
+        request: leaf_pb2.PositionsRequest,
+        shards: Mapping[ShardKey, ServedShard],
+        response: leaf_pb2.PositionsResponse,
+        timeout_s: float | None,
+    ) -> None:
+        collection = self.readiness.collection(request.collection_id)
+        if collection is None or self.own_changes is None:
+            raise self.readiness.not_owner(request.collection)
+        views = {key[1]: shard.view for key, shard in shards.items()}
+        try:
+            pairs = await self.own_changes.views(
+                request.own_changes, collection, views, None, timeout_s
+            )
+        except AlderError as error:
+            raise self.on_error(error, [*shards]) from error
+        own = [pair.own for pair in pairs.values()]
+        response.own_schema.CopyFrom(
+            reduce(Schema.merged, [view.schema for view in own]).to_proto()
+        )
+        response.own_rows = sum(view.tail_rows for view in own)
+        if request.spellings_of:
+            response.own_spellings.extend(
+                await self._spellings_of(request, [*shards], timeout_s, own)
+            )
+
     async def _spellings_of(
-        self, request: leaf_pb2.PositionsRequest, keys: Sequence[ShardKey], timeout_s: float | None
+        self,
+        request: leaf_pb2.PositionsRequest,
+        keys: Sequence[ShardKey],
+        timeout_s: float | None,
+        own: Sequence[ShardView] = (),
     ) -> list[leaf_pb2.Spellings]:
         with self.shards.using(list(keys)) as shards:
             if len(shards) < len(keys):
                 raise self.readiness.refusal(request.collection, keys)
-            views = [shard.view for shard in shards.values()]
+            views = [*(shard.view for shard in shards.values()), *own]
 
             def find(_: Cancellation) -> list[leaf_pb2.Spellings]:
                 found = (self._spellings.of(views, path) for path in request.spellings_of)
@@ -295,14 +333,27 @@ class FragmentCalls:
         if request.HasField("assumed"):
             request, cut = assumed.resolve(request, [*views.values()])
         self.activity.note(request)
-        cached = CachedResult(self.tools.partials, request, views.values())
-        known = cached.get() or (self._tables.get(request, views.values()) if unfinished else None)
-        if known is not None:
-            return respond(known, started_s)
+        cached = None
+        if request.HasField("own_changes"):
+            views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)
+        else:
+            cached = CachedResult(self.tools.partials, request, views.values())
+            known = cached.get()
+            if known is None and unfinished:
+                known = self._tables.get(request, views.values())
+            if known is not None:
+                return respond(known, started_s)
         joined = None
         for other in parts[1:]:
-            keyed = other.collection.keyed
-            joined = JoinedCollection(request.joined, other.views(shards), other.cut, keyed)
+            other_views, other_cut = other.views(shards), other.cut
+            if request.joined.HasField("own_changes"):
+                other_views, other_cut = await self._with_own_changes(
+                    request.joined.own_changes, other, other_views, timeout_s
+                )
+                cached = None
+            joined = JoinedCollection(
+                request.joined, other_views, other_cut, other.collection.keyed
+            )
         mode = FragmentMode.of(request, unfinished)
         if request.explains:
             mode = replace(mode, explains=True)
@@ -329,16 +380,33 @@ class FragmentCalls:
                     joined,
                     request.record_range if request.HasField("record_range") else None,
                 )
+                if cached is None:
+                    join_scans(result)
                 return respond(result, started_s), result
 
         response, result = await self._runs.run(answer, request, views.values(), timeout_s)
-        cached.offer(result)
-        self._tables.offer(request, list(views.values()), result)
+        if cached is not None:
+            cached.offer(result)
+            self._tables.offer(request, list(views.values()), result)
         if result.build is not None:
             self._builds.add(
                 (*shards, fragment.sql, fragment.time_zone), list(shards.items()), result.build
             )
         return response
+
+    async def _with_own_changes(
+        self,
+        changes: leaf_pb2.OwnChanges,
+        read: _CollectionRead,
+        views: Mapping[int, ShardView],
+        timeout_s: float | None,
+    ) -> tuple[dict[int, ShardView], PositionVector]:
+        """The snapshots and the cut for a fragment that reads the changes of its transaction."""
+        if self.own_changes is None:
+            raise self.readiness.not_owner(read.collection.name)
+        cuts = {n: view.positions if read.cut is None else read.cut for n, view in views.items()}
+        pairs = await self.own_changes.views(changes, read.collection, views, cuts, timeout_s)
+        return as_shards(pairs), with_uncommitted(reduce(PositionVector.merged, cuts.values()))
 
 
 def _owner(request: leaf_pb2.FragmentRequest) -> Owner:

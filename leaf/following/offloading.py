@@ -16,6 +16,7 @@ from typing import Any, Final, cast
 from alder.catalog.positions import PositionVector
 from alder.errors import AlderError, Reason, Unreachable
 from alder.v1 import leaf_pb2
+from alder_common.fragments.own_changes import reads_own_changes
 from alder_common.interfaces.tiers import LeafClient
 from leaf.calls.fragment import FragmentCalls
 from leaf.calls.responses import each_response, fragment_responses
@@ -96,7 +97,7 @@ class OffloadingLeaf:
 
     def _choose(self, request: leaf_pb2.FragmentRequest) -> int | None:
         running = self._running
-        if not running.get(None):
+        if not running.get(None) or reads_own_changes(request):
             return None
         if not (up := list(filter(self.is_up, self.processes))):
             self._note_overlap()

@@ -3,7 +3,8 @@
 Position and fragment requests are served in the query process. All other requests are forwarded to
 the leaf in the writer process. A position or fragment request is also forwarded if one of its
 shards is missing in the query process or seems damaged. Only the writer process can report the
-cause and repair the shard.
+cause and repair the shard. So are requests that read the uncommitted changes of a transaction,
+because applying those needs the key maps.
 """
 
 import asyncio
@@ -15,6 +16,7 @@ from typing import Any, cast
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 from alder_common.fragments.fragment_answer import FragmentAnswer, Take
+from alder_common.fragments.own_changes import reads_own_changes
 from alder_common.interfaces.tiers import LeafClient
 from alder_common.store.options import StoreMemory
 from alder_common.tasks.lanes import Workers
@@ -132,7 +134,8 @@ class _FollowingLeaf:
     async def positions(
         self, request: leaf_pb2.PositionsRequest, timeout_s: float | None = None
     ) -> leaf_pb2.PositionsResponse:
-        if request.shards and self._here.shards.can_serve(request.collection_id, request.shards):
+        is_plain = request.shards and not request.HasField("own_changes")
+        if is_plain and self._here.shards.can_serve(request.collection_id, request.shards):
             try:
                 return await self._here.calls.positions(request, timeout_s)
             except AlderError as error:
@@ -149,6 +152,7 @@ class _FollowingLeaf:
     ) -> FragmentAnswer:
         here, joined = self._here, request.joined
         is_served = request.shards and here.shards.can_serve(request.collection_id, request.shards)
+        is_served = is_served and not reads_own_changes(request)
         if is_served and here.shards.can_serve(joined.collection_id, joined.shards):
             try:
                 return await here.calls.answer(request, take, timeout_s, unfinished)

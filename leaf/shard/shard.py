@@ -22,6 +22,7 @@ from alder_common.records.erasures import ERASURES_PARTITION, RecordSet
 from alder_common.store.options import StoreMemory
 from alder_common.telemetry.metrics import Cache
 from leaf.format import keyspace
+from leaf.format.keyspace import StreamRecord
 from leaf.remote.reading import ObjectStorage
 from leaf.rows.merge_patches import Patches
 from leaf.rows.push_acceptance import Decision, PushHeader, applied, decide
@@ -372,6 +373,11 @@ class Shard:
         """The key map entries of these keys, and the snapshot that they belong to."""
         with self._replica.lock:
             return self.view, self._lookup(keys)
+
+    def stream_records(self) -> list[StreamRecord]:
+        """The progress record of each source partition, at least as new as :attr:`view`."""
+        with self._replica.lock:
+            return list(self._writer.records)
 
     def all_key_entries(self) -> tuple[ShardView, Generator[tuple[bytes, bytes]]]:
         """A snapshot, and a scan of the key map, which may be newer. Close the scan after use."""

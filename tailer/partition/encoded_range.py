@@ -18,9 +18,8 @@ from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, from_bytes, to_memo
 from alder.v1 import common_pb2
 from alder_common.catalog.schema import first_seen_fields
 from alder_common.messages.push import ShardRows
-from alder_common.records.sparse_columns import packed_tag
 from tailer.partition import events
-from tailer.rows.routing import rows_by_shard, take_rows
+from tailer.rows.routing import rows_by_shard, take_rows, without_empty_columns
 from tailer.rows.row_builder import Rows
 from tailer.sources.model import Range
 
@@ -117,16 +116,6 @@ def _ends_of(times: pa.ChunkedArray) -> tuple[int, int] | None:
     if not len(times):
         return None
     return times[0].value, times[-1].value
-
-
-def without_empty_columns(table: pa.Table) -> pa.Table:
-    """The table without the columns that hold no value; system columns stay."""
-    kept = [
-        name
-        for name, column in zip(table.column_names, table.columns, strict=True)
-        if column.null_count < table.num_rows or (name.startswith("_") and not packed_tag(name))
-    ]
-    return table if len(kept) == table.num_columns else table.select(kept)
 
 
 def _from_offset(encoded: memoryview, column: str, begin: int) -> memoryview:

@@ -34,12 +34,11 @@ from alder.v1 import quarantine_pb2
 from alder.v1.quarantine_pb2 import ShardRedrive
 from alder_common.catalog.slots import slots_of_offsets
 from alder_common.interfaces.tiers import PushDirectory
-from tailer.partition.encoded_range import without_empty_columns
 from tailer.partition.events import ReplicaId
 from tailer.partition.fence import Fence
 from tailer.partition.grouping import map_of
 from tailer.partition.leaf_calls import LeafPositions, PositionCalls
-from tailer.rows.routing import rows_by_shard, take_rows
+from tailer.rows.routing import rows_by_shard, take_rows, without_empty_columns
 from tailer.rows.row_builder import Builder, Rows
 from tailer.settings import TailerSettings
 from tailer.sources.model import Offsets, PartitionSource, RawBatch, loss

@@ -8,6 +8,7 @@ from alder.catalog.positions import FILES, HISTORY
 from alder_common.catalog.sharding import Sharding
 from alder_common.sql.transformation import Transformation, Verdicts
 from tailer.decode import JsonDecoder
+from tailer.decode.engine import Engine
 from tailer.decode.key_forms import unconverted_column
 from tailer.rows.erased_file_documents import WithoutErasedDocuments
 from tailer.rows.erased_records import WithoutErased, erased_records
@@ -29,12 +30,13 @@ def builder_of(
     paths: Iterable[str],
     verdicts: Verdicts | None = None,
     current: Callable[[], Collection] | None = None,
+    engine: Engine | None = None,
 ) -> Builder:
     """Creates the row builder for one partition of a source.
 
     ``paths`` are the paths that already have columns in the collection. ``current`` returns the
-    collection as the catalog has it later. Raises AlderError for a transformation that this
-    version can't run.
+    collection as the catalog has it later. ``engine`` is a connection to reuse. Raises AlderError
+    for a transformation that this version can't run.
     """
     kept = collection.settings
     spec = RowSpec(
@@ -65,14 +67,16 @@ def builder_of(
             settings.transform_replay_factor,
         )
 
+    reusable = iter([engine])  # A builder that replaces a failed one needs a new connection.
+
     def make_builder(known_paths: Iterable[str]) -> Builder:
         known = sorted(set(known_paths).difference(RECORD_FIELDS))
-        decoder = JsonDecoder(settings.decode, known)
+        decoder = JsonDecoder(settings.decode, known, engine=next(reusable, None))
         rows = RowBuilder(spec, settings, decoder)
         if transformation is None:
             return rows
         numbered = kept.ordinal_bits > 0
-        checker = JsonDecoder(settings.decode)
+        checker = JsonDecoder(settings.decode, engine=decoder.engine)
         return TransformingBuilder(
             source, partition, transformation, settings, checker, rows, numbered
         )

@@ -48,6 +48,11 @@ class MergedDocuments:
         known = set(known_paths).difference(RECORD_FIELDS)
         self._decoder = JsonDecoder(limits, known)
         self._engine = Engine()
+        self._limits = limits
+
+    def forget_fields(self) -> None:
+        """Makes the fields of earlier documents no longer count towards the limit on fields."""
+        self._decoder = JsonDecoder(self._limits, engine=self._decoder.engine)
 
     def columns(
         self, documents: pa.Array, arrivals_us: NDArray[np.int64], types: pa.Array | None = None

@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from alder.catalog.shards import Replica, Shard
 from alder_common.catalog.sharding import Sharding
 from alder_common.catalog.slots import SLOTS, shard_indexes, slots_of_offsets
+from alder_common.records.sparse_columns import packed_tag
 
 Slots = NDArray[np.int32]
 RowIndices = NDArray[np.int64]
@@ -71,3 +72,13 @@ def take_rows(table: pa.Table, rows: RowIndices) -> pa.Table:
     if rows[-1] - rows[0] + 1 == len(rows):
         return table.slice(rows[0], len(rows))
     return table.take(pa.array(rows))
+
+
+def without_empty_columns(table: pa.Table) -> pa.Table:
+    """The table without the columns that hold no value; system columns stay."""
+    kept = [
+        name
+        for name, column in zip(table.column_names, table.columns, strict=True)
+        if column.null_count < table.num_rows or (name.startswith("_") and not packed_tag(name))
+    ]
+    return table if len(kept) == table.num_columns else table.select(kept)

@@ -15,8 +15,10 @@ from alder.catalog.model import LOG_SOURCE, Collection, CollectionSettings
 from alder.conversion import arrow_ipc, log_records
 from alder.v1 import tailer_pb2
 from alder_common.messages.log_read import Read
+from tailer.decode.engine import Engine
 from tailer.rows.factory import builder_of
 from tailer.rows.row_builder import Builder
+from tailer.rows.staged_records import build_pushes, join_batches
 from tailer.settings import TailerSettings
 from tailer.sources.log.source import to_batch
 from tailer.sources.model import RawBatch, ReadLimits
@@ -43,7 +45,16 @@ class Trials:
         self._settings = settings
         self._idle: OrderedDict[object, Builder] = OrderedDict()
         """A new builder takes much longer than a small statement, so the last ones are kept."""
+        self._idle_engines: list[Engine] = []
         self._lock = threading.Lock()
+
+    def respond(
+        self, collection: Collection, request: tailer_pb2.CheckRecordsRequest
+    ) -> tailer_pb2.CheckRecordsResponse:
+        """Checks or decodes the records of a request. Raises AlderError."""
+        if request.HasField("staged"):
+            return self._decode_staged(collection, request.staged)
+        return self.check(collection, request.records, request.with_keys)
 
     def check(
         self, collection: Collection, records: bytes, with_keys: bool
@@ -76,6 +87,22 @@ class Trials:
                     offset = built.range.end
         return reasons
 
+    def _decode_staged(
+        self, collection: Collection, staged: tailer_pb2.StagedBatches
+    ) -> tailer_pb2.CheckRecordsResponse:
+        with self._lock:
+            engine = self._idle_engines.pop() if self._idle_engines else Engine()
+        # A builder that was used before would not report the fields of other transactions as new.
+        builder = builder_of(
+            collection, LOG_SOURCE, 0, self._settings, (), _NoVerdicts(), engine=engine
+        )
+        raw = self._timed_batch(join_batches(staged), staged.first_offset)
+        pushes = build_pushes(builder, raw, collection)
+        with self._lock:
+            if len(self._idle_engines) < _IDLE_BUILDERS_MAX:
+                self._idle_engines.append(engine)
+        return tailer_pb2.CheckRecordsResponse(pushes=pushes, next_offset=raw.end)
+
     @contextmanager
     def _builder(self, collection: Collection) -> Iterator[Builder]:
         # A collection that is about to be created has no id.
@@ -94,11 +121,13 @@ class Trials:
 
     def _batch(self, table: pa.Table) -> RawBatch:
         times_us = time.time_ns() // 1_000 + np.arange(table.num_rows)
-        table = table.append_column(log_records.TIMESTAMP, pa.array(times_us))
-        read = Read(0, arrow_ipc.to_bytes(table), table.num_rows, 0)
+        return self._timed_batch(table.append_column(log_records.TIMESTAMP, pa.array(times_us)), 0)
+
+    def _timed_batch(self, table: pa.Table, offset: int) -> RawBatch:
+        read = Read(offset, arrow_ipc.to_bytes(table), offset + table.num_rows, 0)
         settings = self._settings
         sizes = settings.decode.document_size_bytes_max, settings.quarantine_prefix_bytes_max
-        return to_batch(0, read, ReadLimits(table.nbytes, table.num_rows, *sizes))
+        return to_batch(offset, read, ReadLimits(table.nbytes, table.num_rows, *sizes))
 
 
 def _outcome(builder: Builder, raw: RawBatch, with_keys: bool) -> tailer_pb2.CheckRecordsResponse:

@@ -42,7 +42,8 @@ class JsonDecoder:
 
     The number of columns is limited. ``known_paths`` are the dotted paths that already have
     columns; passing them makes a new decoder choose the same fields as its predecessor. Batches of
-    fewer than ``fast_rows_min`` rows go to the reference decoder.
+    fewer than ``fast_rows_min`` rows go to the reference decoder. A short-lived decoder can reuse
+    the ``engine`` of an earlier one, because connecting is slow.
     """
 
     _slow_bytes: ClassVar[int] = 0
@@ -52,12 +53,13 @@ class JsonDecoder:
         limits: DecodeLimits | None = None,
         known_paths: Iterable[str] = (),
         fast_rows_min: int = 1,
+        engine: Engine | None = None,
     ) -> None:
         self._limits = limits or DecodeLimits()
         self._fast_rows_min = fast_rows_min
         self._tree = KeyTree(self._limits.collection_fields_max, known_paths)
         self._parser = StrictParser(self._limits)
-        self.engine: Final = Engine()
+        self.engine: Final = engine or Engine()
         """The decoder's connection to DuckDB, which its thread may use between two calls."""
 
     def decode(
