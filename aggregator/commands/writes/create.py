@@ -167,9 +167,13 @@ class CreateCollection:
                 check_free_for_temporary(transaction, name)
             transaction.name_temporary(name, TemporaryTable(private.name, self.drops_on_commit))
             return
-        if or_replace and (old := server.follower.snapshot.collections.get(name)):
-            if (read := read_end(run)) and not old.is_private:
-                transaction.require_unchanged(old, read)  # Or the new table would lack that write.
+        if or_replace and run.prepared and (read := read_end(run)):
+            # The new table is made from the old one, so it would lack any write in between.
+            tables = run.prepared.at.collections.values()
+            source = next(table for table in tables if table.name == name)
+            if not source.is_private:
+                transaction.require_unchanged(source, read)
+        if or_replace and name in server.follower.snapshot.collections:
             drop = DropCollectionRequest(name=name, keep_readers=True)
             await server.catalog.drop_collection(drop, server.queries.left_s(run))
         await rename(transaction, private.name, name, server.queries.left_s(run))

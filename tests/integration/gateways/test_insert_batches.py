@@ -144,11 +144,12 @@ def test_no_run_is_acknowledged_if_the_append_fails(server, monkeypatch):
         assert "C" not in client.ask(*pipeline([b"1", b"2"])).split()
 
 
-def test_a_rollback_counts_every_run(server):
+def test_a_rollback_undoes_every_run(server):
     with connected(server.pg_port, password=server.token, autocommit=False) as pg:
         pg.cursor().executemany("INSERT INTO t VALUES (%s, %s, %s)", ROWS)
-        with fails_with("0A000", rf"\({COUNT}\)"):
-            pg.rollback()
+        assert pg.execute("SELECT count(*) FROM t").fetchall() == [(COUNT,)]
+        pg.rollback()
+        assert pg.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
 
 
 def test_a_revoked_privilege_stops_a_repeated_statement(server, connection):

@@ -163,9 +163,10 @@ def test_pandas_to_sql(url, driver):
 
 
 @pytest.mark.long
-def test_dbt_builds_and_replaces_views_and_tables(server, tmp_path):
+def test_dbt_builds_again_with_every_kind_of_model(server, tmp_path):
     target = {"type": "postgres", "host": "127.0.0.1", "port": server.pg_port, "user": "admin"}
     target |= {"password": "", "dbname": "alder_pg", "schema": "public"}
+    unique_id = {"name": "id", "data_tests": ["unique", "not_null"]}
     files = {
         "dbt_project.yml": json.dumps({"name": "shop", "profile": "shop"}),
         "profiles.yml": json.dumps({"shop": {"target": "dev", "outputs": {"dev": target}}}),
@@ -173,16 +174,27 @@ def test_dbt_builds_and_replaces_views_and_tables(server, tmp_path):
         "models/totals.sql": "{{ config(materialized='table') }} "
         "select bucket, count(*), max(ts) from {{ ref('buckets') }} group by 1",
         "models/report.sql": "select count(*), sum(count) from {{ ref('totals') }}",
+        "models/latest.sql": "{{ config(materialized='incremental', unique_key='id') }} "
+        "select id, {{ var('width') }} as width from public.events where ms < {{ var('width') }}",
+        "models/runs.sql": "{{ config(materialized='incremental') }} select name, "
+        "{{ var('width') }} as width from {{ ref('countries') }}",
+        "models/checks.yml": json.dumps({"models": [{"name": "latest", "columns": [unique_id]}]}),
+        "seeds/countries.csv": "id,name,since\n1,Chile,2026-01-02\n2,Japan,\n",
     }
-    (tmp_path / "models").mkdir()
+    for folder in ("models", "seeds"):
+        (tmp_path / folder).mkdir()
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    dbt = [python_with(DBT), "-m", "dbt.cli.main", "run"]
+    dbt = [python_with(DBT), "-m", "dbt.cli.main", "build"]
     dbt += ["--project-dir", tmp_path, "--profiles-dir", tmp_path]
-    for width in (100, 500):
+    for builds, width in enumerate((100, 500), 1):
         output(*dbt, "--vars", f"width: {width}", DO_NOT_TRACK="1")
         with server.connect() as connection:
             assert connection.execute("FROM report").fetchall() == [(1000 // width, 100)]
+            latest = connection.execute("SELECT width, count(*) FROM latest GROUP BY 1").fetchall()
+            assert latest == [(width, width // 10)]
+            counts = "SELECT (SELECT count(*) FROM countries), (SELECT count(*) FROM runs)"
+            assert connection.execute(counts).fetchall() == [(2, 2 * builds)]
             assert "dbt" not in str(connection.execute("SHOW TABLES").fetchall())
 
 

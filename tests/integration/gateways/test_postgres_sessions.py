@@ -138,8 +138,10 @@ def test_untyped_parameters_are_coerced_by_their_context(pg):
     ],
 )
 def test_an_error_has_its_sqlstate_and_the_session_continues(pg, sql, state):
+    with fails_with(state):
+        pg.execute(sql)
     with pg.transaction():
-        with fails_with(state):
+        with fails_with(state), pg.transaction():
             pg.execute(sql)
         assert pg.execute("SELECT 1").fetchall() == [(1,)]
 
@@ -312,13 +314,12 @@ def test_other_options_that_would_be_ignored_are_refused(server):
 
 def test_settings_and_transactions(server):
     with connected(server.pg_port, options="-c consistency=latest") as pg:
-        said = warnings_of(pg)
         pg.execute(
             "SET application_name TO 'it''s'; SET transaction_isolation = 'serializable'; "
             "SET NAMES 'utf-8'"
         )
         assert pg.info.parameter_status("application_name") == "it's"
-        assert said == ["transaction_isolation can't be changed and stays read committed"]
+        assert pg.execute("SHOW transaction_isolation").fetchone() == ("read committed",)
         with pg.transaction(), pg.transaction():
             pg.execute("SET LOCAL plan_class = gather")
             assert pg.info.transaction_status == TransactionStatus.INTRANS
@@ -404,8 +405,8 @@ def test_psql_copies_both_ways(server, pg, tmp_path):
     assert row == (2, "12345", None, False, "")
 
 
-def test_a_failed_copy_reports_what_was_stored(server, pg, monkeypatch):
-    name, said = filled(server, [{"a": 0}]), warnings_of(pg)
+def test_a_failed_copy_stores_nothing(server, pg, monkeypatch):
+    name = filled(server, [{"a": 0}])
     with fails_with("22P02", "row 2, column 'a'"):
         copy_in(pg, f"COPY {name} FROM STDIN", "1\nx\n")
     with fails_with("22P04"):
@@ -416,22 +417,17 @@ def test_a_failed_copy_reports_what_was_stored(server, pg, monkeypatch):
         copy.write("1\n")
         raise KeyError
     monkeypatch.setattr(execution, "COPY_BLOCK_BYTES", 1)
-    with pg.transaction(force_rollback=True), fails_with("22P02", "row 3"):
+    with fails_with("22P02", "row 3"):
         copy_in(pg, f"COPY {name} FROM STDIN", "5\n6.5\n7", "x\n", "8\n")
-    assert said == [
-        "COPY failed, but its first 2 rows stay stored",
-        "ROLLBACK does not undo COPY: its 2 rows stay stored",
-    ]
-    assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,), (5,), (6.5,)]
+    assert pg.execute(f"SELECT a FROM {name} ORDER BY a").fetchall() == [(0,)]
 
 
-def test_rollback_says_that_a_view_stays_dropped(pg):
-    said = warnings_of(pg)
-    pg.execute("CREATE VIEW brief AS SELECT n FROM numbers")
-    for sql in ("SELECT 1", "/* try */ drop VIEW brief", "SELECT 2"):
-        with pg.transaction(force_rollback=True):
-            pg.execute(sql)
-    assert said == ["ROLLBACK does not undo CREATE, ALTER or DROP"]
+def test_rollback_brings_a_dropped_view_back(pg):
+    pg.execute("CREATE VIEW brief AS SELECT 1 AS n")
+    with pg.transaction(force_rollback=True):
+        assert pg.execute("/* try */ drop VIEW brief").fetchall() == [("brief",)]
+    assert pg.execute("FROM brief").fetchall() == [(1,)]
+    pg.execute("DROP VIEW brief")
 
 
 def test_a_session_reads_its_own_writes_in_their_order(server, pg):

@@ -8,7 +8,7 @@ from listening_server import listening
 from postgres_client import connected
 
 import alder
-from aggregator.commands.writes import create
+from aggregator.transactions.transaction import Transaction
 from alder.common_errors import unavailable
 
 
@@ -98,14 +98,14 @@ def test_a_replacement_that_fails_while_it_stores_rows_keeps_the_table(server, a
         with server.connect() as reader:
             seen.extend(reader.execute("FROM t").fetchall())
 
-    async def commit(*arguments, real=create.commit):
+    async def fill(*arguments, real=Transaction.fill):
         await real(*arguments)
         await asyncio.to_thread(read)
         raise unavailable("the disk is full")
 
     ask("CREATE TABLE t AS SELECT 1 AS n")
-    monkeypatch.setattr(create, "commit", commit)
-    with pytest.raises(alder.Error, match="t was not replaced"):
+    monkeypatch.setattr(Transaction, "fill", fill)
+    with pytest.raises(alder.Error, match="the disk is full"):
         ask("CREATE OR REPLACE TABLE t AS SELECT 2 AS n")
     monkeypatch.undo()
     ask("INSERT INTO t VALUES (3)")

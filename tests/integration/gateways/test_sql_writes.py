@@ -30,7 +30,9 @@ from waiting import eventually
 
 import alder
 from aggregator.commands.erasure import statements as erasure
-from aggregator.commands.writes import appending, attempts, create, delete, insert, rename, update
+from aggregator.commands.writes import appending, attempts, create, delete, insert, update
+from aggregator.transactions import committing
+from aggregator.transactions.transaction import Transaction
 from alder.catalog.model import CollectionSettings, DeclaredColumn
 from alder.client.channel import _only_reads
 from alder.conversion import log_records
@@ -38,7 +40,6 @@ from alder.v1.log_pb2 import AppendRequest
 from alder.v1.query_pb2 import ExecuteRequest
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import RowDeletion
-from alder_log.statements import StatementCall
 from alder_server.serve.standalone import StandaloneSettings
 
 TYPED = (
@@ -361,40 +362,41 @@ def test_a_large_insert_checks_all_rows_first(pg):
     assert pg.execute("SELECT count(*) FROM t").fetchall() == [(0,)]
 
 
-def test_a_large_statement_that_fails_says_what_it_stored(server, ask, pg, monkeypatch):
-    async def receive(self, *arguments, real=StatementCall._receive):
-        if self._parts_stored and not appended:
-            appended.append(await asyncio.to_thread(other.append, "t", [{"id": 11, "s": "new"}]))
-        await real(self, *arguments)
+def test_a_large_statement_that_loses_a_race_stores_nothing(server, ask, pg, monkeypatch):
+    async def send_commit(log, messages, timeout_s, real=committing.send_commit):
+        async def with_append_at_the_end():
+            async for message in messages:
+                yield message
+            await asyncio.to_thread(other.append, "t", [{"id": 11, "s": "new"}])
+
+        return await real(log, with_append_at_the_end(), timeout_s)
 
     ask("CREATE TABLE t WITH (key = 'id') AS SELECT range id, repeat('x', 900000) s FROM range(12)")
-    appended = []
-    monkeypatch.setattr(StatementCall, "_receive", receive)
+    monkeypatch.setattr(committing, "send_commit", send_commit)
     monkeypatch.setattr(appending, "_KEPT_BYTES_MAX", 1 << 20)
-    pg.execute("BEGIN")
-    with server.connect() as other, fails_with("40003", "at least 10 of 12 rows were written"):
-        pg.execute("UPDATE t SET n = 1")
-    with fails_with("0A000"):
-        pg.execute("ROLLBACK")
-    assert ask("DELETE FROM t WHERE n = 1 OR s = 'new'")[0][0] == 11
+    monkeypatch.setattr(attempts, "ATTEMPTS_MAX", 1)
+    with server.connect() as other, fails_with("40001", "nothing was written"):
+        pg.execute("UPDATE t SET s = s || 'y'")
+    monkeypatch.undo()
+    assert ask("DELETE FROM t WHERE s LIKE '%y' OR s = 'new'")[0][0] == 1
 
 
 @pytest.mark.quick
 @pytest.mark.parametrize("database", ["alder", "alder_pg"])
-def test_rollback_never_pretends(server, ask, database):
+def test_rollback_undoes_in_both_dialects(server, ask, database):
     ask("CREATE TABLE t (n int)")
     with connected(server.pg_port, dbname=database, password=server.token) as pg:
         pg.execute("BEGIN; SAVEPOINT a; INSERT INTO t VALUES (1); SAVEPOINT b; ROLLBACK TO b")
         assert pg.execute("SELECT n FROM t").fetchall() == [(1,)]
-        for sql in ("ROLLBACK TO a", "ROLLBACK"):
-            with fails_with("0A000", "can't undo"):
-                pg.execute(sql)
+        pg.execute("ROLLBACK TO a")
+        assert pg.execute("SELECT n FROM t").fetchall() == []
+        pg.execute("INSERT INTO t VALUES (1); COMMIT")
         with fails_with("22P02"):
             pg.execute("BEGIN; INSERT INTO t VALUES ('x')")
-        pg.execute("ROLLBACK; BEGIN READ ONLY")
-        for sql in ("INSERT INTO t VALUES (2)", "POSTGRES DROP TABLE t"):
+        for sql in ("INSERT INTO t VALUES (2)", "POSTGRES DROP TABLE t", "CREATE VIEW v AS FROM t"):
             with fails_with("25006"):
-                pg.execute(sql)
+                pg.execute(f"ROLLBACK; BEGIN READ ONLY; {sql}")
+        pg.execute("ROLLBACK")
         with fails_with("0A000"):
             pg.execute("COPY (INSERT INTO t VALUES (2)) TO STDOUT")
     engine = sa.create_engine(f"alder://{server.target}", connect_args={"token": server.token})
@@ -410,7 +412,7 @@ def test_the_client_never_repeats_a_write():
         assert not _only_reads("Query.execute", ExecuteRequest(sql=sql))
 
 
-def test_views_keep_the_old_name_and_a_rename_yields_to_writers(ask, monkeypatch):
+def test_views_keep_the_old_name_and_a_rename_keeps_a_write_beside_it(ask, monkeypatch):
     ask("CREATE TABLE t AS SELECT range AS n FROM range(30000)")
     ask("CREATE VIEW v AS SELECT sum(n) FROM t")
     ask("ALTER VIEW v RENAME TO w")
@@ -419,14 +421,13 @@ def test_views_keep_the_old_name_and_a_rename_yields_to_writers(ask, monkeypatch
     ask("CREATE TABLE t AS SELECT 7 AS n")
     assert ask("FROM w, unrelated") == [(7, 30_000)]
 
-    async def written(*arguments, real=rename.written):
+    async def commit(*arguments, real=Transaction.commit):
         await asyncio.to_thread(ask, "INSERT INTO t VALUES (1)")
         return await real(*arguments)
 
-    monkeypatch.setattr(rename, "written", written)
-    with pytest.raises(alder.Error, match="stop its writers"):
-        ask("ALTER TABLE t RENAME TO other")
-    assert (ask("FROM w"), len(ask("SHOW TABLES"))) == ([(8,)], 2)
+    monkeypatch.setattr(Transaction, "commit", commit)
+    ask("ALTER TABLE t RENAME TO other")
+    assert (ask("SELECT sum(n) FROM other"), len(ask("SHOW TABLES"))) == ([(8,)], 2)
 
 
 @pytest.mark.quick
@@ -657,15 +658,13 @@ def test_a_replacement_from_its_own_rows_undoes_no_write(ask, monkeypatch, other
     ["UPDATE t SET n = 9", "INSERT INTO t VALUES (9)", "CREATE OR REPLACE TABLE t AS FROM t"],
 )
 def test_no_write_finds_a_new_table_empty(ask, monkeypatch, other):
-    async def commit(*arguments, real=create.commit):
-        monkeypatch.setattr(create, "commit", real)
-        with pytest.raises(alder.Error, match="is creating or replacing t; nothing was written"):
+    async def fill(*arguments, real=Transaction.fill):
+        with pytest.raises(alder.Error, match=r"there is no collection 't'$"):
             await asyncio.to_thread(ask, other)
         return await real(*arguments)
 
     monkeypatch.setattr(attempts, "turn_of", lambda *_: asyncio.Lock())
-    monkeypatch.setattr(attempts, "ATTEMPTS_MAX", 2)
-    monkeypatch.setattr(create, "commit", commit)
+    monkeypatch.setattr(Transaction, "fill", fill)
     ask("CREATE TABLE t AS SELECT 1 AS n")
     assert ask("FROM t") == [(1,)]
 
@@ -916,13 +915,10 @@ def test_erase_keeps_a_current_row_that_does_not_match(pg, ask):
     pg.execute("CREATE TABLE t (id int PRIMARY KEY, who text)")
     pg.execute("INSERT INTO t VALUES (1, 'ann'), (2, 'ann'), (3, 'bob')")
     pg.execute("INSERT INTO t VALUES (1, 'bob'), (3, 'ann'), (4, 'eve')")
-    pg.execute("BEGIN")
     assert (
         pg.execute("ERASE FROM T WHERE who = %s AND id / 2 <= 1", ["ann"]).statusmessage
         == "ERASE 4"
     )
-    with pytest.raises(Exception, match="ROLLBACK"):
-        pg.execute("ROLLBACK")
     assert ask("FROM t ORDER BY id") == [(1, "bob"), (4, "eve")]
     assert pg.execute("SHOW ERASURES").fetchone()[4] == "finished"
     ask("UPDATE t SET who = 'kim'")
@@ -941,7 +937,6 @@ def test_erase_refusals(ask):
         "ERASE FROM t WHERE who = 'ann'": "erase them by their key",
         "ERASE FROM t WHERE woh IS NULL": "woh",
         "ERASE FROM v WHERE true": "collection",
-        "ALTER TABLE t RENAME TO u": "after an ERASE",
     }.items():
         with pytest.raises(alder.Error, match=message):
             ask(sql)

@@ -126,7 +126,7 @@ def _client(target, name, client, count, seed, succeeded):
                 write.outcome, write.ended = "done", time.monotonic()
                 succeeded.append(write)
             except alder.Error as error:
-                if error.reason.name == "CONFLICT" and "rows_stored" not in error.metadata:
+                if error.reason.name == "CONFLICT":
                     write.outcome = "refused"
                 probe = f"EXPLAIN UPDATE {name} SET n = 0"  # It needs every kind of node.
                 eventually(partial(connection.execute, probe), "the cluster", alder.Error)
