@@ -5,14 +5,14 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from aggregator.execution.model import lost_rows_warning
 from aggregator.execution.queries import Queries
 from aggregator.execution.staleness import lag_of
 from aggregator.statement.names import Names
 from alder.auth.model import ALL, Right
-from alder.catalog.model import LOG_SOURCE, Collection, Snapshot
+from alder.catalog.model import LOG_SOURCE, PRIVATE, Collection, Snapshot
 from alder.catalog.positions import PartitionKey, PositionVector, cut
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
@@ -147,6 +147,7 @@ async def status(
 
     ``now_us``: the current time, used to compute the age of records that are not applied yet.
     """
+    snapshot = snapshot.without_private()
     leaf_ids = [node.node_id for node in snapshot.live_nodes(catalog_pb2.NODE_ROLE_LEAF)]
     owners = {leaf for one in snapshot.collections.values() for leaf in one.shards_by_leaf()}
     leaf_ids = sorted({*leaf_ids, *owners})
@@ -169,6 +170,11 @@ async def status(
     by_leaf = {name: one for name, one in zip(leaf_ids, leaves, strict=True) if one is not None}
     described = list(by_leaf.values())
     working = [answer for answer in tailers if answer is not None]
+    _remove_private(controller.problems)
+    for leaf in described:
+        _remove_private(leaf.shards, leaf.problems)
+    for tailer in working:
+        _remove_private(tailer.partitions, tailer.warnings)
     lags = []
     for collection, end in zip(collections, ends, strict=True):
         lags += _lags(collection, by_leaf, working, end, now_us)
@@ -210,6 +216,14 @@ async def status(
         saved=_saved(controller.saved, snapshot, lags) if controller.HasField("saved") else None,
         machines=_machines(own, [controller, *described, *working]),
     )
+
+
+def _remove_private(*reports: Any) -> None:
+    """Removes the entries about private collections from repeated fields."""
+    for entries in reports:
+        for index in reversed(range(len(entries))):
+            if PRIVATE in entries[index].collection:
+                del entries[index]
 
 
 def _snapshot_warning(collection: Collection) -> str:

@@ -49,16 +49,19 @@ class TopicNames:
     @property
     def has_unfinished_commit(self) -> bool:
         """True while the log may have a commit whose edits the catalog lacks."""
-        return getattr(self._log, "has_unfinished_commit", False)
+        return self._log.has_unfinished_commit
 
     def first_name(self, name: str) -> str:
         """The name under which a topic was created, if that differs."""
         return self._topics.get(name).spec.first_name
 
     def end_offsets(self, collection: Collection) -> tuple[int, ...]:
-        """The end of each partition of a collection's topic."""
+        """The end of each partition of a collection's topic, after the commit that is running."""
         topic = self._topics.of_id(collection.topic_id)
-        return tuple(partition.bounds.end for partition in topic.partitions) if topic else ()
+        partitions = topic.partitions if topic else ()
+        if self._log.has_unfinished_commit:  # Its records are durable, but not readable yet.
+            return tuple(max(partition.bounds.end, partition.sent_end) for partition in partitions)
+        return tuple(partition.bounds.end for partition in partitions)
 
     def check_renamable(self, collection: Collection) -> None:
         """Refuses while the topic may be an older copy, because that state belongs to its name."""
@@ -70,6 +73,13 @@ class TopicNames:
         """Step 1."""
         for name in names:
             self._topics.mark_changing(name)
+
+    async def prepare_drop(self, collection: Collection) -> None:
+        """Step 1 for a drop. Object storage gets the last records while the catalog has it."""
+        self.refuse_appends([collection.name])
+        topic = self._topics.of_id(collection.topic_id)
+        if topic and self._log.before_delete:
+            await self._log.before_delete(topic)
 
     async def mark_dropped(self, collection: Collection) -> None:
         """Step 2."""

@@ -4,6 +4,7 @@ import asyncio
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
+from copy import copy
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -34,7 +35,14 @@ from alder_server.saving.contents import shard_folders
 from alder_server.saving.forking import check_objects, needed_objects
 from controller import promotion
 from controller.alerts.edits import restarted
-from controller.changes import CatalogState, Change, PutCollection, PutJob, PutNode
+from controller.changes import (
+    CatalogState,
+    Change,
+    PutCollection,
+    PutJob,
+    PutNode,
+    RemoveCollection,
+)
 from controller.store import CatalogStore
 from leaf.node import restored
 from upgrade.catalog import open_catalog
@@ -167,7 +175,21 @@ def _chosen(
             earlier = partial(composer.earlier, composed, request.to)
             return lambda only: plan_of(manifest, only, to, earlier()), composed
     backup = store.manifest(backup_id := store.find(request.backup_id))
-    return lambda only: plan_of(backup, only, request.to, _before(store, backup_id)), None
+
+    def plan_for(only: Sequence[str]) -> Plan:
+        older = (_with_names_of(backup, other) for other in _before(store, backup_id))
+        return plan_of(backup, only, request.to, older)
+
+    return plan_for, None
+
+
+def _with_names_of(backup: BackupManifest, older: BackupManifest) -> BackupManifest:
+    """The shards of an older backup, under the names that their collections have in ``backup``."""
+    names = {Path(part.directory).parent.name: part.topic for part in backup.parts if part.topic}
+    renamed = copy(older)
+    for part in renamed.parts:
+        part.topic = names.get(Path(part.directory).parent.name, "")
+    return renamed
 
 
 async def _hand_over(
@@ -228,7 +250,13 @@ def _prepare_catalog(
 ) -> CatalogState:
     state = catalog.load()
     changes = _without_addresses(state)
-    changes += [PutCollection(_restored(one, plan)) for one in state.snapshot.collections.values()]
+    changes += [
+        # The transaction or session of a private collection has ended.
+        RemoveCollection(name)
+        if collection.is_private
+        else PutCollection(_restored(collection, plan))
+        for name, collection in state.snapshot.collections.items()
+    ]
     changes += [
         PutJob(_cancelled(job, plan.backup.created_us))
         for job in state.jobs.values()
@@ -255,7 +283,11 @@ def _restored(collection: Collection, plan: Plan) -> Collection:
     the entry. These replicas are not marked as dropped. Their move may have finished after the
     backup, and they may be serving queries by now.
     """
-    collection = _without_skips_after(collection, plan.cut.get(collection.log_topic, {}))
+    cut = plan.cut.get(collection.log_topic, {})
+    collection = _without_skips_after(collection, cut)
+    # Otherwise queries would wait for rows that the log no longer has.
+    ends = (min(end, cut.get(number, end)) for number, end in enumerate(collection.initial_ends))
+    collection = replace(collection, initial_ends=tuple(ends))
     restore_id = secrets.randbits(62) if LOG in plan.owners else collection.restore_id
     return replace(collection, in_transit=(), restore_id=restore_id)
 

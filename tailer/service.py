@@ -232,7 +232,7 @@ class Tailer:
         collection = Collection.from_proto(request.collection)
         executor = self._workload.build_executor(collection, self._executor)
         return await asyncio.get_running_loop().run_in_executor(
-            executor, self._trials.check, collection, request.records, request.with_keys
+            executor, self._trials.respond, collection, request
         )
 
     async def reach(
@@ -423,7 +423,9 @@ class Tailer:
         collections = {one.collection_id: one for one in snapshot.collections.values()}
         for key in before & self._partitions.keys():
             work, task = self._partitions[key]
-            if key not in wanted or not work.matches_catalog(collections[key[0]]):
+            # After a rename, its requests and messages would have the old name.
+            is_wanted = key in wanted and work.collection.name == collections[key[0]].name
+            if not is_wanted or not work.matches_catalog(collections[key[0]]):
                 task.cancel()
                 del self._partitions[key]
         self._unopened = {key: one for key, one in self._unopened.items() if key not in before}

@@ -275,6 +275,13 @@ class Collection:
             self, table=replace(table, is_outdated=is_outdated, version=table.version + 1)
         )
 
+    def with_name(self, name: str) -> "Collection":
+        """The collection after a rename, or the copy that is being rebuilt for it."""
+        first_name = "" if self.storage_name == name else self.storage_name
+        if self.topic:
+            return replace(self, name=next_name(name), topic=name, first_name=first_name)
+        return replace(self, name=name, first_name=first_name)
+
     @property
     def required_fields(self) -> list[str]:
         """The key and version, if they are plain top-level fields of the appended documents."""

@@ -18,7 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from alder.catalog.model import LOG_SOURCE, Snapshot
+from alder.catalog.model import LOG_SOURCE, PRIVATE, Snapshot
 from alder.catalog.positions import PositionVector
 from alder.common_errors import conflict
 from alder.errors import AlderError
@@ -92,27 +92,34 @@ class Backup:
 
         Returns an empty list if the checkpoints may be inconsistent with each other.
         """
-        before, begun_s = await self.catalog(), time.monotonic()
+        before, begun_s = await self._public_catalog(), time.monotonic()
         try:
             held = await self._hold_shards(stack, before)
             request = HoldCheckpointRequest(node_id=CONTROLLER, backup_store=self.store.url)
             held.append(await self._hold(stack, request))
         except AlderError:
-            if _placement(await self.catalog()) != _placement(before):
+            if _placement(await self._public_catalog()) != _placement(before):
                 return []
             raise
         # A redrive may move a record from a shard that is not yet copied to one that already is.
         if any(leaf.checkpoint.since_redrive_s <= time.monotonic() - begun_s for leaf in held[:-1]):
             return []
         control = held[-1].checkpoint
-        copied = Snapshot.from_proto(control.catalog)
+        copied = Snapshot.from_proto(control.catalog).without_private()
         # The log is copied after the catalog, and a drop removes the topic before the collection.
-        layouts = _layout(copied), _layout(await self.catalog())
-        dropping = any(one.log_topic not in control.topics for one in before.collections.values())
+        layouts = _layout(copied), _layout(await self._public_catalog())
+        dropping = any(one.log_topic not in control.topics for one in copied.collections.values())
         if dropping or any(layout != _layout(before) for layout in layouts):
             return []
+        for leaf in held[:-1]:
+            for part, (collection_id, _) in zip(leaf.checkpoint.parts, leaf.shards, strict=True):
+                part.topic = _topic_of(copied, collection_id)
         _check_log_is_ahead(held, copied)
         return held
+
+    async def _public_catalog(self) -> Snapshot:
+        """A restore drops private collections, so their shards are not copied."""
+        return (await self.catalog()).without_private()
 
     async def _hold_shards(self, stack: AsyncExitStack, snapshot: Snapshot) -> list[_Held]:
         """Takes a checkpoint of one replica of each shard.
@@ -154,7 +161,8 @@ class Backup:
     async def _copy(self, held: Sequence[_Held], manifest: BackupManifest) -> None:
         """Uploads the chunks that the backup store lacks, and then the backup's manifest."""
         control = held[-1].checkpoint
-        manifest.MergeFrom(BackupManifest(run=control.run, topics=control.topics))
+        topics = {name: topic for name, topic in control.topics.items() if PRIVATE not in name}
+        manifest.MergeFrom(BackupManifest(run=control.run, topics=topics))
         catalog, done = Snapshot.from_proto(control.catalog), 0
         placement = _placement(catalog)
         manifest.server = catalog.identity.name if catalog.identity.has_storage else ""
@@ -182,6 +190,7 @@ class Backup:
                 if node.node_id == CONTROLLER:
                     manifest.parts.append(part)
                 else:
+                    part.topic = _topic_of(catalog, node.shards[place][0])
                     leaves = placement[node.shards[place]]
                     manifest.parts.extend(_on(one, part, node.node_id, catalog) for one in leaves)
         complete = partial(self.store.put_manifest, manifest)
@@ -233,13 +242,19 @@ def _placement(snapshot: Snapshot) -> dict[tuple[int, int], tuple[str, ...]]:
     return {(one.collection_id, at.shard): at.leaves for one in collections for at in one.shards}
 
 
+def _topic_of(catalog: Snapshot, collection_id: int) -> str:
+    """The name in the copied catalog, because a leaf may have known an earlier or later one."""
+    collection = catalog.collection_of_id(collection_id)
+    assert collection is not None
+    return collection.log_topic
+
+
 def _layout(snapshot: Snapshot) -> object:
     """Returns a value that changes if the set of collections or shards changes.
 
-    Such a change must not happen during a backup. Moving a replica does not change the value.
+    Such a change must not happen during a backup. A move or a rename does not change the value.
     """
-    names = {name: one.collection_id for name, one in snapshot.collections.items()}
-    return names, set(_placement(snapshot))
+    return set(_placement(snapshot))
 
 
 def _check_log_is_ahead(held: Sequence[_Held], catalog: Snapshot) -> None:

@@ -30,18 +30,23 @@ def _of_nodes(before: Snapshot, after: Snapshot) -> Iterator[str]:
 
 
 def _of_collections(before: Snapshot, after: Snapshot) -> Iterator[str]:
-    rebuilt = set()
+    before, after = before.without_private(), after.without_private()
+    names_by_id = {old.collection_id: name for name, old in before.collections.items()}
+    moved = set()
     for name, collection in after.collections.items():
         known = before.collections.get(name)
-        if known is None:
+        old_name = names_by_id.get(collection.collection_id, name)
+        moved.add(old_name)
+        if old_name not in (name, next_name(name)):
+            yield f"collection {old_name} is renamed to {name}"
+        elif known is None:
             leaves = ", ".join(sorted(collection.shards_by_leaf()))
             yield f"collection {name} is created, on {leaves}"
         elif known.collection_id != collection.collection_id:
-            rebuilt.add(next_name(name))
             yield f"collection {name} is replaced by its new copy"
         elif known is not collection:
             yield from _of_sources(known, collection)
-    for name in sorted(before.collections.keys() - after.collections.keys() - rebuilt):
+    for name in sorted(before.collections.keys() - after.collections.keys() - moved):
         yield f"collection {name} is dropped"
 
 

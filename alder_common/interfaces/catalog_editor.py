@@ -27,5 +27,8 @@ class CatalogEditor(Protocol):
         and deletes topics, so the caller must not hold the log's write lock meanwhile.
         """
 
-    async def redo(self, intent: bytes) -> None:
-        """Applies the edits of a commit that was interrupted, unless the catalog has them."""
+    async def redo(self, intent: bytes) -> int:
+        """Applies the edits of an interrupted commit, unless the catalog has them.
+
+        Returns a revision that has them.
+        """

@@ -34,6 +34,9 @@ class TopicFollower(Protocol):
     def refuse_appends(self, names: Iterable[str]) -> None:
         """Refuses appends under these names until :meth:`follow_catalog`."""
 
+    async def prepare_drop(self, collection: Collection) -> None:
+        """Refuses appends to a collection, and saves its last records to object storage."""
+
     async def mark_dropped(self, collection: Collection) -> None:
         """Notes durably that the topic may be deleted once the catalog no longer has it."""
 

@@ -118,7 +118,9 @@ class Starts:
         return records * len(sample.payload) // sample.records if sample else 0
 
     async def _end_us(self, partition: Partition) -> int:
-        if last := await self._block_at(partition, partition.bounds.end):
+        # From the end on, the store may have the blocks of a commit that is not decided.
+        end = partition.bounds.end
+        if end and (last := await self._block_at(partition, end - 1)):
             return last.end_timestamp_us
         return partition.objects[-1].end_us if partition.objects else 0
 

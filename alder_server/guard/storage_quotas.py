@@ -35,7 +35,9 @@ class StorageQuotas:
         is_due = time.monotonic() - self._measured_s >= MEASURE_EVERY_S
         if is_due and self.cluster and (self._measuring is None or self._measuring.done()):
             # An empty context makes the call with the node's privileges, not with the caller's.
-            self._measuring = asyncio.create_task(self._measure(self.cluster), context=Context())
+            self._measuring = asyncio.create_task(
+                self._measure(self.cluster, snapshot), context=Context()
+            )
             await asyncio.wait([self._measuring], timeout=_WAIT_S_MAX)
         stored_bytes = sum(
             self._sizes.get(one.collection_id, {}).get(shard.shard, 0)
@@ -48,7 +50,7 @@ class StorageQuotas:
             advice = "drop a collection, shorten its retention"
             raise quota_reached(caller.user, caller.quotas, "stored_bytes", usage, advice)
 
-    async def _measure(self, cluster: ClusterClient) -> None:
+    async def _measure(self, cluster: ClusterClient, snapshot: Snapshot) -> None:
         with suppress(AlderError):
             request = cluster_pb2.DescribeClusterRequest()
             described = await cluster.describe_cluster(request, _TIMEOUT_S)
@@ -59,6 +61,6 @@ class StorageQuotas:
                     size_bytes = one.disk_bytes + one.storage_bytes
                     shards[one.shard] = max(shards.get(one.shard, 0), size_bytes)
             # A shard whose leaves are down keeps its last known size.
-            ids = (one.collection_id for one in described.catalog.collections)
+            ids = {*sizes, *(one.collection_id for one in snapshot.collections.values())}
             self._sizes = {key: self._sizes.get(key, {}) | sizes.get(key, {}) for key in ids}
         self._measured_s = time.monotonic()

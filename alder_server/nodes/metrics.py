@@ -35,6 +35,7 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
+from alder.catalog.model import PRIVATE
 from alder.common_errors import invalid
 from alder.errors import AlderError
 from alder.states.lag import US_PER_S
@@ -231,13 +232,17 @@ class DeclaredMetrics(Collector):
 
 
 async def samples_of(keepers: Sequence[Keeper]) -> list[Sample]:
-    """The samples of some services, and one for each of their problems."""
+    """The samples of some services, and one for each of their problems.
+
+    Private collections have none, because each of their random names would begin new series.
+    """
     problems = {
         metrics.PROBLEM.of(1, one.collection, one.part, one.state)
         for keeper in keepers
         for one in keeper.problems()
     }
-    return [*problems, *[one for keeper in keepers for one in await keeper.samples()]]
+    samples = [*problems, *[one for keeper in keepers for one in await keeper.samples()]]
+    return [sample for sample in samples if not any(PRIVATE in label for label in sample.labels)]
 
 
 def _of_machine(machine: common_pb2.Machine) -> Iterator[Sample]:
@@ -285,7 +290,7 @@ class TailerMetrics(Collector):
                 answer = await tailer.describe(tailer_pb2.DescribeTailerRequest(), SCRAPE_S_MAX)
             except AlderError:
                 continue
-            found.extend(answer.partitions)
+            found.extend(entry for entry in answer.partitions if PRIVATE not in entry.collection)
         return found
 
 

@@ -1,7 +1,7 @@
 """Puts the restore points of one time together, in the form of a backup. Calls block."""
 
 import math
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, replace
 
@@ -87,9 +87,13 @@ class Composer:
         )
         manifest.parts.add(directory="")
         composed = Composed(manifest, catalog, notes=self._notes)
-        revisions = [self._add(composed, topic_id, at_us) for topic_id in then.topic_ids]
-        revisions += self._add_unlisted(composed, then.topic_ids, at_us)
-        for name in sorted({*then.unsaved.values()} - composed.catalog.snapshot.collections.keys()):
+        names = then.unsaved
+        revisions = [
+            self._add(composed, topic_id, names.get(topic_id, ""), at_us)
+            for topic_id in then.topic_ids
+        ]
+        revisions += self._add_unlisted(composed, then.topic_ids, names, at_us)
+        for name in sorted({*names.values()} - composed.catalog.snapshot.collections.keys()):
             self._notes.append(f"{name} is missing, because none of its records were saved by then")
         snapshot = replace(composed.catalog.snapshot, revision=max([newest.revision, *revisions]))
         composed.catalog = replace(composed.catalog, snapshot=snapshot)
@@ -120,11 +124,12 @@ class Composer:
                     yield BackupManifest(run=composed.manifest.run, parts=parts)
 
     def _add_unlisted(
-        self, composed: Composed, listed: Sequence[str], at_us: int | None
+        self, composed: Composed, listed: Sequence[str], names: Mapping[str, str], at_us: int | None
     ) -> Iterator[int]:
         """Adds the collections that are too new for the catalog's point, or not yet dropped.
 
-        Of those with one name, it prefers one that was dropped later, and then the newest.
+        Of those with one name, it prefers the one in the catalog's ``names``, then one that was
+        dropped later, and then the newest.
         """
         until_us, known = math.inf if at_us is None else at_us, {OF_CATALOG, *listed}
         found = [
@@ -134,28 +139,45 @@ class Composer:
             and topic_id not in known
             and not (is_dropped(own) and own[-1].saved_us <= until_us)
         ]
-        for own in sorted(found, key=lambda own: (not is_dropped(own), -own[0].saved_us)):
+        found.sort(
+            key=lambda own: (own[0].subject not in names, not is_dropped(own), -own[0].saved_us)
+        )
+        for own in found:
             if own[0].definition == DROPPED or not (first := self._read(own[0])):
                 continue
-            snapshot, name = composed.catalog.snapshot, first.collections[0].name
+            topic_id, snapshot = own[0].subject, composed.catalog.snapshot
+            point = self._around(topic_id, at_us)[0] or first
+            name = names.get(topic_id) or point.collections[0].name
             taken = {one.lower() for one in (*snapshot.collections, *snapshot.definitions)}
-            objects = (one for partition in first.log.partitions for one in partition.objects)
-            begun_us = min([own[0].saved_us, *(one.first_us for one in objects)])
-            if name.lower() not in taken and begun_us <= until_us:
+            existed = own[0].saved_us <= until_us or self._has_begun(first, at_us)
+            if name.lower() not in taken and existed:
                 if at_us is None:
                     self._notes.append(f"{name} was being created or dropped; check it")
-                yield self._add(composed, own[0].subject, at_us)
+                yield self._add(composed, topic_id, name, at_us)
 
-    def _add(self, composed: Composed, topic_id: str, at_us: int | None) -> int:
-        """Adds a collection, and returns the revision of its entry."""
+    def _has_begun(self, first: RestorePoint, at_us: int | None) -> bool:
+        """True if a collection existed at a time before its first point."""
+        objects = [one for partition in first.log.partitions for one in partition.objects]
+        if at_us is None or not any(one.first_us <= at_us for one in objects):
+            return False
+        # While it lacked the rows with which it was published, it was private.
+        ends = first.collections[0].initial_ends
+        for partition, end in zip(first.log.partitions, ends, strict=False):
+            offset = self._reader.first_after(partition.objects, at_us)
+            if offset is not None and offset < end:
+                return False
+        return True
+
+    def _add(self, composed: Composed, topic_id: str, name: str, at_us: int | None) -> int:
+        """Adds a collection, by default under its saved name. Returns the revision of its entry."""
         before, after = self._around(topic_id, at_us)
         if (base := before or after) is None:
             raise corrupt(
                 f"{self._store.location} has no intact restore point of the collection with the "
                 f"topic {topic_id}; restore a backup with --id"
             )
-        entries = [read_collection(one) for one in base.collections]
-        snapshot, name = composed.catalog.snapshot, entries[0].name
+        snapshot, name = composed.catalog.snapshot, name or base.collections[0].name
+        entries = [read_collection(one).with_name(name) for one in base.collections]
         collections = {**snapshot.collections, **{one.name: one for one in entries}}
         composed.catalog = replace(
             composed.catalog, snapshot=replace(snapshot, collections=collections)
@@ -204,9 +226,15 @@ class Composer:
     def _shards(
         self, snapshot: Snapshot, entries: Sequence[Collection], point: RestorePoint
     ) -> Iterator[CheckpointPart]:
-        for folder, shard in contents.shard_folders(snapshot, entries):
+        shards = (
+            (entry, *shard)
+            for entry in entries
+            for shard in contents.shard_folders(snapshot, [entry])
+        )
+        for entry, folder, shard in shards:
             for leaf in shard.leaves if folder in point.checkpoints else ():
                 part = copy(point.checkpoints[folder].parts[0])
+                part.topic = entry.log_topic  # The checkpoint may be from before a rename.
                 part.directory = f"{leaf_folder(leaf)}/{part.directory}"
                 part.storage = self._store.url
                 part.generation = node.generation if (node := snapshot.nodes.get(leaf)) else 0

@@ -24,9 +24,10 @@ def topic_id_of(collection: Collection) -> str:
 
 
 def entries_by_topic(snapshot: Snapshot) -> dict[str, list[Collection]]:
-    """Each collection, followed by its copy in a rebuild."""
+    """Each collection, followed by its copy in a rebuild. Private ones are never saved."""
     found: dict[str, list[Collection]] = {}
-    for one in sorted(snapshot.collections.values(), key=lambda one: bool(one.topic)):
+    collections = snapshot.without_private().collections.values()
+    for one in sorted(collections, key=lambda one: bool(one.topic)):
         found.setdefault(topic_id_of(one), []).append(one)
     return found
 
@@ -37,7 +38,10 @@ def shard_folders(snapshot: Snapshot, entries: Iterable[Collection]) -> Iterator
 
 
 def catalog_point(state: CatalogState, topic_ids: Set[str]) -> RestorePoint:
-    """Leaves out what a restore resets, and the state of alerts, which ERASE would miss."""
+    """Leaves out what a restore resets, and the state of alerts, which ERASE would miss.
+
+    It has the names of all collections, because one commit may rename several.
+    """
     nodes = {
         name: replace(node, live=False, address="") for name, node in state.snapshot.nodes.items()
     }
@@ -53,8 +57,7 @@ def catalog_point(state: CatalogState, topic_ids: Set[str]) -> RestorePoint:
         topic_ids=sorted(topic_ids),
         unsaved={
             topic_id_of(one): one.log_topic
-            for one in state.snapshot.collections.values()
-            if topic_id_of(one) not in topic_ids
+            for one in state.snapshot.without_private().collections.values()
         },
     )
 

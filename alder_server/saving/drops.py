@@ -1,8 +1,8 @@
 """Decides when a dropped collection counts as dropped in the store, and what it may still hold.
 
-A rename, or a user, copies a collection and then drops it. If the drop reached the store before the
-copy, a restore would have neither. So a restore brings a collection back until its last point says
-that it is gone, and that point waits until all other collections are saved.
+A user may copy a collection and then drop it. If the drop reached the store before the copy, a
+restore would have neither. So a restore brings a collection back until its last point says that it
+is gone, and that point waits until all other collections are saved.
 """
 
 import math
@@ -61,10 +61,10 @@ class Drops:
             if not (real := [one for one in own if one.definition != points.DROPPED]):
                 continue
             old = await self._entry(real[-1])
-            # Only a table with declared columns can be renamed, and it may have more by now.
+            # A copy of a table has its declared columns, and may have more by now.
             columns = old.settings.columns
-            may_be_renamed = columns and columns == collection.settings.columns[: len(columns)]
-            if may_be_renamed or old.name == collection.name:
+            may_be_copied = columns and columns == collection.settings.columns[: len(columns)]
+            if may_be_copied or old.name == collection.name:
                 at_us = self._times[topic_id][1] if topic_id in self._times else own[-1].saved_us
                 found[old.name] = max(found.get(old.name, 0), at_us)
         return [

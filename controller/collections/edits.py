@@ -191,8 +191,7 @@ def _rename(
             f"{old.name} can't be renamed while it is being rebuilt; wait until that is done, or "
             f"abort it with `alder rebuild {old.name} --abort`"
         )
-    first_name = "" if old.storage_name == new_name else old.storage_name
-    new = replace(old, name=new_name, first_name=first_name)
+    new = old.with_name(new_name)
     if old.is_private and any(ends := end_offsets(old)):
         new = replace(new, initial_ends=ends)
     return RemoveCollection(old.name), PutCollection(new), *_renamed_jobs(state, new)

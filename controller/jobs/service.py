@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
+from alder.catalog.model import PRIVATE
 from alder.common_errors import invalid
 from alder.states.jobs import Job, JobKind
 from alder.v1 import access_pb2, cluster_pb2, common_pb2
@@ -85,14 +86,14 @@ class Cluster:
         self._catalog.check_open()
         response = cluster_pb2.DescribeClusterResponse(
             machine=await machine_if(request.with_machine),
-            problems=self.problems(),
+            problems=[entry for entry in self.problems() if PRIVATE not in entry.collection],
             controller_id=THIS_HOST.node,
             saved=self._storage.describe() if self._storage else None,
         )
         if not request.only_problems:
             state = self._catalog.state
             details = cluster_pb2.DescribeClusterResponse(
-                catalog=state.snapshot.to_proto(),
+                catalog=state.snapshot.without_private().to_proto(),
                 auto_balance=state.auto_balance,
                 leaves=(await self.survey.reports(state.snapshot)).by_leaf,
             )

@@ -55,7 +55,7 @@ def _move_one(layout: Layout, source: str, emptiest_first: list[str], band: floa
         return [
             one
             for one in layout.on_leaf[source]
-            if one.weight and one.can_leave(source)
+            if one.weight and one.can_leave(source) and not one.collection.is_private
             if layout.in_zone(one, zone, source) <= layout.in_zone(one, layout.zone(source), source)
         ]
 

@@ -68,9 +68,10 @@ class EditHandlers(Handlers):
             intent = fingerprint(self.snapshot, edits) + message
             yield CheckedEdits(intent, lambda: self._catalog.uninterrupted(self._apply(edits)))
 
-    async def redo(self, intent: bytes) -> None:
+    async def redo(self, intent: bytes) -> int:
         """Applies the edits of a commit that was interrupted, unless the catalog has them."""
         await self._catalog.uninterrupted(self._redo(intent))
+        return self.snapshot.revision
 
     async def reconcile(self) -> None:
         """Drops expired private collections, and retries what the log could not do."""
@@ -124,9 +125,9 @@ class EditHandlers(Handlers):
         async with self._slots_released(self._check(edits).dropped()), self.without_edits():
             outcome = self._check(edits)
             self._catalog.check_size(outcome.after)
-            if dropped := outcome.dropped():
-                self._topics.refuse_appends(collection.name for collection in dropped)
             try:
+                for collection in outcome.dropped():
+                    await self._topics.prepare_drop(collection)
                 yield
             finally:
                 with suppress(AlderError):  # The reconciler tries again.

@@ -100,18 +100,19 @@ def test_a_deposed_writer_changes_nothing(logs: Logs) -> None:
     logs.run(scenario)
 
 
-def test_a_staged_topic_keeps_its_records_under_its_final_name(logs: Logs) -> None:
+@pytest.mark.parametrize("first_name", ["t#private01", "other"])
+def test_a_renamed_topic_keeps_its_records(logs: Logs, first_name: str) -> None:
     async def scenario() -> None:
         log = await logs.writer()
         await create(log)
         await append(log, message("old"))
-        request = message("new")
-        request.topic = "t#staged"
-        await log.create_topic(log_pb2.CreateTopicRequest(topic=request.topic, partitions=1))
-        await append(log, request)
-        await log.replace_topic("t", log.topics.get(request.topic))
+        await log.create_topic(log_pb2.CreateTopicRequest(topic=first_name, partitions=1))
+        await append(log, message("new", topic=first_name))
+        await log.rename_topic(log.topics.get("t"), "before")
+        await log.rename_topic(log.topics.get(first_name), "t")
         log = await logs.writer()
         assert await append(log, message("next")) == {0: 2}
+        assert await append(log, message("next", topic="before")) == {0: 2}
         assert [one.value for one in await records(logs.reader(log), 2)] == [b"new", b"next"]
 
     logs.run(scenario)

@@ -58,7 +58,8 @@ class Logs:
 
     def reader(self, log: EmbeddedLog, controller: EmbeddedLog | None = None) -> KafkaLogClient:
         spec = log.topics.get("t").spec
-        made = Collection("t", 1, sources=sources([], str(spec.topic_id), spec.partitions))
+        own_log = sources([], str(spec.topic_id), spec.partitions)
+        made = Collection("t", 1, sources=own_log, first_name=spec.first_name)
         snapshot = SimpleNamespace(collections={"t": made})
         client = KafkaLogClient(self.url, controller or Away(), lambda: snapshot)
         self.stack.push_async_callback(client.close)
