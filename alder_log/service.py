@@ -8,9 +8,10 @@ import asyncio
 import logging
 import time
 import uuid
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from alder.common_errors import invalid
 from alder.conversion.log_records import request_bytes
@@ -37,7 +38,9 @@ from alder_log.appending import (
 )
 from alder_log.archive.reader import ArchiveReader
 from alder_log.budget import ByteBudget
+from alder_log.commits.announcements import Announcements
 from alder_log.commits.call import Announcer, CommitCall, LogParts
+from alder_log.commits.cuts import ReadTopic, round_cut
 from alder_log.commits.edits import UnappliedEdits, awaiting_edits
 from alder_log.commits.index import CommitList
 from alder_log.committer import GroupCommitter
@@ -45,16 +48,14 @@ from alder_log.disk import LogDisk
 from alder_log.erasing import Eraser
 from alder_log.history import Bounds
 from alder_log.newest_blocks import NewestBlocks
-from alder_log.place import Place
+from alder_log.place import Place, Storage
 from alder_log.producers import connector_key, producer_key
 from alder_log.reading import Reads
 from alder_log.registry import Topics
 from alder_log.repeats import Repeats
-from alder_log.reservations import Reservations
 from alder_log.runs import find_runs
 from alder_log.settings import LogSettings
-from alder_log.statements import StatementCall
-from alder_log.storage import LogDirectory
+from alder_log.storage import LogDirectory, LogStorage
 from alder_log.topics import Topic, TopicSpec
 from alder_log.trimming.starts import Starts
 from alder_log.writing import Writes
@@ -108,6 +109,7 @@ class EmbeddedLog:
         """Finds the appended records that will go to quarantine. The log itself decodes none."""
         self.announcer: Announcer | None = None
         """Tells the readers of topics that they must not divide commits."""
+        self.announcements = Announcements()
         self._writes = Writes(self.topics, self._disk, newest, clock_us)
         self.starts = (
             None if self._place.is_shared else Starts(self._disk, self.reads, self.exclusively)
@@ -120,7 +122,6 @@ class EmbeddedLog:
         )
         """None if the backend can't change records."""
         self._exclusive = asyncio.Lock()
-        self.reservations = Reservations()
         self._pending = ByteBudget(self.settings.pending_bytes_max)
         self._changes: set[asyncio.Future[Any]] = set()
         self._edits = UnappliedEdits(self.topics, self._disk, self.exclusively)
@@ -166,6 +167,7 @@ class EmbeddedLog:
         if not self.topics.is_open:
             return
         self.topics.close()
+        self.announcements.end_waits()
         self._maintaining.cancel()
         self._committer.close()
         running = self._maintaining, self._committing, *self._changes
@@ -253,11 +255,6 @@ class EmbeddedLog:
         """Gives a topic a name that is free."""
         await self.exclusively(self._writes.rename, topic, name)
 
-    async def replace_topic(self, name: str, staged: Topic) -> None:
-        """Deletes a topic, if it exists, and gives its name to a staged topic."""
-        await self.delete_topic(log_pb2.DeleteTopicRequest(topic=name))
-        await self.exclusively(self._writes.rename, staged, name)
-
     async def append(
         self, requests: AsyncIterator[log_pb2.AppendRequest], timeout_s: float | None = None
     ) -> log_pb2.AppendResponse:
@@ -340,6 +337,36 @@ class EmbeddedLog:
             for partition, entry in zip(partitions, response.partitions, strict=True):
                 entry.at_offset = await self.reads.first_after(partition, moment_us)
         return response
+
+    async def round_cut(
+        self, request: log_pb2.RoundCutRequest, timeout_s: float | None = None
+    ) -> log_pb2.RoundCutResponse:
+        """Moves a cut back, so that it divides no commit; see :mod:`alder_log.commits.cuts`."""
+        topics = []
+        for entry in request.topics:
+            topic = self.topics.get(entry.topic, entry.topic_id)
+            if entry.topic_id != str(topic.spec.topic_id):
+                raise AlderError(Reason.SCHEMA_CHANGED, f"{entry.topic} was replaced; try again")
+            # Readers of Kafka may have the records of a write before its writer knows the outcome.
+            for partition, offset in zip(topic.partitions, entry.offsets, strict=False):
+                if partition.bounds.end < offset <= partition.sent_end:
+                    async with self._exclusive:
+                        self.check_writable()
+            topics.append(ReadTopic(topic.spec.key, entry.offsets, entry.least, topic.edited_at))
+        return await self._disk.read(partial(round_cut, topics, request.seen_us))
+
+    async def await_announcement(
+        self, request: log_pb2.AwaitAnnouncementRequest, timeout_s: float | None = None
+    ) -> log_pb2.AwaitAnnouncementResponse:
+        """See :mod:`alder_log.commits.announcements`."""
+        return await self.announcements.wait(request)
+
+    async def end_of_commits(self, topic: Topic) -> Sequence[int]:
+        """The offsets after a topic's last commit that a cut could divide."""
+        last = await self._disk.read(
+            lambda store: CommitList(store, topic.spec.key).last_ending_by()
+        )
+        return last.after if last else ()
 
     async def wait_for_commit(self, topic: Topic, until_us: int) -> None:
         """Waits until a topic's commits up to a log time are readable. Raises AlderError."""
@@ -447,6 +474,22 @@ class EmbeddedLog:
             for partition in topic.partitions if may_expire else ():
                 until = await self._writes.expired_until(partition)
                 await self.exclusively(self._writes.truncate, partition, until)
+            if self.starts and any(partition.bounds.begin for partition in topic.partitions):
+                await self._forget_trimmed_commits(topic)
+
+    async def _forget_trimmed_commits(self, topic: Topic) -> None:
+        """Removes the records of commits that neither ``AS OF`` nor a replica can reach."""
+        begins = [partition.bounds.begin for partition in topic.partitions]
+        read = [max(partition.read_until, partition.bounds.begin) for partition in topic.partitions]
+        until_us = await self._disk.read(
+            lambda store: CommitList(store, topic.spec.key).trimmed_until(begins, read)
+        )
+
+        def forget(store: Storage) -> None:
+            cast(LogStorage, store).forget_commits(topic.spec, 0, until_us + 1)
+
+        if until_us:
+            await self.exclusively(self._disk.write, forget)
 
     async def _append(
         self, requests: AsyncIterator[log_pb2.AppendRequest]
@@ -459,13 +502,7 @@ class EmbeddedLog:
                 return await CommitCall(self._parts).run(request, aiter(requests))
             self.topics.check_open()
             if topic is None:
-                if request.statement.HasField("reserve_s"):
-                    await self.exclusively(self._reserve, request)
-                    break
-                staged_id = request.topic_id if request.statement.reservation else ""
-                name, topic = request.topic, self.topics.get(request.topic, staged_id)
-                if request.HasField("statement"):
-                    return await self._statement(topic, request, aiter(requests))
+                name, topic = request.topic, self.topics.get(request.topic)
             elif request.topic not in ("", name):
                 raise invalid(
                     f"an append call can write to only one topic, not to {name} and "
@@ -481,25 +518,6 @@ class EmbeddedLog:
         await call.inspect(None, 0)
         return call.response()
 
-    async def _statement(
-        self,
-        topic: Topic,
-        first: log_pb2.AppendRequest,
-        others: AsyncIterator[log_pb2.AppendRequest],
-    ) -> log_pb2.AppendResponse:
-        log = self.settings, self.reads, self._writes, self.exclusively, self._check_open
-        return await StatementCall(topic, first, *log, self._commit_in_group).run(others)
-
-    async def _commit_in_group(self, entry: Submission) -> None:
-        await entry.call.budget.take(entry.payload.size_bytes)
-        await self._queue(entry)
-        await entry.call.budget.emptied()
-        entry.call.check()
-
-    async def _reserve(self, request: log_pb2.AppendRequest) -> None:
-        name = request.topic
-        self.reservations.change(name, self.topics.by_name.get(name), request.statement)
-
     def _check_open(self, topic: Topic, request: log_pb2.AppendRequest) -> None:
         """Raises the error with which the topic refuses an append, if there is one."""
         name = topic.spec.name
@@ -511,8 +529,6 @@ class EmbeddedLog:
             request.topic_id and request.topic_id != str(topic.spec.topic_id)
         ):
             raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was dropped and created again")
-        if request.HasField("statement"):
-            self.reservations.check(topic.spec.final_name, request.statement)
 
     async def _submit(self, call: AppendCall, topic: Topic, request: log_pb2.AppendRequest) -> None:
         self._check_open(topic, request)

@@ -20,8 +20,6 @@ from alder_common.tasks.signal import Signal
 from alder_log.block import partition_prefix
 from alder_log.history import Bounds, History
 
-STAGED: Final = "#staged"
-"""Ends the name of a topic that is to replace another; see :mod:`alder_log.replacements`."""
 TURN_BYTES: Final = 256 << 10
 """How many appended bytes go to one partition before round robin moves to the next partition."""
 
@@ -41,11 +39,6 @@ class TopicSpec:
     def key(self) -> bytes:
         """The topic id as the 16 bytes that are used in the keys of the store."""
         return self.topic_id.bytes
-
-    @property
-    def final_name(self) -> str:
-        """The name of the topic once it is no longer staged."""
-        return self.name.removesuffix(STAGED)
 
     def to_json(self) -> bytes:
         """Serializes the topic's definition as JSON, for the store."""
@@ -135,9 +128,6 @@ class Topic:
         """The monotonic time until which a reader has asked that the topic is not trimmed."""
         self.warning = ""
         """Set if the topic keeps records that the operator probably expects to be gone."""
-        self.statement_number = new_statement_number()
-        self.statement_lock = asyncio.Lock()
-        """Held from the first commit of a statement to its last; see ``alder_log.statements``."""
         self.commit_lock = asyncio.Lock()
         """Held while a commit is checked and written. Meanwhile no append is queued."""
         self.changed_us = 0
@@ -173,7 +163,6 @@ class Topic:
         """Adds partitions. The list is replaced, so that running work can keep the old one."""
         added = (Partition(self, number) for number in range(self.spec.partitions, spec.partitions))
         self.spec, self.partitions = spec, [*self.partitions, *added]
-        self.statement_number = new_statement_number()
 
     def partition_for(self, size_bytes: int) -> Partition:
         """Chooses the partition for an append message that does not specify one.

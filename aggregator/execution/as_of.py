@@ -3,9 +3,9 @@
 A position string specifies the cut directly. For a time, the cut ends in each log partition before
 the first record with a later timestamp. The log assigns the timestamps, so the log can look up that
 record's offset. Once the log's clock has passed a time, that time means the same cut for every
-query. A query for a future time waits until that time. All records of a file have the file's
-timestamp. If that timestamp is not later than the AS OF time, the query reads all records of the
-file that the shards have applied so far.
+query. A query for a future time waits until that time. A time inside a commit means just before
+that commit. All records of a file have the file's timestamp. If that timestamp is not later than
+the AS OF time, the query reads all records of the file that the shards have applied so far.
 """
 
 import asyncio
@@ -133,7 +133,9 @@ async def _log_positions(
 ) -> PositionVector:
     while True:
         left_s = deadline_s - time.monotonic()
-        request = log_pb2.OffsetsRequest(topic=collection.log_topic, at_timestamp_us=moment_us)
+        request = log_pb2.OffsetsRequest(
+            topic=collection.log_topic, topic_id=collection.topic_id, at_timestamp_us=moment_us
+        )
         answer = await log.offsets(request, timeout_s=max(left_s, 0.001))
         if not answer.ahead_us:
             return PositionVector(

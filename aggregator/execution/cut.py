@@ -25,6 +25,7 @@ from aggregator.execution.recent_inserts import Needs, RecentInserts, has_reache
 from aggregator.execution.staleness import LagSources, cut_lag_us, leave_out_stale
 from aggregator.execution.table_copies import check_in_copy, check_snapshot_loaded
 from aggregator.execution.whole_commits import WholeCommits, old_commit_warning
+from aggregator.execution.whole_cuts import LOG_DOWN_WARNING, CommitWaits, WholeCuts
 from aggregator.gather import decisions
 from aggregator.gather.coverage import leaf_of
 from aggregator.gather.leaf_calls import gather
@@ -67,6 +68,7 @@ class CutSelector:
     wall_clock_us: Callable[[], int]
     lag_sources: Callable[[], LagSources]
     inserts: RecentInserts
+    whole_cuts: WholeCuts
     _newest: LruCache[tuple[str, ...], tuple[list[object], Cut]] = field(
         default_factory=partial(LruCache, _CUTS_MAX), init=False
     )
@@ -91,10 +93,13 @@ class CutSelector:
         if found and (found.unindexed or _unindexed(found.positions, inserted)):
             found = None
         count_lookup(Cache.CUTS, found is not None)
+        waits = CommitWaits()
         while found is None:
-            found = await self._try_select(run, collections, inserted, needs_rows)
+            found = await self._try_select(run, collections, inserted, needs_rows, waits)
             if found and found.is_final and stamps and len(found.followed_tables()) == len(names):
                 self._newest.put(names, (stamps, found))
+        if any(collection.has_commits for collection in collections.values()):
+            read_at_one_cut(run)
         run.scatter_us += since_us(begin)
         return self.begin(run, found)
 
@@ -139,6 +144,8 @@ class CutSelector:
         if is_asked or coverage.policy != _STRICT or coverage.failed or coverage.suspects:
             return None
         stamps: list[object] = [*map(self.scatter.stamp, collections.values())]
+        if any(collection.has_commits for collection in collections.values()):
+            stamps.append(self.whole_cuts.stamp())
         return None if None in stamps else [*stamps, *collections.values()]
 
     async def _lag_us(self, cut: Cut) -> int | None:
@@ -160,12 +167,14 @@ class CutSelector:
         collections: Mapping[str, Collection],
         inserted: Mapping[str, PositionVector],
         needs_rows: bool,
+        waits: CommitWaits,
     ) -> Cut | None:
         """Makes one attempt to select the cut. ``inserted``: the end of each table's inserts.
 
         Returns None if some replicas lag more than the query allows. These replicas are then
         excluded, so that the next attempt uses other replicas. Also returns None, after a pause, if
-        the query needs records that follow the start of an incomplete commit.
+        the query needs records that follow the start of an incomplete commit of a lake table, and
+        if the next attempt has to wait for a commit of the log, as ``waits`` then says.
         """
         as_of_cuts = await self._as_of_cuts(run, collections)
         if run.request.min_lsn:
@@ -184,8 +193,15 @@ class CutSelector:
         newest_of = {
             one.collection_id for name, one in collections.items() if name not in as_of_cuts
         }
+        for key, positions in waits.awaited.items():
+            awaited[key] = awaited[key].merged(positions)
+        for key, positions in waits.required.items():
+            wanted[key] = wanted[key].merged(positions)
         for one in unique.values():
             run.coverage.leave_out_diverged(one)
+            if one.has_commits and one.collection_id in newest_of:
+                is_latest = False
+                self._note_served(one, waits)
         routes = self.scatter.router.routes(unique.values(), run.coverage)
         for key, end in ends.items():
             await self._check_log_end_reachable(run, routes[key], end)
@@ -219,7 +235,27 @@ class CutSelector:
             key: decisions.choose_cut([shard.shard for shard in one.shards], states[key].positions)
             for key, one in by_id.items()
         }
-        served, warnings, is_final = self.scatter.served, [], True
+        served, warnings, is_final = self.scatter.served, list[str](), True
+        flagged = self.whole_cuts.with_commits(by_id.values())
+        # Other cuts of these collections are at one log time, or were chosen by the client.
+        rounded = {
+            key: one
+            for key, one in flagged.items()
+            if key in newest_of and one.shards and not is_pinned
+        }
+        if rounded:
+            for one in rounded.values():
+                self._note_served(one, waits)
+            required = {key: wanted[key].merged(waits.served[key]) for key in rounded}
+            left = left_s(run, self.settings.margin_s)
+            whole_cut = await self.whole_cuts.round(
+                rounded, newest, required, awaited, waits, unique.values(), left
+            )
+            if whole_cut is None:
+                return None
+            newest |= whole_cut.positions
+            if whole_cut.is_held:
+                warnings.append(LOG_DOWN_WARNING)
         for key, one in by_id.items():
             try:
                 check_snapshot_loaded(one, newest[key])
@@ -246,9 +282,14 @@ class CutSelector:
                     continue  # No reader sees this cut, so later ones may be before it.
                 newest[key] = settled_cut(run, one, newest[key])
                 warnings += slow_change_warnings(one, self.wall_clock_us())
-                if is_latest:  # The newest rows of a leaf include those that are held back.
-                    run.request = deepcopy(run.request)
-                    run.request.ClearField("consistency")
+                read_at_one_cut(run)
+            if key in flagged and key not in rounded:
+                # Later queries would have to wait for the rest of a commit at the newest positions.
+                if key in ends:
+                    self.whole_cuts.marks.seen_us.raise_to(ends[key].time_us)
+                    pinned = snapshot.pin(one, newest[key])
+                    served[key] = served[key].with_cut(one, pinned, not states[key].missing)
+                continue
             served[key] = served[key].with_cut(one, newest[key], not states[key].missing)
         own_end = None
         for key, end in ends.items():
@@ -274,11 +315,18 @@ class CutSelector:
                 warnings += [old_commit_warning(covered[name])] * (not whole.is_known)
             check_in_copy(covered[name], positions[name], as_of_cuts[name].except_at)
         shares = all(map(self.scatter.shares_memory, covered.values()))
+        if waits.awaited:
+            inserted = {name: awaited[collections[name].collection_id] for name in inserted}
         late = () if is_pinned else _unindexed(positions, inserted)
         at = Cut(covered, routes, states, positions, missing, lags_us, own_end, shares, late)
         return (
             at if is_final and not warnings else replace(at, warnings=(*warnings,), is_final=False)
         )
+
+    def _note_served(self, collection: Collection, waits: CommitWaits) -> None:
+        if (key := collection.collection_id) not in waits.served:
+            owed = self.scatter.served[key].owed(collection).values()
+            waits.served[key] = reduce(PositionVector.merged, owed, PositionVector())
 
     async def _log_ends(
         self,
@@ -396,6 +444,13 @@ class CutSelector:
             )
             ends = [min(end, stored[LOG_SOURCE, number]) for number, end in enumerate(ends)]
         return log_positions(ends)
+
+
+def read_at_one_cut(run: Run) -> None:
+    """Ends the consistency `latest`, which would also read the rows that a cut holds back."""
+    if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
+        run.request = deepcopy(run.request)
+        run.request.ClearField("consistency")
 
 
 def _unindexed(

@@ -117,7 +117,7 @@ class EarlyPlans:
             for name, one in needed.items()
         ):
             return None
-        if any(one.changing_sources for one in needed.values()):
+        if any(one.changing_sources or one.has_commits for one in needed.values()):
             return None
         if any(one.table and one.table.end is None for one in needed.values()):
             return None  # Its first snapshot is still being read.
@@ -152,6 +152,8 @@ class EarlyPlans:
                     return None
 
         def confirm(cut: PositionVector, read: Set[int]) -> None:
+            if self.cuts.whole_cuts.with_commits([collection]):
+                raise outdated("the collection has got a commit")
             own = tuple(one for one in collection.shards if one.shard in read)
             served = self.scatter.served
             served[key] = served[key].with_cut(replace(collection, shards=own), cut)

@@ -22,7 +22,8 @@ import pyarrow as pa
 from aggregator.engine.engine import Engine, Input
 from aggregator.execution.attempts import Attempts
 from aggregator.execution.authorize import Authorized, authorized
-from aggregator.execution.cut import CutSelector
+from aggregator.execution.commit_marks import marks_of_process
+from aggregator.execution.cut import CutSelector, read_at_one_cut
 from aggregator.execution.early_plans import EarlyPlans, check_plan, narrowed
 from aggregator.execution.finish import combine
 from aggregator.execution.first_loads import WAIT_S_MAX, when_loaded
@@ -41,6 +42,7 @@ from aggregator.execution.run_plan import PlanRunner
 from aggregator.execution.staleness import LagSources
 from aggregator.execution.subqueries import Subqueries
 from aggregator.execution.warmup import warm_up
+from aggregator.execution.whole_cuts import WholeCuts
 from aggregator.execution.zoned_results import in_zone
 from aggregator.gather.coverage import Coverage, LeafError
 from aggregator.gather.routing import Route
@@ -113,6 +115,8 @@ class Queries:
         self._written: LruCache[int, tuple[Hashable, Collection, State]] = LruCache(_WRITTEN_MAX)
         """By collection id, the last state that an INSERT has fetched, with its stamp."""
         self.inserts = RecentInserts(follower, self.scatter)
+        self.commit_marks = marks_of_process()
+        self._whole_cuts = WholeCuts(log, follower, self.commit_marks)
         self._cut_selector = CutSelector(
             self.scatter,
             log,
@@ -121,6 +125,7 @@ class Queries:
             wall_clock_us,
             lag_sources,
             self.inserts,
+            self._whole_cuts,
         )
         self._early_plans = EarlyPlans(self.scatter, self._cut_selector)
         self._plan_runner = PlanRunner(self.scatter, settings, self._engine, self._finishing)
@@ -373,11 +378,19 @@ class Queries:
                 None,
                 **({BEFORE_HISTORY_KEY: "true"} if BEFORE_HISTORY_KEY in error.metadata else {}),
             ) from None
+        if run.request.consistency == query_pb2.CONSISTENCY_LATEST:
+            self._check_latest(run, prepared.at)
         run.quarantined.update(answered.quarantined())
         if not (run.zone or prepared.plan.instants):
             return answered
         result = in_zone(answered.result, prepared.plan.instants, run.zone)
         return replace(answered, result=result)
+
+    def _check_latest(self, run: Run, at: Cut) -> None:
+        """A shard's newest rows may be part of a commit that began after the cut was chosen."""
+        if self._whole_cuts.with_commits(at.collections[name] for name in at.followed_tables()):
+            read_at_one_cut(run)
+            raise outdated("a collection has got a commit")
 
     async def with_plan[T](
         self,

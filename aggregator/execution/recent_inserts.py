@@ -70,7 +70,9 @@ class RecentInserts:
         async def record_ends() -> None:
             while left:
                 collection = left.pop()
-                request = log_pb2.OffsetsRequest(topic=collection.log_topic)
+                request = log_pb2.OffsetsRequest(
+                    topic=collection.log_topic, topic_id=_log_of(collection).topic_id
+                )
                 try:
                     ends = await log.offsets(request, timeout_s=_STARTUP_S_MAX)
                 except AlderError as error:
@@ -155,7 +157,7 @@ def _log_of(collection: Collection) -> Source:
 def _keys_of(collection: Collection, needs: Needs) -> dict[int, int]:
     """The key in the shared table for each partition of the collection's log."""
     log = _log_of(collection)
-    identity = f"{collection.log_topic} {log.topic_id} {collection.restore_id} {needs.value}"
+    identity = f"{log.topic_id or collection.log_topic} {collection.restore_id} {needs.value}"
     return _hashes(identity, len(log.partitions))
 
 

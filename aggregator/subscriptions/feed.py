@@ -17,12 +17,14 @@ from typing import Final
 import pyarrow as pa
 
 from aggregator.execution import first_loads
+from aggregator.execution.model import Cut
 from aggregator.gather.coverage import leaf_of
 from aggregator.subscriptions.evaluation import State
 from aggregator.subscriptions.evaluator import Evaluator, Resources
 from aggregator.subscriptions.position import Position
 from alder.catalog.model import Collection
 from alder.catalog.positions import PositionVector
+from alder.catalog.positions import cut as lowest
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds, to_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2, query_pb2
@@ -178,7 +180,7 @@ class Feed:
     async def _wait_for_records(self, state: State) -> None:
         at = state.prepared.at
         waits: list[asyncio.Future[object]] = [
-            asyncio.ensure_future(self._passed(at.collections[name], at.positions[name]))
+            asyncio.ensure_future(self._passed(at.collections[name], _indexed(at, name)))
             for name in at.followed_tables()
         ]
         waits.append(asyncio.ensure_future(self._wanted.wait()))
@@ -202,6 +204,14 @@ class Feed:
             with suppress(AlderError):
                 client = self._resources.directory.leaf(leaf_of(leaf))
                 await client.positions(request, timeout_s=2 * IDLE_S)
+
+
+def _indexed(at: Cut, name: str) -> PositionVector:
+    """How far a table's shards were. Its cut is earlier while they have only part of a commit."""
+    collection = at.collections[name]
+    if not collection.has_commits:
+        return at.positions[name]
+    return lowest(at.states[collection.collection_id].positions.values())
 
 
 def pause_s(took_s: float, read_all: bool) -> float:

@@ -37,7 +37,7 @@ class DeleteTopicResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "statement", "documents", "commit")
+    __slots__ = ("topic", "partition", "records", "producer", "sequence", "connector_state", "topic_id", "documents", "commit")
     TOPIC_FIELD_NUMBER: _ClassVar[int]
     PARTITION_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
@@ -45,7 +45,6 @@ class AppendRequest(_message.Message):
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     CONNECTOR_STATE_FIELD_NUMBER: _ClassVar[int]
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
-    STATEMENT_FIELD_NUMBER: _ClassVar[int]
     DOCUMENTS_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     topic: str
@@ -55,10 +54,9 @@ class AppendRequest(_message.Message):
     sequence: int
     connector_state: bytes
     topic_id: str
-    statement: StatementPart
     documents: _containers.RepeatedScalarFieldContainer[bytes]
     commit: CommitPart
-    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., statement: _Optional[_Union[StatementPart, _Mapping]] = ..., documents: _Optional[_Iterable[bytes]] = ..., commit: _Optional[_Union[CommitPart, _Mapping]] = ...) -> None: ...
+    def __init__(self, topic: _Optional[str] = ..., partition: _Optional[int] = ..., records: _Optional[bytes] = ..., producer: _Optional[str] = ..., sequence: _Optional[int] = ..., connector_state: _Optional[bytes] = ..., topic_id: _Optional[str] = ..., documents: _Optional[_Iterable[bytes]] = ..., commit: _Optional[_Union[CommitPart, _Mapping]] = ...) -> None: ...
 
 class CommitPart(_message.Message):
     __slots__ = ("last", "read_to", "keys", "key_path", "key_type", "rows", "unchanged_since_us", "has_no_later_records", "has_read", "truncates", "inspects", "edits")
@@ -98,30 +96,8 @@ class RowLocations(_message.Message):
     offsets: bytes
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., offsets: _Optional[bytes] = ...) -> None: ...
 
-class StatementPart(_message.Message):
-    __slots__ = ("last", "number", "read_to", "key_path", "keys", "reservation", "reserve_s", "truncates", "key_type")
-    LAST_FIELD_NUMBER: _ClassVar[int]
-    NUMBER_FIELD_NUMBER: _ClassVar[int]
-    READ_TO_FIELD_NUMBER: _ClassVar[int]
-    KEY_PATH_FIELD_NUMBER: _ClassVar[int]
-    KEYS_FIELD_NUMBER: _ClassVar[int]
-    RESERVATION_FIELD_NUMBER: _ClassVar[int]
-    RESERVE_S_FIELD_NUMBER: _ClassVar[int]
-    TRUNCATES_FIELD_NUMBER: _ClassVar[int]
-    KEY_TYPE_FIELD_NUMBER: _ClassVar[int]
-    last: bool
-    number: int
-    read_to: _common_pb2.PositionVector
-    key_path: str
-    keys: bytes
-    reservation: int
-    reserve_s: float
-    truncates: bool
-    key_type: str
-    def __init__(self, last: _Optional[bool] = ..., number: _Optional[int] = ..., read_to: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., key_path: _Optional[str] = ..., keys: _Optional[bytes] = ..., reservation: _Optional[int] = ..., reserve_s: _Optional[float] = ..., truncates: _Optional[bool] = ..., key_type: _Optional[str] = ...) -> None: ...
-
 class AppendResponse(_message.Message):
-    __slots__ = ("token", "records", "statement_number", "repeated", "route", "quarantined", "rejections", "committed", "revision")
+    __slots__ = ("token", "records", "repeated", "route", "quarantined", "rejections", "committed", "revision")
     class CommittedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -131,7 +107,6 @@ class AppendResponse(_message.Message):
         def __init__(self, key: _Optional[str] = ..., value: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ...) -> None: ...
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
-    STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     REPEATED_FIELD_NUMBER: _ClassVar[int]
     ROUTE_FIELD_NUMBER: _ClassVar[int]
     QUARANTINED_FIELD_NUMBER: _ClassVar[int]
@@ -140,14 +115,13 @@ class AppendResponse(_message.Message):
     REVISION_FIELD_NUMBER: _ClassVar[int]
     token: _common_pb2.PositionVector
     records: int
-    statement_number: int
     repeated: int
     route: AppendRoute
     quarantined: int
     rejections: _containers.RepeatedCompositeFieldContainer[Rejection]
     committed: _containers.MessageMap[str, _common_pb2.PositionVector]
     revision: int
-    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., statement_number: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., quarantined: _Optional[int] = ..., rejections: _Optional[_Iterable[_Union[Rejection, _Mapping]]] = ..., committed: _Optional[_Mapping[str, _common_pb2.PositionVector]] = ..., revision: _Optional[int] = ...) -> None: ...
+    def __init__(self, token: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., records: _Optional[int] = ..., repeated: _Optional[int] = ..., route: _Optional[_Union[AppendRoute, _Mapping]] = ..., quarantined: _Optional[int] = ..., rejections: _Optional[_Iterable[_Union[Rejection, _Mapping]]] = ..., committed: _Optional[_Mapping[str, _common_pb2.PositionVector]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class Rejection(_message.Message):
     __slots__ = ("reason", "indexes")
@@ -280,22 +254,20 @@ class LostRange(_message.Message):
     def __init__(self, begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
 
 class OffsetsResponse(_message.Message):
-    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning", "statement_number", "time_us")
+    __slots__ = ("topic_id", "partitions", "ahead_us", "problem", "warning", "time_us")
     TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     AHEAD_US_FIELD_NUMBER: _ClassVar[int]
     PROBLEM_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
-    STATEMENT_NUMBER_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
     topic_id: str
     partitions: _containers.RepeatedCompositeFieldContainer[PartitionOffsets]
     ahead_us: int
     problem: _common_pb2.Problem
     warning: str
-    statement_number: int
     time_us: int
-    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., statement_number: _Optional[int] = ..., time_us: _Optional[int] = ...) -> None: ...
+    def __init__(self, topic_id: _Optional[str] = ..., partitions: _Optional[_Iterable[_Union[PartitionOffsets, _Mapping]]] = ..., ahead_us: _Optional[int] = ..., problem: _Optional[_Union[_common_pb2.Problem, _Mapping]] = ..., warning: _Optional[str] = ..., time_us: _Optional[int] = ...) -> None: ...
 
 class ProducerRequest(_message.Message):
     __slots__ = ("topic", "producer", "forget", "connector", "with_ranges")
@@ -336,3 +308,47 @@ class ProducedRange(_message.Message):
     begin: int
     end: int
     def __init__(self, partition: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ...) -> None: ...
+
+class RoundCutRequest(_message.Message):
+    __slots__ = ("topics", "seen_us")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    SEEN_US_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedCompositeFieldContainer[TopicCut]
+    seen_us: int
+    def __init__(self, topics: _Optional[_Iterable[_Union[TopicCut, _Mapping]]] = ..., seen_us: _Optional[int] = ...) -> None: ...
+
+class TopicCut(_message.Message):
+    __slots__ = ("topic", "topic_id", "offsets", "least")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    LEAST_FIELD_NUMBER: _ClassVar[int]
+    topic: str
+    topic_id: str
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    least: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[str] = ..., topic_id: _Optional[str] = ..., offsets: _Optional[_Iterable[int]] = ..., least: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class RoundCutResponse(_message.Message):
+    __slots__ = ("topics", "seen_us", "revision")
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    SEEN_US_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    topics: _containers.RepeatedCompositeFieldContainer[TopicCut]
+    seen_us: int
+    revision: int
+    def __init__(self, topics: _Optional[_Iterable[_Union[TopicCut, _Mapping]]] = ..., seen_us: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class AwaitAnnouncementRequest(_message.Message):
+    __slots__ = ("node_id", "revision")
+    NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    node_id: str
+    revision: int
+    def __init__(self, node_id: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class AwaitAnnouncementResponse(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: int
+    def __init__(self, revision: _Optional[int] = ...) -> None: ...

@@ -70,16 +70,32 @@ class RestorePoint(_message.Message):
     def __init__(self, revision: _Optional[int] = ..., catalog: _Optional[bytes] = ..., topic_ids: _Optional[_Iterable[str]] = ..., collections: _Optional[_Iterable[_Union[_catalog_pb2.Collection, _Mapping]]] = ..., checkpoints: _Optional[_Mapping[str, _backup_pb2.BackupManifest]] = ..., log: _Optional[_Union[SavedLog, _Mapping]] = ..., unsaved: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class SavedLog(_message.Message):
-    __slots__ = ("partitions", "producer_keys", "producer_entries", "time_us")
+    __slots__ = ("partitions", "producer_keys", "producer_entries", "time_us", "commits", "commits_since_us", "shared")
     PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_KEYS_FIELD_NUMBER: _ClassVar[int]
     PRODUCER_ENTRIES_FIELD_NUMBER: _ClassVar[int]
     TIME_US_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_SINCE_US_FIELD_NUMBER: _ClassVar[int]
+    SHARED_FIELD_NUMBER: _ClassVar[int]
     partitions: _containers.RepeatedCompositeFieldContainer[SavedPartition]
     producer_keys: _containers.RepeatedScalarFieldContainer[bytes]
     producer_entries: _containers.RepeatedScalarFieldContainer[bytes]
     time_us: int
-    def __init__(self, partitions: _Optional[_Iterable[_Union[SavedPartition, _Mapping]]] = ..., producer_keys: _Optional[_Iterable[bytes]] = ..., producer_entries: _Optional[_Iterable[bytes]] = ..., time_us: _Optional[int] = ...) -> None: ...
+    commits: _containers.RepeatedCompositeFieldContainer[LogCommit]
+    commits_since_us: int
+    shared: _containers.RepeatedCompositeFieldContainer[SharedCommits]
+    def __init__(self, partitions: _Optional[_Iterable[_Union[SavedPartition, _Mapping]]] = ..., producer_keys: _Optional[_Iterable[bytes]] = ..., producer_entries: _Optional[_Iterable[bytes]] = ..., time_us: _Optional[int] = ..., commits: _Optional[_Iterable[_Union[LogCommit, _Mapping]]] = ..., commits_since_us: _Optional[int] = ..., shared: _Optional[_Iterable[_Union[SharedCommits, _Mapping]]] = ...) -> None: ...
+
+class SharedCommits(_message.Message):
+    __slots__ = ("topic", "first_us", "end_us")
+    TOPIC_FIELD_NUMBER: _ClassVar[int]
+    FIRST_US_FIELD_NUMBER: _ClassVar[int]
+    END_US_FIELD_NUMBER: _ClassVar[int]
+    topic: bytes
+    first_us: _containers.RepeatedScalarFieldContainer[int]
+    end_us: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, topic: _Optional[bytes] = ..., first_us: _Optional[_Iterable[int]] = ..., end_us: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SavedPartition(_message.Message):
     __slots__ = ("begin", "end", "expired", "history", "objects")

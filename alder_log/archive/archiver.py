@@ -22,6 +22,7 @@ from alder_common.records.erasures import Offsets
 from alder_log import EmbeddedLog
 from alder_log import block as blocks
 from alder_log.archive import log_objects
+from alder_log.archive.commit_summary import CommitSummary
 from alder_log.archive.log_objects import OBJECT_BYTES, Built, Stored
 from alder_log.archive.reader import ArchiveReader
 from alder_log.erasing import PADDING_RECORDS_MAX, without
@@ -61,6 +62,7 @@ class Archiver:
         """The keys of the pins that each topic may have, by its id."""
         self._also: dict[str, Collection[str]] = {}
         self._saved_ends: dict[bytes, deque[int]] = {}
+        self._summaries: dict[str, CommitSummary] = {}
 
     async def protect(self, topic_id: str, topic: Topic | None, others: Collection[str]) -> None:
         """Pins a topic's objects, and ``others`` until the next call."""
@@ -83,6 +85,7 @@ class Archiver:
     async def release(self, topic_id: str) -> None:
         """Deletes the pins of a topic that is gone."""
         self._also.pop(topic_id, None)
+        self._summaries.pop(topic_id, None)
         if topic_id in await self.pinned():
             await self._pin(topic_id, None)
 
@@ -96,6 +99,8 @@ class Archiver:
             described = saved.partitions[one.number]
             described.begin, described.expired = min(one.bounds.begin, ends[one]), one.expired
             described.objects.extend(at for at in one.objects if at.end > described.begin)
+        summary = self._summaries.setdefault(str(topic.spec.topic_id), CommitSummary())
+        await summary.add_to(saved, topic, self._log)
         return saved
 
     async def tidy(self, topic: Topic) -> None:

@@ -309,6 +309,12 @@ class CommitCall:
                 if await self._write_and_apply(edits):
                     return
             self._revision = await self.log.edits.redo(editor)
+            self._note_edits()
+
+    def _note_edits(self) -> None:
+        """Makes readers wait for the records, from before they can have the catalog's changes."""
+        for topic in self._records.topic_counts:
+            topic.edited_at = self._writer.end_us, self._revision
 
     async def _write_and_apply(self, edits: CheckedEdits) -> bool:
         """False if the commit is stored, but its edits have to be redone."""
@@ -321,6 +327,7 @@ class CommitCall:
             except AlderError:
                 unapplied.is_in_doubt |= self.may_be_stored and self.log.disk.failure is not None
                 raise
+            self._note_edits()
             try:
                 self._revision = await edits.apply()
             except BaseException as error:
@@ -328,8 +335,7 @@ class CommitCall:
                 if isinstance(error, AlderError):
                     return False
                 raise
-            for topic in self._records.topic_counts:
-                topic.edited_at = self._writer.end_us, self._revision
+            self._note_edits()
             self._writer.publish()
             try:
                 await unapplied.remove_intent()

@@ -4,8 +4,10 @@ The records are in the store only, in the order of their times. A topic's offset
 a binary search finds a commit by its offsets too. Functions with a store are blocking.
 """
 
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
+from itertools import islice, starmap, zip_longest
+from operator import ge
 
 from alder.v1.storage_pb2 import LogCommit
 from alder_log.commits.keys import ALL, NEVER_US, SHARED, timed_key
@@ -19,9 +21,9 @@ def entries_of(topic_key: bytes, commit: LogCommit) -> dict[bytes, bytes]:
     return dict.fromkeys(keys, commit.SerializeToString())
 
 
-def is_within(commit: LogCommit, positions: Mapping[int, int]) -> bool:
-    """True if the positions include the commit and all earlier records of its topic."""
-    return all(end <= positions.get(number, 0) for number, end in enumerate(commit.after))
+def reaches(offsets: Sequence[int], wanted: Sequence[int]) -> bool:
+    """True if no partition is before its wanted offset. Missing offsets are 0."""
+    return all(starmap(ge, zip_longest(offsets, wanted, fillvalue=0)))
 
 
 class CommitList:
@@ -48,22 +50,18 @@ class CommitList:
         entry = self._store.entry_at(timed_key(self._prefix, time_us), self._prefix)
         return None if entry is None else LogCommit.FromString(entry[1])
 
-    def newest(self, count: int) -> Sequence[LogCommit]:
-        """Up to ``count`` of the last commits, oldest first."""
-        last = self.last_ending_by()
-        span_us, commits = 1_000_000, list[LogCommit]()
-        until_us = last.end_us if last else 0
-        while len(commits) < count and (last := self.last_ending_by(until_us)):
-            until_us, earlier = last.end_us - span_us, []
-            with closing(self.ending_after(until_us)) as following:
-                for commit in following:
-                    if commit.end_us > last.end_us:
-                        break
-                    earlier.append(commit)
-            commits[:0] = earlier
-            if len(earlier) < count // 8:
-                span_us *= 2
-        return commits[-count:]
+    def between(self, after_us: int, until_us: int, count_max: int) -> list[LogCommit]:
+        """The first commits whose ``end_us`` is greater than one time, but not than the other."""
+        with closing(self.ending_after(after_us)) as commits:
+            return [commit for commit in islice(commits, count_max) if commit.end_us <= until_us]
+
+    def trimmed_until(self, begins: Sequence[int], read: Sequence[int]) -> int:
+        """The end time of the last commit that is before a trimmed record, and was read; or 0."""
+        kept = self.first_where(
+            lambda commit: reaches(commit.after, begins) or not reaches(read, commit.after)
+        )
+        last = self.last_ending_by(kept.first_us if kept else NEVER_US)
+        return last.end_us if last else 0
 
     def first_where(self, test: Callable[[LogCommit], bool]) -> LogCommit | None:
         """The first commit that passes a test, which all later commits must pass too."""

@@ -13,8 +13,8 @@ ABORTED: Final = PREFIX + b"aborted/"
 """Keeps such an entry once its blocks are deleted, because a repair may find them in old files."""
 INTENT: Final = PREFIX + b"intent"
 """The changes of the catalog that are decided, but may not be applied yet."""
-COPIED_MAX: Final = 10_000
-"""How many of a topic's commits are recorded in Kafka and in restore points: the newest ones."""
+IN_KAFKA_MAX: Final = 10_000
+"""A log in Kafka keeps its entries in memory, and so only those of each topic's newest commits."""
 NEVER_US: Final = (1 << 63) - 1
 
 

@@ -4,7 +4,7 @@ The client fetches records directly from Kafka, so reading works even while no c
 leader. If the records in Kafka do not continue from the reader's last record, the client forwards
 the request to the controller, because the controller knows which offsets are lost.
 
-For end offsets and recent timestamps, the client prefers the controller, which has them in memory.
+For end offsets and timestamps, the client prefers the controller, which knows the commits.
 The client looks these values up in Kafka only while the controller does not respond.
 """
 
@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Final
 
 from alder.catalog.model import Snapshot
@@ -52,6 +53,8 @@ class KafkaLogClient:
         self.delete_topic = controller.delete_topic
         self.append = controller.append
         self.producer = controller.producer
+        self.round_cut = controller.round_cut
+        self.await_announcement = controller.await_announcement
         self._url = url
         self._controller = controller
         self._snapshot = snapshot
@@ -88,12 +91,18 @@ class KafkaLogClient:
 
         The response lists the ranges of lost offsets only if the controller is reachable.
         """
-        if not (partitions := self._partitions(request.topic)):
+        if not (partitions := self._partitions(request.topic, request.topic_id)):
             return await self._controller.offsets(request, timeout_s)
         if request.HasField("at_timestamp_us"):
+            # Only the controller knows whether the time is inside a commit.
+            ask = partial(self._controller.offsets, request)
+            if (found := await self._ask(ask, timeout_s)) is not None:
+                return found
             moment_us = request.at_timestamp_us
             found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
             return found or await self._controller.offsets(request, timeout_s)
+        if request.waits_for_commit:
+            return await self._controller.offsets(request, timeout_s)
         found = await self._ask(lambda limit: self._controller.offsets(request, limit), timeout_s)
         if found is not None:
             return found
@@ -107,7 +116,10 @@ class KafkaLogClient:
         Returns an empty list if the topic is not in this node's copy of the catalog, or is not
         stored in Kafka.
         """
-        if (collection := self._snapshot().collections.get(name)) is None:
+        collection = self._snapshot().collections.get(name)
+        if topic_id and (collection is None or collection.topic_id != topic_id):
+            collection = self._snapshot().collection_of_topic(topic_id)
+        if collection is None:
             return []
         topic = topic_of(collection)
         if not is_in_kafka(collection) or topic_id not in ("", str(topic.topic_id)):

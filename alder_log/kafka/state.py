@@ -75,7 +75,7 @@ class State:
         for prefix in {key[:-8] for key in added if key.startswith((keys.ALL, keys.SHARED))}:
             begin = bisect_left(self._commit_keys, prefix)
             end = bisect_left(self._commit_keys, keys.timed_key(prefix, keys.NEVER_US))
-            surplus |= dict.fromkeys(self._commit_keys[begin : max(begin, end - keys.COPIED_MAX)])
+            surplus |= dict.fromkeys(self._commit_keys[begin : max(begin, end - keys.IN_KAFKA_MAX)])
         return surplus
 
     def _update_commit(self, key: bytes, value: bytes | None) -> None:

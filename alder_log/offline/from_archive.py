@@ -7,6 +7,7 @@ from pathlib import Path
 from alder.v1.storage_pb2 import SavedLog
 from alder_log.archive.reader import ArchiveReader
 from alder_log.block import block_key, partition_prefix
+from alder_log.commits.index import entries_of
 from alder_log.history import History
 from alder_log.place import StoredTopic
 from alder_log.storage import LogStorage
@@ -23,9 +24,11 @@ def create(directory: Path, topics: Mapping[TopicSpec, SavedLog]) -> None:
                 storage.trim(spec, number, one.begin, one.expired)
                 storage.list_objects(prefix, (), one.objects, History.decode(one.history))
                 storage.evict(prefix, one.end)
-            storage.write(
-                (), {}, dict(zip(saved.producer_keys, saved.producer_entries, strict=True))
-            )
+            producers = dict(zip(saved.producer_keys, saved.producer_entries, strict=True))
+            entries: dict[bytes, bytes] = {}
+            for commit in saved.commits:
+                entries |= entries_of(spec.key, commit)
+            storage.write((), {}, producers, entries)
 
 
 def fetch_all(directory: Path, reader: ArchiveReader) -> None:

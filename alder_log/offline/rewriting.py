@@ -6,12 +6,19 @@ from contextlib import closing
 from pathlib import Path
 
 from alder.catalog.lake_url import PRODUCER_PREFIX
+from alder.catalog.model import LOG_SOURCE
+from alder.catalog.positions import PositionVector, vectors_text
+from alder.common_errors import invalid
 from alder.errors import AlderError, Reason
 from alder_common.records.lake_commits import cut_state
 from alder_common.store.rocksdb import Store
 from alder_log.archive.reader import ArchiveReader
 from alder_log.block import partition_prefix
+from alder_log.commits.cuts import ReadTopic, round_cut
+from alder_log.commits.index import CommitList, reaches
+from alder_log.commits.keys import NEVER_US
 from alder_log.offline.from_archive import fetch
+from alder_log.place import StoredTopic
 from alder_log.producers import Producer, connector_key
 from alder_log.storage import FAMILIES, LogStorage
 
@@ -40,8 +47,42 @@ def cut(
             storage.cut(spec, number, end)
             history = {partition_prefix(spec.key, number): histories[number].before(end)}
             storage.write((), history, {})
+        offsets = _offsets_after_cut(topics[topic], ends)
+        commits = CommitList(storage, topics[topic].spec.key)
+        if removed := commits.first_where(lambda commit: not reaches(offsets, commit.after)):
+            storage.forget_commits(topics[topic].spec, removed.end_us, NEVER_US)
         forget_producers_ahead(storage)
     _rewrite(log_directory)
+
+
+def check_whole_commits(log_directory: Path, cuts: Mapping[str, Mapping[int, int]]) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) if cutting topics like :func:`cut` divides a commit."""
+    with closing(LogStorage(log_directory)) as storage:
+        # A restore drops private collections.
+        topics = [topic for topic in storage.recover().topics if "#" not in topic.spec.name]
+        wanted = [
+            ReadTopic(topic.spec.key, _offsets_after_cut(topic, cuts.get(topic.spec.name, {})))
+            for topic in topics
+        ]
+        whole = round_cut(wanted, 0, storage).topics
+    if all(list(own.offsets) == cut.offsets for own, cut in zip(whole, wanted, strict=True)):
+        return
+    nearest = {
+        topic.spec.name: PositionVector(
+            {(LOG_SOURCE, number): offset for number, offset in enumerate(own.offsets)}
+        )
+        for topic, own in zip(topics, whole, strict=True)
+        if list(own.offsets) != _offsets_after_cut(topic, {})
+    }
+    raise invalid(
+        "these positions would keep only a part of a commit, or keep writes that came after a "
+        "removed one; the nearest earlier positions without that are "
+        f"`--to '{vectors_text(nearest)}'`"
+    )
+
+
+def _offsets_after_cut(topic: StoredTopic, ends: Mapping[int, int]) -> list[int]:
+    return [ends.get(number, bounds.end) for number, bounds in enumerate(topic.bounds)]
 
 
 def _rewrite(path: Path) -> None:

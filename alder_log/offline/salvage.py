@@ -84,7 +84,10 @@ def salvage(
                 # The catalog may be outdated, so add the topics that only the log lists.
                 by_name = {spec.name: spec for spec in topics_in(store)} | by_name
         aborted = _copy_commit_entries(stores, log)
+        names = {spec.topic_id: spec.name for spec in topics}
         for spec in by_name.values():
+            if names.get(spec.topic_id, spec.name) != spec.name:
+                continue  # The store has the topic under an earlier name.
             log.put_topic(spec)
             for number in range(spec.partitions):
                 large = deque(sorted(blobs.get(partition_prefix(spec.key, number), ())))

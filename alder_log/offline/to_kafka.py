@@ -4,12 +4,17 @@ Blocks keep their offsets, timestamps and generations, and topics keep their ids
 positions and the progress of producers stay valid.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
+from itertools import chain
 from typing import Final
 
 from alder.common_errors import conflict, corrupt, unsupported
 from alder_log import block as blocks
 from alder_log.block import Block, block_key
+from alder_log.commits.index import CommitList, entries_of
+from alder_log.commits.keys import IN_KAFKA_MAX
 from alder_log.history import Bounds
 from alder_log.kafka.storage import KafkaStorage
 from alder_log.place import StoredTopic
@@ -37,6 +42,8 @@ def copy_to_kafka(
     topics = [by_id[one.topic_id] for one in wanted]
     if any(own.objects or own.local_begin for one in topics for own in one.archived):
         raise unsupported("a log that has records in object storage can't be moved to Kafka")
+    if stored.intent:
+        raise conflict("a commit has yet to change the catalog; start and stop the server first")
     if target.recover().topics:
         raise conflict("that prefix has a log already, or a part of one; choose an unused prefix")
     for topic in topics:
@@ -46,6 +53,11 @@ def copy_to_kafka(
                 target.put_blocks(topic.spec, number, group)
         own = {key: one for key, one in stored.producers.items() if key.startswith(topic.spec.key)}
         target.put_state(topic, own, stored.next_timestamp_us)
+        with closing(CommitList(source, topic.spec.key).ending_after(0)) as commits:
+            newest = deque(commits, IN_KAFKA_MAX)
+        entries = (entries_of(topic.spec.key, commit).items() for commit in newest)
+        if newest:
+            target.write((), {}, {}, dict(chain.from_iterable(entries)))
         report(topic.spec.name, sum(one.end - one.begin for one in topic.bounds))
 
 

@@ -14,6 +14,7 @@ from alder.v1 import alert_pb2, catalog_pb2, cluster_pb2, log_pb2
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import note_action
+from alder_log.commits.conditions import has_conditions
 from alder_server.guard import visible
 
 Check = Callable[[Identity, str, Any], None]
@@ -50,25 +51,15 @@ def _needs(*rights: Right) -> Check:
 
 def _append(caller: Identity, name: str, request: log_pb2.AppendRequest) -> None:
     commit = request.commit
-    is_commit = request.HasField("commit")
-    # A conflict tells that something was written.
-    has_conditions = is_commit and bool(
-        commit.keys or commit.rows or commit.unchanged_since_us or commit.has_no_later_records
-    )
-    if has_conditions:
-        caller.require(QUERY, name)
-    has_changes = request.records or request.documents or commit.truncates
-    if has_changes or not has_conditions:
+    if is_conditional := request.HasField("commit") and has_conditions(commit):
+        caller.require(QUERY, name)  # A conflict tells that something was written.
+    if request.records or request.documents or commit.truncates or not is_conditional:
         caller.require(APPEND, name)
     if request.HasField("connector_state"):
         _node()
-    if request.statement.number or request.statement.keys:
-        caller.require(QUERY, name)  # A conflict tells that a key was written.
-    if request.statement.reservation:
-        caller.require(DEFINE, name)
     # The log accepts only uncompressed records, so a deletion record can't hide its marker.
     contents = (request.records, *request.documents)
-    if any(MARKER in one for one in contents) or request.statement.truncates or commit.truncates:
+    if any(MARKER in one for one in contents) or commit.truncates:
         note_action("Log.Delete", name, is_change=False)
         caller.require(Right.DELETE, name)
     if any(ERASURE in one for one in contents):

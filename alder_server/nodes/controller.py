@@ -31,6 +31,7 @@ from alder_log.erasing import Eraser
 from alder_log.guard import LogGuard, hold_copy
 from alder_log.trimming.trimmer import LogTrimmer
 from alder_server.ingest.rejections import AppendInspector
+from alder_server.nodes.commit_flags import CommitFlags
 from alder_server.nodes.elected import ElectedController, Leading
 from alder_server.nodes.kafka_log import check_kind, log_of
 from alder_server.nodes.parts import (
@@ -99,6 +100,7 @@ async def controller_node(stack: AsyncExitStack, config: NodeConfig) -> str:
         address = await serve(stack, config.listen, leading.services, security.server())
         stack.push_async_callback(controller.drain)
         stack.callback(log.reads.end_waits)
+        stack.callback(log.announcements.end_waits)
     restart_if_hung(address)
     return f"alder controller {config.node_id} ready on {address}"
 
@@ -137,10 +139,12 @@ async def lead(
     follower: CatalogFollower,
     directory: Directory,
     tailers: TailerSettings,
+    tell_processes: Callable[[int], None] = lambda revision: None,
 ) -> ControllerParts:
     """Starts the controller's work with other nodes: the log's guard, trimming, jobs, erasures.
 
-    The log predicts rejected records by the limits in ``tailers``.
+    The log predicts rejected records by the limits in ``tailers``. ``tell_processes`` is as for
+    :class:`CommitFlags`.
     """
     log.inspector = inspector = AppendInspector(lambda: controller.snapshot, tailers)
     stack.callback(inspector.close)
@@ -153,7 +157,8 @@ async def lead(
     cluster = controller.cluster(directory, reach)
     erase_log = partial(_erase, log.eraser, data) if log.eraser else None
     erasures = controller.erasure_jobs(cluster, erase_log)
-    for one in (trimmer, cluster, erasures, Recovery(controller, cluster.survey)):
+    flags = CommitFlags(controller, log, follower, directory, tell_processes)
+    for one in (trimmer, flags, cluster, erasures, Recovery(controller, cluster.survey)):
         await start(stack, one.start, one.close)
     directory.add_checkpoints(CONTROLLER, await control_checkpoints(stack, data, controller, log))
     checkpoints = CheckpointRouter(directory.checkpoints)
@@ -265,8 +270,10 @@ async def control_checkpoints(
             await controller.note_backup(request.backup_store)
         except AlderError as error:  # A full disk or catalog must not prevent the backup.
             logger.warning("receipts of erasures will not name this backup: %s", error)
-        snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)
-        topics, objects = await log.checkpoint(target / manifest.LOG)
+        # Both copies must have the same names, and the same commits with edits.
+        async with controller.without_edits():
+            snapshot = await controller.checkpoint(target / manifest.CATALOG_FILE)
+            topics, objects = await log.checkpoint(target / manifest.LOG)
         checkpoint = backup_pb2.Checkpoint(catalog=snapshot.to_proto())
         url = log.archive.store.url if log.archive else ""
         checkpoint.parts.add(directory="", storage=url)

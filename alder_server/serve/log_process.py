@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack, contextmanager
 from typing import Final, cast
 
+from aggregator.execution.commit_marks import MARKS_OF_SERVER
 from alder.v1 import common_pb2
 from alder_common.cluster.membership import Directory
 from alder_common.interfaces.tiers import LogClient
@@ -36,8 +37,9 @@ async def log_process(server: Standalone, siblings: Siblings, stack: AsyncExitSt
     directory = Directory(follower)
     leaves = siblings.add_leaves(stack, directory, server.leaf_ids)
     siblings.add_tailers(stack, directory, server.tailer_ids)
+    tailers, announce = server.settings.tailer, MARKS_OF_SERVER.revision.raise_to
     leading = await lead(
-        stack, server.data, controller, log, follower, directory, server.settings.tailer
+        stack, server.data, controller, log, follower, directory, tailers, announce
     )
     await server.remove_former_tailers(controller, leading.cluster)
 

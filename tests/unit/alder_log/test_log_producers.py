@@ -322,8 +322,8 @@ def test_users_cannot_read_or_change_the_state_of_a_connector() -> None:
 
 def test_a_truncate_resets_only_the_file_loads_that_have_stopped(tmp_path):
     stopped, running = (f"ingest-0.3.0-{'a' * 16}-{number}" for number in (1, 2))
-    truncate = log_pb2.AppendRequest(topic="t", statement={"last": True, "truncates": True})
-    truncate.statement.read_to.positions.add(source="log", next_offset=6)
+    truncate = log_pb2.AppendRequest(topic="t", commit={"last": True, "truncates": True})
+    truncate.commit.read_to.positions.add(source="log", next_offset=6)
 
     async def first(log):
         await create(log)

@@ -1,0 +1,105 @@
+"""Chooses the time to which each collection is restored, so that no commit is divided. No I/O.
+
+The points of collections are written one by one. So after a crash, one of them may have a commit
+that another lacks, and must be restored to just before that commit. A time that the operator has
+chosen may also be inside a commit. :mod:`alder_log.archive.commit_summary` says what points know.
+"""
+
+import uuid
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from alder.catalog.positions import EVERY_COLLECTION, PositionVector
+from alder.common_errors import invalid
+from alder.v1.storage_pb2 import SavedLog
+from alder_common.backup.point_choice import time_text
+from alder_common.records.erasures import log_positions
+from alder_log.archive.commit_summary import SECOND_US, is_divided_at
+from alder_log.topics import TopicSpec
+
+
+class _Chosen(NamedTuple):
+    """A collection's saved log, of which the records up to ``until_us`` are restored."""
+
+    name: str
+    log: SavedLog
+    until_us: int
+
+
+class RestoreTimes:
+    """Compose the points with :meth:`of` and :meth:`note`, until :meth:`move_back` is False."""
+
+    def __init__(self, at_us: int | None) -> None:
+        self._wanted_us = at_us
+        self._limits_us: dict[str, int] = {}
+        """By topic id, for the collections that must end earlier than wanted."""
+        self._checked_us: set[int] = set()
+        """Times that are known to be inside no commit."""
+        self._chosen: dict[str, _Chosen] = {}
+
+    def of(self, topic_id: str) -> int | None:
+        """The time to which a topic is restored; None for its newest point."""
+        return self._limits_us.get(topic_id, self._wanted_us)
+
+    def note(self, topic_id: str, name: str, log: SavedLog, is_cut: bool) -> None:
+        """Notes the log that is used for a topic. ``is_cut``: it is cut at the topic's time."""
+        time_us = self.of(topic_id) if is_cut else None
+        if log.partitions:
+            until_us = log.time_us - 1 if time_us is None else min(time_us, log.time_us - 1)
+            self._chosen[topic_id] = _Chosen(name, log, until_us)
+
+    def move_back(self) -> bool:
+        """Moves the times of the topics that have part of a commit. False if there are none."""
+        has_moved = False
+        for topic_id, chosen in self._chosen.items():
+            limit_us = self._outside_commits(chosen.until_us, chosen.log)
+            for shared in chosen.log.shared:
+                if other := self._chosen.get(str(uuid.UUID(bytes=shared.topic))):
+                    periods = zip(shared.first_us, shared.end_us, strict=True)
+                    first_us = next(
+                        (first for first, end in periods if end > other.until_us + 1), None
+                    )
+                    if first_us is not None and first_us <= chosen.until_us:
+                        limit_us = min(limit_us, max(first_us - 1, other.until_us))
+            # A topic that can't be cut at its limit stays at a later time, which is reported.
+            if limit_us < chosen.until_us and limit_us < (self.of(topic_id) or limit_us + 1):
+                self._limits_us[topic_id], has_moved = limit_us, True
+        return has_moved
+
+    def notes(self) -> list[str]:
+        """Tells the operator which collections end earlier, and why."""
+        return [
+            f"{chosen.name} is as of {time_text(chosen.until_us, is_exact=True)}, so that it has "
+            "only whole commits"
+            for topic_id, chosen in self._chosen.items()
+            if topic_id in self._limits_us
+        ]
+
+    def _outside_commits(self, time_us: int, log: SavedLog) -> int:
+        """The latest time up to ``time_us`` that is known to divide none of a log's commits."""
+        if time_us in self._checked_us:
+            return time_us
+        if time_us < log.commits_since_us:
+            time_us -= time_us % SECOND_US
+        for commit in log.commits:
+            if is_divided_at(commit, time_us):
+                self._checked_us.add(commit.first_us - 1)
+                return commit.first_us - 1
+        return time_us
+
+
+def check_commits_known(
+    logs: Mapping[TopicSpec, SavedLog], to: Mapping[str, PositionVector]
+) -> None:
+    """Raises AlderError(INVALID_ARGUMENT) unless the points know all commits after ``to``."""
+    for spec, log in logs.items():
+        wanted = to.get(spec.name, to.get(EVERY_COLLECTION))
+        if wanted is None or not log.commits_since_us:
+            continue
+        known = (commit.before for commit in log.commits if commit.end_us > log.commits_since_us)
+        since = log_positions(next(known, [partition.end for partition in log.partitions]))
+        if any(wanted[key] < since[key] for key in wanted):
+            raise invalid(
+                f"the restore points of {spec.name} don't know whether positions before {since} "
+                "are inside a commit; choose a time with --at, or a backup with --id"
+            )
