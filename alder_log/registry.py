@@ -8,21 +8,25 @@ known to be ahead of the topic's end. This state is not stored: :mod:`alder_log.
 again after each start.
 """
 
+import asyncio
 import logging
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from typing import Final
 
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.states.health import State
 from alder_common.rpc.caller import GUARDED_CALL, IDENTITY
+from alder_common.tasks.signal import Signal
 from alder_log.disk import closed
 from alder_log.place import StoredTopic
-from alder_log.topics import Partition, Topic, new_statement_number
+from alder_log.topics import Partition, Topic
 
 logger = logging.getLogger(__name__)
 DROPPED: Final = "#dropped"
 """Follows the name of a topic that is being dropped; see :mod:`alder_log.topic_names`."""
+_PAUSE_S_MAX: Final = 10.0
 
 
 class Topics:
@@ -36,6 +40,11 @@ class Topics:
         """Topics that reject appends until it is known whether they were rolled back."""
         self.changing: set[str] = set()
         """Names that reject appends during a rename or drop; see :mod:`alder_log.topic_names`."""
+        self.paused: set[str] = set()
+        """Names whose new appends wait in :meth:`wait_until_resumed`."""
+        self.running_appends: dict[object, str] = {}
+        """The name that each append call has looked up, until the call ends."""
+        self._resumed = Signal()
         self.id_in_catalog: Callable[[str], str] = lambda _: ""
         """The id of the topic that a name means while it is changing."""
         self._by_id: dict[str, Topic] = {}
@@ -49,8 +58,6 @@ class Topics:
         self.by_name = {}
         for spec, bounds, histories, expired, archived in stored:
             topic = self.by_name[spec.name] = before.pop(spec) if spec in before else Topic(spec)
-            # A statement whose write failed may be in the store.
-            topic.statement_number = new_statement_number()
             for partition in topic.partitions:
                 partition.history = histories[partition.number]
                 partition.expired = expired[partition.number] if expired else 0
@@ -112,6 +119,18 @@ class Topics:
             f"because the log may be an older copy; {why}",
             state=State.UNCONFIRMED,
         )
+
+    async def wait_until_resumed(self, name: str) -> None:
+        """Waits, for a limited time, while a name is paused."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_PAUSE_S_MAX):
+                while name in self.paused:
+                    await self._resumed.wait()
+
+    def resume(self) -> None:
+        """Ends all pauses."""
+        self.paused.clear()
+        self._resumed.notify()
 
     def mark_changing(self, name: str) -> None:
         """Refuses appends under a name until the topics have the names that the catalog has."""

@@ -3,7 +3,8 @@
 One commit of the catalog renames, publishes and drops any number of collections. That commit alone
 decides, and the log follows it by the ids of the topics:
 
-1. The affected names refuse appends. Reads go on, and find their topic through the catalog.
+1. New appends to the affected names wait, and running ones get a moment to end. Then the names
+   refuse appends. Reads go on, and find their topic through the catalog.
 2. Each topic that will be dropped gets a name with "#", as the topic of a private collection has.
 3. The catalog commits.
 4. :meth:`TopicNames.follow_catalog` gives each topic the name that the catalog has for its id, and
@@ -13,8 +14,12 @@ Step 4 also runs after a failed commit and at each start, where it undoes step 2
 change. It deletes no other topic, because the catalog may be an older copy that lacks collections.
 """
 
+import asyncio
 import logging
-from collections.abc import Callable, Iterable
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Set
+from contextlib import asynccontextmanager
+from typing import Final
 
 from alder.catalog.model import Collection, Snapshot
 from alder.errors import AlderError
@@ -24,6 +29,8 @@ from alder_log.registry import DROPPED
 from alder_log.topics import Topic
 
 logger = logging.getLogger(__name__)
+_DRAIN_S_MAX: Final = 1.0
+_DRAIN_POLL_S: Final = 0.002
 
 
 class TopicNames:
@@ -69,6 +76,20 @@ class TopicNames:
         if refusal := self._topics.rolled_back.get(name) or self._topics.held.get(name):
             raise refusal.with_traceback(None)
 
+    @asynccontextmanager
+    async def pausing(self, names: Set[str]) -> AsyncIterator[None]:
+        """Makes new appends wait, because a client can't tell whether a refused one was stored."""
+        self._topics.paused |= names
+        try:
+            until_s = time.monotonic() + _DRAIN_S_MAX
+            while not names.isdisjoint(self._topics.running_appends.values()):
+                if time.monotonic() >= until_s:
+                    break
+                await asyncio.sleep(_DRAIN_POLL_S)
+            yield
+        finally:
+            self._topics.resume()
+
     def refuse_appends(self, names: Iterable[str]) -> None:
         """Step 1."""
         for name in names:
@@ -111,6 +132,7 @@ class TopicNames:
             if "#" in name and str(topic.spec.topic_id) not in known_ids
         ]
         self._topics.changing.clear()
+        self._topics.resume()
         await self._delete(leftovers)
 
     async def _delete(self, names: list[str]) -> None:

@@ -16,7 +16,11 @@ def edited_name(edit: catalog_pb2.CatalogEdit) -> str:
 
 
 def authorize_edit(caller: Identity, edit: catalog_pb2.CatalogEdit) -> catalog_pb2.CatalogEdit:
-    """Returns the edit with the caller as its publisher. Raises AlderError(FORBIDDEN)."""
+    """Returns the edit with the caller as its publisher. Raises AlderError(FORBIDDEN).
+
+    The controller adds the checks that depend on the catalog: ``append`` on the new name of a
+    collection, and ``define`` on the views that a drop cascades to.
+    """
     name = edited_name(edit)
     caller.require(Right.DEFINE, name)
     if edit.HasField("rename"):

@@ -647,7 +647,7 @@ class ServerIdentity(_message.Message):
     def __init__(self, name: _Optional[str] = ..., is_restored: _Optional[bool] = ..., has_storage: _Optional[bool] = ..., is_held: _Optional[bool] = ...) -> None: ...
 
 class CreateCollectionRequest(_message.Message):
-    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "or_replace", "stage", "staged_topic_id", "colocate_with", "owner_proof", "within", "is_private")
+    __slots__ = ("name", "key_path", "time_path", "shard_by_path", "shards", "source_urls", "log_partitions", "settings", "replicas", "colocate_with", "owner_proof", "within", "is_private")
     NAME_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
     TIME_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -657,9 +657,6 @@ class CreateCollectionRequest(_message.Message):
     LOG_PARTITIONS_FIELD_NUMBER: _ClassVar[int]
     SETTINGS_FIELD_NUMBER: _ClassVar[int]
     REPLICAS_FIELD_NUMBER: _ClassVar[int]
-    OR_REPLACE_FIELD_NUMBER: _ClassVar[int]
-    STAGE_FIELD_NUMBER: _ClassVar[int]
-    STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     COLOCATE_WITH_FIELD_NUMBER: _ClassVar[int]
     OWNER_PROOF_FIELD_NUMBER: _ClassVar[int]
     WITHIN_FIELD_NUMBER: _ClassVar[int]
@@ -673,14 +670,11 @@ class CreateCollectionRequest(_message.Message):
     log_partitions: int
     settings: CollectionSettings
     replicas: int
-    or_replace: bool
-    stage: bool
-    staged_topic_id: str
     colocate_with: str
     owner_proof: str
     within: _containers.RepeatedScalarFieldContainer[str]
     is_private: bool
-    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., or_replace: _Optional[bool] = ..., stage: _Optional[bool] = ..., staged_topic_id: _Optional[str] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., is_private: _Optional[bool] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., shards: _Optional[int] = ..., source_urls: _Optional[_Iterable[str]] = ..., log_partitions: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., replicas: _Optional[int] = ..., colocate_with: _Optional[str] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., is_private: _Optional[bool] = ...) -> None: ...
 
 class CatalogEdit(_message.Message):
     __slots__ = ("collection_id", "drop", "rename", "define", "undefine", "accelerate", "add_columns")
@@ -743,14 +737,12 @@ class KeepPrivateResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class CreateCollectionResponse(_message.Message):
-    __slots__ = ("collection", "revision", "staged_topic_id")
+    __slots__ = ("collection", "revision")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
-    STAGED_TOPIC_ID_FIELD_NUMBER: _ClassVar[int]
     collection: Collection
     revision: int
-    staged_topic_id: str
-    def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ..., staged_topic_id: _Optional[str] = ...) -> None: ...
+    def __init__(self, collection: _Optional[_Union[Collection, _Mapping]] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class AddColumnsRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "columns", "altered")

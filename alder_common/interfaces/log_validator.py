@@ -1,6 +1,6 @@
 """The interface through which the controller checks the log against the shards."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
@@ -30,6 +30,9 @@ class TopicFollower(Protocol):
 
     def check_renamable(self, collection: Collection) -> None:
         """Raises AlderError while the collection's topic may be an older copy."""
+
+    def pausing(self, names: Set[str]) -> AbstractAsyncContextManager[None]:
+        """Lets running appends to these names end, and makes new ones wait during the block."""
 
     def refuse_appends(self, names: Iterable[str]) -> None:
         """Refuses appends under these names until :meth:`follow_catalog`."""

@@ -156,17 +156,17 @@ class Composer:
                 yield self._add(composed, topic_id, name, at_us)
 
     def _has_begun(self, first: RestorePoint, at_us: int | None) -> bool:
-        """True if a collection existed at a time before its first point."""
-        objects = [one for partition in first.log.partitions for one in partition.objects]
-        if at_us is None or not any(one.first_us <= at_us for one in objects):
-            return False
-        # While it lacked the rows with which it was published, it was private.
-        ends = first.collections[0].initial_ends
-        for partition, end in zip(first.log.partitions, ends, strict=False):
-            offset = self._reader.first_after(partition.objects, at_us)
-            if offset is not None and offset < end:
-                return False
-        return True
+        """True if its records show that a collection was public at a time before its first point.
+
+        Those before ``initial_ends`` may have been appended while it was private.
+        """
+        private_ends = dict(enumerate(first.collections[0].initial_ends))
+        for number, partition in enumerate(first.log.partitions):
+            if at_us is not None and any(one.first_us <= at_us for one in partition.objects):
+                offset = self._reader.first_after(partition.objects, at_us)
+                if (partition.end if offset is None else offset) > private_ends.get(number, 0):
+                    return True
+        return False
 
     def _add(self, composed: Composed, topic_id: str, name: str, at_us: int | None) -> int:
         """Adds a collection, by default under its saved name. Returns the revision of its entry."""

@@ -64,7 +64,7 @@ class Drops:
             # A copy of a table has its declared columns, and may have more by now.
             columns = old.settings.columns
             may_be_copied = columns and columns == collection.settings.columns[: len(columns)]
-            if may_be_copied or old.name == collection.name:
+            if may_be_copied or old.name in (collection.name, collection.storage_name):
                 at_us = self._times[topic_id][1] if topic_id in self._times else own[-1].saved_us
                 found[old.name] = max(found.get(old.name, 0), at_us)
         return [

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from alder.auth.edit_privileges import edited_name
+from alder.auth.model import Right
 from alder.catalog.model import Collection, Snapshot, check_collection_name, next_name
 from alder.common_errors import conflict, over_limit, unsupported
 from alder.v1 import catalog_pb2
@@ -61,6 +62,11 @@ class EditOutcome:
     def renamed(self) -> list[tuple[Collection, Collection]]:
         """The collections that get another name, before and after."""
         return [(old, new) for old, new in self._pairs() if new and new.name != old.name]
+
+    def affected_names(self) -> set[str]:
+        """The names that gain or lose a collection."""
+        renamed = (collection for pair in self.renamed() for collection in pair)
+        return {collection.name for collection in (*self.dropped(), *renamed)}
 
     def preview(self) -> catalog_pb2.EditCatalogResponse:
         """Describes the changes. A renamed collection has its present name as its ``topic``."""
@@ -183,6 +189,8 @@ def _rename(
 ) -> Sequence[Change]:
     snapshot = state.snapshot
     check_collection_name(new_name)
+    if old.name.partition("#")[0] != new_name:  # The rows get there without an append.
+        IDENTITY.get().require(Right.APPEND, new_name)
     if new_name in snapshot.collections:
         raise requests.already_exists(new_name)
     definitions.check_unused(snapshot, new_name)

@@ -9,7 +9,7 @@ edits exactly if it still has that fingerprint.
 import asyncio
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -125,13 +125,15 @@ class EditHandlers(Handlers):
         async with self._slots_released(self._check(edits).dropped()), self.without_edits():
             outcome = self._check(edits)
             self._catalog.check_size(outcome.after)
-            try:
-                for collection in outcome.dropped():
-                    await self._topics.prepare_drop(collection)
-                yield
-            finally:
-                with suppress(AlderError):  # The reconciler tries again.
-                    await self._catalog.uninterrupted(self._finish_edits())
+            names = outcome.affected_names()
+            async with self._topics.pausing(names) if names else nullcontext():
+                try:
+                    for collection in outcome.dropped():
+                        await self._topics.prepare_drop(collection)
+                    yield
+                finally:
+                    with suppress(AlderError):  # The reconciler tries again.
+                        await self._catalog.uninterrupted(self._finish_edits())
 
     @asynccontextmanager
     async def _slots_released(self, dropped: Sequence[Collection]) -> AsyncIterator[None]:
@@ -166,13 +168,11 @@ class EditHandlers(Handlers):
         IDENTITY.set(UNRESTRICTED)  # A quota or a revoked privilege must not stop half a commit.
         outcome_of = partial(apply_edits, edits=edits, settings=self._settings)
         outcome = outcome_of(self._catalog.state)
-        dropped, renamed = outcome.dropped(), outcome.renamed()
-        if not dropped and not renamed:
+        if not (names := outcome.affected_names()):
             return (await self._commit_outcome(outcome_of)).snapshot.revision
         topics = self._topics
-        topics.refuse_appends(collection.name for pair in renamed for collection in pair)
-        topics.refuse_appends(collection.name for collection in dropped)
-        for collection in dropped:
+        topics.refuse_appends(names)
+        for collection in outcome.dropped():
             await topics.mark_dropped(collection)
         state = await self._commit_outcome(partial(outcome_of, end_offsets=topics.end_offsets))
         try:

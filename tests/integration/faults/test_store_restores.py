@@ -248,13 +248,15 @@ def test_the_time_of_a_drop_is_not_that_of_the_last_append(tmp_path):
         connection.append("idle", documents(0, 5))
         saved(connection)
         fill(connection)
-        connection.execute("ALTER TABLE idle RENAME TO renamed")
-        receipt = connection.execute("ERASE FROM renamed WHERE n = 1", timeout_s=WAIT_S_MAX)
+        connection.execute("CREATE TABLE copied (n INT, s TEXT)")
+        connection.execute("INSERT INTO copied SELECT n, s FROM idle")
+        connection.execute("DROP TABLE idle")
+        receipt = connection.execute("ERASE FROM copied WHERE n = 1", timeout_s=WAIT_S_MAX)
         assert "the idle dropped at" in str(receipt.fetchall())
-        connection.execute("DROP TABLE renamed")
+        connection.execute("DROP TABLE copied")
     (listed,) = json.loads(run("storage", "list", store, "--format", "json"))
     times = {one["collection"]: one["at"] for one in listed["dropped"]}
-    assert times.keys() == {"idle", "renamed"}
+    assert times.keys() == {"idle", "copied"}
     run("backup", "restore", store, "--at", times["idle"], "--data", tmp_path / "b/data")
     with serving(tmp_path / "b", store) as connection:
         assert numbers(connection, "idle") == list(range(5))

@@ -89,6 +89,7 @@ def test_everything_has_a_rule() -> None:
     assert METHODS.keys() == table.RPCS.keys() | table.NOT_SERVED
     own = {name.replace("/", ".") for name, one in METHODS.items() if "alder" in one.path}
     gateways = {"Appends.Stream", "Json.Append", "Json.Producer", "Json.Execute", "Json.Subscribe"}
+    gateways.add("Sessions.Run")
     assert own == RULES.keys() | gateways, "these call Log and Query, whose rules apply"
     assert set(ROUTES) - PUBLIC == table.ROUTES.keys()
     sendable = {*pg.FrontendMessage.__subclasses__(), *pg.CommonMessage.__subclasses__()}
@@ -103,6 +104,10 @@ def request_of(site: Site, name: str, method: Method) -> object:
     """A request for an RPC. Changes target a missing collection, so they fail if authorized."""
     if name == "Appends/Stream":
         return method.request(entries=[{"request": {"topic": "events"}}])
+    if name == "Catalog/EditCatalog":
+        return method.request(edits=[{"drop": {"name": "events_gone"}}])
+    if name == "Catalog/KeepPrivate":
+        return method.request(dropped=["events_gone"])
     changes = name.startswith(("Catalog", "Cluster", "Log/Delete")) and "Create" not in name
     values = dict.fromkeys(("name", "collection", "topic"), "events_gone" if changes else "events")
     values |= {"sql": table.SELECT, "list_services": "", "collection_id": site.collection_id}

@@ -31,6 +31,7 @@ _RPCS = {
         "Watch ListAlerts": ANY_USER,
         "CreateAlert DropAlert": DEFINE,
         "CreateCollection DropCollection AddColumns Define Undefine Accelerate": DEFINE,
+        "EditCatalog KeepPrivate": DEFINE,
         "Rebuild": DEFINE | OPERATE,
         "NewGeneration SetLogTrimming ChangeSources": OPERATE,
         "AllowDeletions Erase Mirror": ADMINS,
@@ -63,9 +64,11 @@ _RPCS = {
         "Execute Subscribe DescribeStatement": QUERY,
         "DescribeCollection": ANY_RIGHT,
         "Status ListQueries CancelQuery": ANY_USER,
+        "OpenSession ControlTransaction StageRecords": ANY_USER,
         "ListQuarantine RedriveQuarantine": RECORDS,
         "DropQuarantined": OPERATE,
     },
+    "Sessions": {"Run": ANY_USER},
     "Tailer": {
         "Describe Redrive ListTables Reach FindRecords CheckRecords FindCommit ReleaseSource": NODES
     },
@@ -83,8 +86,8 @@ SERVICES = {
     "controller": _CONTROL,
     "leaf": _STANDARD | {"Leaf", "Proof", "Checkpoints"},
     "tailer": _STANDARD | {"Tailer"},
-    "aggregator": _CONTROL | {"Query", "Proof", "Json"},
-    "server": _CONTROL | {"Query", "Proof", "Json"},
+    "aggregator": _CONTROL | {"Query", "Proof", "Json", "Sessions"},
+    "server": _CONTROL | {"Query", "Proof", "Json", "Sessions"},
 }
 
 PUBLIC = ("GET /", "GET /v1/openapi.json", "GET /console/*")

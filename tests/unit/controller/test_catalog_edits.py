@@ -127,7 +127,7 @@ def test_at_the_limit_a_private_collection_can_only_replace_another():
 
     check(collections_max=2)
     context = copy_context()
-    grants = frozenset({Grant(Right.DEFINE)})
+    grants = frozenset({Grant(Right.DEFINE), Grant(Right.APPEND)})
     context.run(IDENTITY.set, Identity("ann", grants, quotas=Quotas(collections=2)))
     context.run(check)
 
@@ -153,20 +153,27 @@ def user(privileges):
 @pytest.mark.parametrize(
     ("edit", "privileges"),
     [
-        (rename("a", "c"), "define:a query:a define:c"),
+        (rename("a", "c"), "define:a query:a define:c append:c"),
         (rename(HIDDEN, "a"), "define:a"),
-        (rename(HIDDEN, "c"), "define:a query:a define:c"),
+        (rename(HIDDEN, "c"), "define:a query:a define:c append:c"),
         (drop(HIDDEN), "define:a"),
         (add_column("a", 1, "x"), "define:a"),
         (view("v", "a", "w@2"), "define:v query:a query:w"),
     ],
 )
 def test_an_edit_needs_exactly_these_privileges(edit, privileges):
+    def changes_by(caller):
+        context = copy_context()
+        context.run(IDENTITY.set, caller)
+        state = committed(view("w", "b"), view("w", "b", or_replace=True))
+        edits = [drop("a")] if edit.rename.new_name == "a" else []
+        return context.run(outcome_of, *edits, authorize_edit(caller, edit), state=state).changes()
+
     needed = set(privileges.split())
-    assert authorize_edit(user(needed), edit).WhichOneof("change") == edit.WhichOneof("change")
+    assert changes_by(user(needed))
     for missing in needed:
         with pytest.raises(AlderError) as raised:
-            authorize_edit(user(needed - {missing}), edit)
+            changes_by(user(needed - {missing}))
         assert raised.value.reason is Reason.FORBIDDEN
 
 
