@@ -342,18 +342,24 @@ class EmbeddedLog:
         self, request: log_pb2.RoundCutRequest, timeout_s: float | None = None
     ) -> log_pb2.RoundCutResponse:
         """Moves a cut back, so that it divides no commit; see :mod:`alder_log.commits.cuts`."""
-        topics = []
-        for entry in request.topics:
-            topic = self.topics.get(entry.topic, entry.topic_id)
-            if entry.topic_id != str(topic.spec.topic_id):
-                raise AlderError(Reason.SCHEMA_CHANGED, f"{entry.topic} was replaced; try again")
-            # Readers of Kafka may have the records of a write before its writer knows the outcome.
-            for partition, offset in zip(topic.partitions, entry.offsets, strict=False):
-                if partition.bounds.end < offset <= partition.sent_end:
-                    async with self._exclusive:
-                        self.check_writable()
-            topics.append(ReadTopic(topic.spec.key, entry.offsets, entry.least, topic.edited_at))
+        topics = [await self._read_topic(entry) for entry in request.topics]
         return await self._disk.read(partial(round_cut, topics, request.seen_us))
+
+    async def _read_topic(self, cut: log_pb2.TopicCut) -> ReadTopic:
+        self.topics.check_open()
+        if (topic := self.topics.of_id(cut.topic_id)) is None:
+            if cut.topic in self.topics.rolled_back or cut.topic in self.topics.held:
+                # The log has lost the topic, and the shards have all that is left of it.
+                return ReadTopic(bytes(16), cut.offsets, cut.least)
+            raise AlderError(Reason.SCHEMA_CHANGED, f"{cut.topic} was dropped or replaced")
+        # Readers of Kafka may have the records of a write before its writer knows the outcome.
+        offsets = list(cut.offsets)
+        for partition, offset in zip(topic.partitions, cut.offsets, strict=False):
+            if partition.bounds.end < offset <= partition.sent_end:
+                async with self._exclusive:
+                    self.check_writable()
+                offsets[partition.number] = min(offset, partition.bounds.end)
+        return ReadTopic(topic.spec.key, offsets, cut.least, topic.edited_at)
 
     async def await_announcement(
         self, request: log_pb2.AwaitAnnouncementRequest, timeout_s: float | None = None
@@ -373,6 +379,7 @@ class EmbeddedLog:
         if 0 < topic.unpublished_us <= until_us:
             async with topic.commit_lock:
                 if topic.unpublished_us:
+                    self.check_writable()
                     raise awaiting_edits()
 
     async def _before_commit(self, topic: Topic, moment_us: int) -> int:
@@ -497,23 +504,30 @@ class EmbeddedLog:
         call = AppendCall(self.settings.call_bytes_max)
         topic: Topic | None = None
         name = ""
-        async for request in requests:
-            if topic is None and request.HasField("commit"):
-                return await CommitCall(self._parts).run(request, aiter(requests))
-            self.topics.check_open()
-            if topic is None:
-                name, topic = request.topic, self.topics.get(request.topic)
-            elif request.topic not in ("", name):
-                raise invalid(
-                    f"an append call can write to only one topic, not to {name} and "
-                    f"{request.topic}; use a separate call for each topic"
-                )
-            elif topic.spec.name != name:
-                raise AlderError(Reason.IDENTITY_CHANGED, f"{name} was renamed during the append")
-            if request.HasField("commit"):
-                raise invalid("the field commit must be in all messages of a call, or in none")
-            await self._submit(call, topic, request)
-        await call.budget.emptied()
+        try:
+            async for request in requests:
+                if request.HasField("commit"):
+                    if topic is None:
+                        return await CommitCall(self._parts).run(request, aiter(requests))
+                    raise invalid("the field commit must be in all messages of a call, or in none")
+                self.topics.check_open()
+                if topic is None:
+                    if (name := request.topic) in self.topics.paused:
+                        await self.topics.wait_until_resumed(name)
+                    topic = self.topics.get(name)
+                    self.topics.running_appends[call] = name
+                elif request.topic not in ("", name):
+                    raise invalid(
+                        f"an append call can write to only one topic, not to {name} and "
+                        f"{request.topic}; use a separate call for each topic"
+                    )
+                elif topic.spec.name != name:
+                    message = f"{name} was renamed during the append"
+                    raise AlderError(Reason.IDENTITY_CHANGED, message)
+                await self._submit(call, topic, request)
+            await call.budget.emptied()
+        finally:
+            self.topics.running_appends.pop(call, None)
         call.check()
         await call.inspect(None, 0)
         return call.response()

@@ -6,7 +6,6 @@ after the new records are on disk.
 
 import asyncio
 import json
-import secrets
 import time
 import uuid
 from collections.abc import Sequence
@@ -109,11 +108,6 @@ class Partition:
     async def changed(self) -> None:
         """Waits until the partition's offsets change, its topic is deleted or the log closes."""
         await self._changed.wait()
-
-
-def new_statement_number() -> int:
-    """A number that no statement which began earlier can have read."""
-    return 1 + secrets.randbits(62)
 
 
 class Topic:

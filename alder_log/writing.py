@@ -56,7 +56,7 @@ class Writes:
         self._timestamps = Timestamps(clock_us, 0)
         self.generation = 0
         self._unsettled_us = 0
-        """The first log time of a write that is running, or whose outcome is unknown; else 0."""
+        """The first log time of a group commit that is running or in doubt; else 0."""
         self._reserved_until_us = 0
 
     def load(self, recovered: Recovered) -> None:
@@ -70,6 +70,7 @@ class Writes:
         # What earlier commits have read is not stored.
         for topic in self._topics.by_name.values():
             topic.changed_us = self.now_us() - 1
+            topic.unpublished_us = 0
 
     async def recover(self) -> Recovered | None:
         """Tries to reopen the store after a failed write, and reloads the log's state from it.
@@ -123,10 +124,9 @@ class Writes:
         """Creates an empty group for the next group commit."""
         return Group(self.producers, self.generation, self._clock_us())
 
-    async def write_group(
-        self, group: Group, blocks: Sequence[PlacedBlock] | None = None, first_us: int = 0
-    ) -> None:
+    async def write_group(self, group: Group, blocks: Sequence[PlacedBlock] | None = None) -> None:
         """Writes a group durably: its own payloads, or the last blocks of a commit."""
+        first_us = 0
         if blocks is None:
             blocks = group.blocks(self._timestamps.take)
             first_us = blocks[0].first_timestamp_us if blocks else 0

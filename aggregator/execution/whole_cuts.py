@@ -126,11 +126,11 @@ class WholeCuts:
         last = self._last.get(ids := frozenset(collections))
         if last and last[:3] == (in_log, seen_us, revision) and _reach(last.whole, least):
             return WholeCut(_with_log(indexed, last.whole))
-        fallback = last.whole if last and _reach(last.whole, floor) else None
+        fallback = last.whole if last and _is_between(last.whole, floor, in_log) else None
         if fallback is None and len(waits.served) == len(collections) == 1:
             # What was served of one collection is a whole cut.
             served = {key: _in_log(cut) for key, cut in waits.served.items() if cut.offsets}
-            fallback = served if served and _reach(served, floor) else None
+            fallback = served if served and _is_between(served, floor, in_log) else None
         request = _request(collections, in_log, least, seen_us if is_first else 0)
         if (response := await self._ask(request, fallback is not None, timeout_s)) is None:
             assert fallback is not None
@@ -162,7 +162,7 @@ class WholeCuts:
             limit_s = min(timeout_s / 2, PATIENCE_S) if has_fallback else timeout_s
             return await self._log.round_cut(request, timeout_s=limit_s)
         except AlderError as error:
-            if error.reason not in (Reason.UNAVAILABLE, Reason.DEADLINE):
+            if error.reason not in (Reason.UNAVAILABLE, Reason.DEADLINE, Reason.CORRUPT):
                 raise
             if not has_fallback:
                 raise AlderError(
@@ -215,6 +215,10 @@ def _in_log(positions: PositionVector) -> PositionVector:
 
 def _reach(positions: Positions, wanted: Positions) -> bool:
     return all(positions[key].reaches(wanted[key]) for key in positions.keys() & wanted.keys())
+
+
+def _is_between(positions: Positions, lowest: Positions, highest: Positions) -> bool:
+    return _reach(positions, lowest) and _reach(highest, positions)
 
 
 def _with_log(indexed: Positions, whole: Positions) -> Positions:

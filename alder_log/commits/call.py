@@ -1,6 +1,7 @@
 """One append call that is a commit: receives its messages, and takes it through all steps."""
 
 import asyncio
+import logging
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
@@ -8,11 +9,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, Protocol
 
+from alder.auth.model import Right
 from alder.common_errors import invalid, over_limit, unavailable, unsupported
 from alder.conversion.log_records import request_bytes
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_common.interfaces.catalog_editor import CatalogEditor, CheckedEdits
+from alder_common.rpc.caller import IDENTITY
 from alder_log.appending import (
     ANY_PARTITION,
     AppendCall,
@@ -35,6 +38,7 @@ from alder_log.settings import LogSettings
 from alder_log.topics import Partition, Topic
 from alder_log.writing import Writes
 
+logger = logging.getLogger(__name__)
 _UNCHECKED_RECORDS: Final = 1_000
 _ROUNDS_MAX: Final = 20
 """Later records are checked until few are left, or this often, before the topics are locked."""
@@ -179,7 +183,7 @@ class CommitCall:
         self._revision = 0
         self._is_abandoned = False
         try:
-            await self.log.run_to_end(self._commit(request.commit))
+            await self.log.run_to_end(self._commit_unless_abandoned(request.commit))
         finally:
             self._is_abandoned = True
         return self._response()
@@ -287,6 +291,14 @@ class CommitCall:
             topic.open_commits -= 1
             topic.last_commit_s = time.monotonic()
 
+    async def _commit_unless_abandoned(self, last: log_pb2.CommitPart) -> None:
+        try:
+            await self._commit(last)
+        except AlderError as error:
+            if not self._is_abandoned:
+                raise
+            logger.info("a commit has failed after its call had ended: %s", error)
+
     async def _commit(self, last: log_pb2.CommitPart) -> None:
         records, editor = self._records, self.log.hooks.editor
         async with AsyncExitStack() as held:
@@ -388,7 +400,14 @@ class CommitCall:
             self.may_be_stored = writer.may_be_stored
         for part in parts:
             topic = part.topic
-            is_barrier = part.conditions.unchanged_since_us and not count and intent is None
+            # ERASE makes the writers fail that have read its rows. A mere reader must not do so.
+            is_barrier = (
+                part.conditions.unchanged_since_us
+                and not (count or intent)
+                and any(
+                    IDENTITY.get().may(right, part.name) for right in (Right.APPEND, Right.DELETE)
+                )
+            )
             if part.has_read and (topic in records.topic_counts or is_barrier):
                 topic.changed_us = writer.end_us - 1
             if part.truncated_before is not None:

@@ -62,7 +62,9 @@ class CommitWriter:
                 blocks = following
             await self.exclusively(lambda: self._decide(blocks))
         except BaseException:
-            if self._marker and not self.may_be_stored:
+            if self.may_be_stored:
+                raise  # Readers learn the outcome when the store has been opened again.
+            if self._marker:
                 with suppress(AlderError):  # Then the store is opened again, which aborts it too.
                     await self.exclusively(self._abort)
             self._end()
@@ -91,9 +93,7 @@ class CommitWriter:
     async def _begin(self) -> None:
         self.check()
         self._group: Group = self.writes.new_group()
-        for partition, count in self.records.counts.items():
-            self._first_offsets[partition] = partition.bounds.end
-            self._group.reserve(partition, count)
+        self._first_offsets = {partition: partition.bounds.end for partition in self.records.counts}
         count = sum(self.records.counts.values())
         self.first_us = self.writes.reserve_times(max(count, 1))
         self.end_us = self.first_us + max(count, 1)
@@ -146,6 +146,8 @@ class CommitWriter:
     async def _decide(self, blocks: list[PlacedBlock]) -> None:
         self._check_unchanged()
         group = self._group
+        for partition, count in self.records.counts.items():
+            group.reserve(partition, count)
         for topic, read_to in self.truncations.items():
             deleted = {
                 partition.number: min(read_to.get(partition.number, 0), partition.bounds.end)
@@ -159,7 +161,7 @@ class CommitWriter:
             group.entries |= index.entries_of(topic.spec.key, self._record(topic))
         self.may_be_stored = True
         try:
-            await self.writes.write_group(group, blocks, self.first_us)
+            await self.writes.write_group(group, blocks)
         except Refusal:
             self.may_be_stored = False
             raise
