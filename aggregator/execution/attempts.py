@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from aggregator.execution.log_snapshot import SNAPSHOT
 from aggregator.execution.metadata import Metadata
 from aggregator.gather import decisions
 from aggregator.gather.coverage import Coverage, LeafError
@@ -15,6 +16,7 @@ from aggregator.planning.plan_cache import PlanCache
 from aggregator.protection.poison_statements import DEATHS_MAX, PoisonStatements
 from alder.catalog.model import Collection
 from alder.errors import AlderError, Reason
+from alder_common.fragments.own_changes import has_key_changed
 
 logger = logging.getLogger(__name__)
 CATALOG_WAIT_S: Final = 0.02
@@ -85,12 +87,14 @@ class Attempts:
     async def _refreshed(
         self, error: AlderError, by_id: Mapping[int, Collection], coverage: Coverage, number: int
     ) -> bool:
-        """True if a stale schema, spellings or shard map may have caused the error.
+        """True if a stale schema, spellings, cut or shard map may have caused the error.
 
         May wait briefly for a newer catalog.
         """
         if number >= decisions.ATTEMPTS_MAX or error.reason is Reason.DEADLINE:
             return False
+        if has_key_changed(error):
+            return SNAPSHOT.get() is None  # Otherwise all statements have the same cut.
         if error.reason is Reason.SCHEMA_CHANGED:
             self.scatter.spellings.expire(by_id)
             if "spellings" in error.metadata:

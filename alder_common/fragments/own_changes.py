@@ -8,7 +8,8 @@ from typing import Final
 from alder.errors import AlderError, Reason
 from alder.v1 import leaf_pb2
 
-_KEY: Final = "own_changes_missing"
+_MISSING: Final = "own_changes_missing"
+_KEY_CHANGED: Final = "own_key_changed"
 
 
 def reads_own_changes(request: leaf_pb2.FragmentRequest) -> bool:
@@ -26,10 +27,26 @@ def changes_missing() -> AlderError:
         "a leaf has no memory left for the uncommitted changes that the statement reads; commit "
         "first, or try again when fewer large transactions are open",
         None,
-        **{_KEY: "true"},
+        **{_MISSING: "true"},
     )
 
 
 def are_changes_missing(error: AlderError) -> bool:
     """True for a result of :func:`changes_missing`, also after it has crossed the network."""
-    return _KEY in error.metadata
+    return _MISSING in error.metadata
+
+
+def key_changed() -> AlderError:
+    """The error for a written key whose state at the query's cut is no longer known."""
+    return AlderError(
+        Reason.CONFLICT,
+        "another transaction has changed a key that this transaction has written too; repeat the "
+        "transaction",
+        None,
+        **{_KEY_CHANGED: "true"},
+    )
+
+
+def has_key_changed(error: AlderError) -> bool:
+    """True for a result of :func:`key_changed`. A newer cut may not have that problem."""
+    return _KEY_CHANGED in error.metadata

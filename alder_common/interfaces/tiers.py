@@ -214,6 +214,14 @@ class LogClient(LogReader, Protocol):
         self, request: log_pb2.OffsetsRequest, timeout_s: float | None = None
     ) -> log_pb2.OffsetsResponse: ...
 
+    async def round_cut(
+        self, request: log_pb2.RoundCutRequest, timeout_s: float | None = None
+    ) -> log_pb2.RoundCutResponse: ...
+
+    async def await_announcement(
+        self, request: log_pb2.AwaitAnnouncementRequest, timeout_s: float | None = None
+    ) -> log_pb2.AwaitAnnouncementResponse: ...
+
     async def producer(
         self, request: log_pb2.ProducerRequest, timeout_s: float | None = None
     ) -> log_pb2.ProducerResponse: ...

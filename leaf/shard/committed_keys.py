@@ -12,8 +12,7 @@ from typing import Final
 import numpy as np
 
 from alder.catalog.positions import PositionVector
-from alder.common_errors import conflict
-from alder.errors import AlderError
+from alder_common.fragments.own_changes import key_changed
 from leaf.format.keyspace import StreamRecord
 from leaf.rows.generations import Generations
 from leaf.rows.key_map import ROW_ID, Version, all_versions, decode, encode
@@ -30,15 +29,11 @@ _KEYS_AT_ONCE: Final = 4_096
 
 @dataclass(frozen=True, slots=True)
 class CommittedKeys:
-    """The keys of a shard at a cut that it has reached. Methods block, and raise AlderError.
-
-    ``check`` is called between lookups, and may raise an exception to stop them.
-    """
+    """The keys of a shard at a cut that it has reached. Methods block, and raise AlderError."""
 
     shard: Shard
     cut: PositionVector
     is_versioned: bool
-    check: Callable[[], None]
 
     def records(self, ordinal_bits: int) -> list[StreamRecord]:
         """The progress record of each partition, with only the truncations inside the cut."""
@@ -50,9 +45,15 @@ class CommittedKeys:
                 records[stream] = replace(record, truncations=inside)
         return records
 
-    def entries(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """The entries that the key map had at the cut."""
-        return self._read(keys, may_rewind=True)
+    def entries(
+        self, keys: Sequence[bytes], check: Callable[[], None] = lambda: None
+    ) -> list[bytes | None]:
+        """The entries that the key map had at the cut. ``check`` may raise to stop the lookups."""
+        entries: list[bytes | None] = []
+        for some in batched(keys, _KEYS_AT_ONCE, strict=False):
+            check()
+            entries += self._read(some, may_rewind=True)
+        return entries
 
     def documents(self, names: Sequence[bytes], generations: Generations) -> list[bytes | None]:
         """The documents that patches build on. Raises CONFLICT if one has changed since the cut."""
@@ -61,18 +62,14 @@ class CommittedKeys:
         return documents
 
     def _read(self, keys: Sequence[bytes], may_rewind: bool) -> list[bytes | None]:
-        result: list[bytes | None] = []
-        for some in batched(keys, _KEYS_AT_ONCE, strict=False):
-            self.check()
-            view, entries = self.shard.key_entries(some)
-            ends = cut_ends(view.streams, self.cut)
-            versions, owners = all_versions([entry or b"" for entry in entries])
-            for index in np.unique(owners[~before(versions[:, ROW_ID], ends)]).tolist():
-                if not may_rewind:
-                    raise _changed_since_cut()
-                entries[index] = self._rewind(entries[index], ends, view.tombstones)
-            result += entries
-        return result
+        view, entries = self.shard.key_entries(keys)
+        ends = cut_ends(view.streams, self.cut)
+        versions, owners = all_versions([entry or b"" for entry in entries])
+        for index in np.unique(owners[~before(versions[:, ROW_ID], ends)]).tolist():
+            if not may_rewind:
+                raise key_changed()
+            entries[index] = self._rewind(entries[index], ends, view.tombstones)
+        return entries
 
     def _rewind(self, entry: bytes | None, ends: RowIds, tombstones: Tombstones) -> bytes | None:
         at_cut = {}
@@ -84,7 +81,7 @@ class CommittedKeys:
                 at_cut[stream] = version
             elif self.is_versioned:
                 # The key may be new, or its deleted row may have been purged with its tombstone.
-                raise _changed_since_cut()
+                raise key_changed()
         return encode(at_cut) or None
 
 
@@ -98,10 +95,3 @@ def _find_replaced(version: Version, tombstones: Tombstones) -> Version | None:
     # Versions that were outdated on arrival come later than the version that deletes them.
     earlier = (old for old in deleted_by(version, tombstones) if old.row_id < version.row_id)
     return next(earlier, None)
-
-
-def _changed_since_cut() -> AlderError:
-    return conflict(
-        "another transaction has changed a key that this transaction has written too; repeat the "
-        "transaction"
-    )

@@ -30,9 +30,9 @@ import xxhash
 from alder.catalog.model import LOG_SOURCE, CollectionSettings
 from alder.catalog.positions import PositionVector
 from alder.common_errors import over_limit, unsupported
-from alder.errors import AlderError, Reason
+from alder.errors import AlderError
 from alder_common.catalog.schema import FirstSeen, Schema
-from alder_common.fragments.own_changes import changes_missing
+from alder_common.fragments.own_changes import changes_missing, has_key_changed
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.row_deletions import UNCOMMITTED, RowDeletion
 from leaf.format.keyspace import Counters, StreamRecord
@@ -105,7 +105,7 @@ class Basis:
 
     def keys_at(self, cut: PositionVector) -> CommittedKeys:
         """The committed keys at a cut."""
-        return CommittedKeys(self.shard, cut, bool(self.settings.version_path), self.check)
+        return CommittedKeys(self.shard, cut, bool(self.settings.version_path))
 
 
 def with_uncommitted(cut: PositionVector) -> PositionVector:
@@ -163,7 +163,7 @@ class Overlay:
                     return self._apply(replace(basis, view=view), cut)
                 except AlderError as error:
                     attempts += 1
-                    if error.reason is not Reason.CONFLICT or attempts == _ATTEMPTS_MAX:
+                    if not has_key_changed(error) or attempts == _ATTEMPTS_MAX:
                         raise
 
     def _roll_back(self, version: str) -> None:
@@ -183,7 +183,8 @@ class Overlay:
         self._applied = applied
         for count, push in _join_small(self._pushes[applied.push_count :]):
             basis.check()
-            self._applied = None  # A failure leaves it half changed.
+            # A failure leaves it half changed, so a push is never cancelled once it has begun.
+            self._applied = None
             applied.apply(basis, push, self._pushed_bytes)
             applied.push_count += count
             self._applied = applied
@@ -213,7 +214,7 @@ class _AppliedChanges:
             Counters(),
         )
         self._block_next = self._merge_from_block = 0
-        self._newest_log_time_us = 0
+        self._newest_log_time_us = self._rank_us = 0
         self._is_truncated = False
         self._committed_tombstones = Tombstones()
         """Those of committed rows. The others are in the own snapshot."""
@@ -237,7 +238,7 @@ class _AppliedChanges:
             records = committed.records(self._bits)
             if _truncations_of(records) != _truncations_of(self._records):
                 return False
-            entries = _join_entries(committed.entries(self._looked_up))
+            entries = _join_entries(committed.entries(self._looked_up, basis.check))
             if xxhash.xxh3_128_digest(entries) != self._entries_hash.digest():
                 return False
             self._records = records
@@ -259,7 +260,6 @@ class _AppliedChanges:
         if left is not None:
             left = replace(left, places=left.places + self._first_place)
         while left is not None:
-            basis.check()
             rows, end = until_new_generation(left)
             rows, truncations = split_truncations(rows)
             if not all(truncation.generation for truncation in truncations):
@@ -342,16 +342,14 @@ class _AppliedChanges:
         return entries
 
     def _record_to_rank(self) -> StreamRecord:
-        """A progress record whose time ranks new rows above all committed rows of the log."""
-        times_us = [
-            record.log_time_us + 1 for record in self._records if record.source == LOG_SOURCE
-        ]
-        return StreamRecord(
-            *_LOG_PARTITION, "", log_time_us=max([time.time_ns() // 1_000, *times_us])
-        )
+        """A progress record whose time ranks new rows above all earlier ones of the log."""
+        of_log = (record.log_time_us for record in self._records if record.source == LOG_SOURCE)
+        time_us = max(time.time_ns() // 1_000, self._rank_us, max(of_log, default=0) + 1)
+        return StreamRecord(*_LOG_PARTITION, "", log_time_us=time_us)
 
     def _keep(self, write_set: WriteSet, unpatched: PushedRows | None) -> None:
         self._own = replace(self._own, schema=write_set.view.schema)
+        self._rank_us = write_set.record.log_time_us
         self._keys.update(write_set.keys)
         self._documents.update(write_set.living)
         self.size_bytes += sum(map(len, (*write_set.keys, *write_set.living.values())))

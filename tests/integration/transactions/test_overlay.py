@@ -273,6 +273,31 @@ async def test_a_transformation_applies_to_own_rows(tmp_path):
         assert await twins.own("SELECT count(*) FROM t") == [(6,)]
 
 
+@on_a_loop
+async def test_change_events_build_on_committed_ones(tmp_path):
+    def event(op, lsn, **after):
+        return {"op": op, "before": None, "after": after or None, "source": {"lsn": lsn}}
+
+    async with running(tmp_path, 1, PATIENT) as server:
+        twins, unsent = Twins(server), "__debezium_unavailable_value"
+        await twins.create("key = 'k', envelope = 'debezium', version = 'source.lsn'")
+        await twins.commit(documents(event("t", 5), event("c", 6, k=1, a="large", b=1)))
+        await twins.write(documents(event("u", 7, k=1, a=unsent, b=2), event("c", 4, k=2, b=3)))
+        assert await twins.own("FROM t") == await twins.plain("FROM r") == [(1, "large", 2)]
+        twins.staged.add(documents(event("t", 8)))
+        with pytest.raises(AlderError, match="uncommitted truncate event of a database"):
+            await twins.own("FROM t")
+
+
+@on_a_loop
+async def test_own_rows_advance_the_clock_of_retention(tmp_path):
+    async with running(tmp_path, 1, PATIENT) as server:
+        twins = Twins(server)
+        await twins.create("time = 'at', retain = '1d'", shards=1)
+        await twins.write(documents({"n": 1, "at": "2001-01-01"}, {"n": 2, "at": "2999-01-01"}))
+        assert await twins.own("SELECT n FROM t") == await twins.plain("SELECT n FROM r") == [(2,)]
+
+
 @pytest.mark.parametrize("kind", ["key", "version", "merge"])
 @on_a_loop
 async def test_a_key_with_a_newer_row_than_the_cut(tmp_path, kind):
@@ -298,6 +323,26 @@ async def test_a_key_with_a_newer_row_than_the_cut(tmp_path, kind):
         await twins.commit(documents({"k": 1, "v": 7, "a": "last", "b": "last"}))
         newest |= {"version": ("last", "last"), "merge": ("own", "last")}
         assert await twins.own(sql) == [(1, *newest[kind])]
+
+
+@on_a_loop
+async def test_a_statement_with_its_own_cut_is_repeated_if_a_patched_key_changes(tmp_path):
+    async with running(tmp_path, 1, PATIENT) as server:
+        twins, [leaf] = Twins(server), server.parts.leaves.values()
+        await twins.create(KINDS["merge"], shards=1)
+        twins.staged.add(documents({"k": 1, "a": "own", "b": "own"}))
+        twins.staged.add(documents({"k": 2, "a": "own"}))
+        answer, late_writes = leaf.answer, ["first", "second"]
+
+        async def answer_late(request, *others):
+            if request.HasField("own_changes") and late_writes:
+                leaf.own_changes.expire(inf)
+                with OWN_CHANGES.set({}):
+                    await twins.commit(documents({"k": 2, "b": late_writes.pop(0)}))
+            return await answer(request, *others)
+
+        with patch.object(leaf, "answer", answer_late):
+            assert await twins.own("SELECT a, b FROM t WHERE k = 2") == [("own", "second")]
 
 
 @on_a_loop
