@@ -4,15 +4,19 @@ Tailers decide what a record's key is. These hashes only promise that equal keys
 under every version of the tailers' rules, so that a conflict is never missed.
 """
 
-from functools import cache
+import re
+from collections.abc import Iterable, Sequence
+from functools import cache, reduce
+from operator import getitem
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.compute as pc
 from numpy.typing import NDArray
 
-from alder.catalog import paths
+from alder.catalog import paths, sql_types
 from alder.conversion.log_records import EMPTY_KEY, KEY, VALUE
 from alder_common.catalog.key_types import compared_type, typed_texts
 
@@ -28,6 +32,16 @@ _DOCUMENT_KEY: Final = "try(decode(v) ->> $pointer)"
 _REPEATS_KEY: Final = (
     "SELECT bool_or(len(list_filter(try(json_keys(decode(v))), lambda k: k = $name)) > 1) FROM t"
 )
+
+
+_INTEGER: Final = rb"0|-?[1-9][0-9]{0,14}"
+_NO_NUMBER: Final = rb"(?is:(?!inf|nan|0x|0b)(?=[a-z0-9])(?=.*([a-df-z]|[0-9]-))[ -~]*)"
+_PLAIN: Final = {
+    sql_types.UNKNOWN: re.compile(_INTEGER + b"|" + _NO_NUMBER),
+    sql_types.BIGINT: re.compile(_INTEGER),
+    sql_types.UUID: re.compile(rb"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"),
+}
+"""By the type in which keys are compared, those that are equal to no other key of the pattern."""
 
 
 class Hashed(NamedTuple):
@@ -70,6 +84,37 @@ def of_records(records: pa.Table, key_path: str, key_type: str = "") -> Hashed |
     deleted = records[KEY].take(deletions)
     hashed = of_keys(pc.if_else(pc.equal(deleted, EMPTY_KEY), b"", deleted), key_path, key_type)
     return Hashed(np.append(hashes, hashed.hashes), np.append(indexes, deletions[hashed.indexes]))
+
+
+def plain_keys(keys: Iterable[bytes | None], key_type: str) -> list[bytes] | None:
+    """The keys, if each has only one spelling; else None. Such keys are equal only as bytes.
+
+    Comparing a few of them takes microseconds, and hashing them some milliseconds.
+    """
+    pattern = _PLAIN.get(compared_type(key_type))
+    plain = []
+    for key in keys:
+        if pattern is None or key is None or not pattern.fullmatch(key):
+            return None
+        plain.append(key)
+    return plain
+
+
+def plain_keys_of_records(records: pa.Table, key_path: str, key_type: str) -> list[bytes] | None:
+    """Like :func:`plain_keys`, for the key of each document and deletion."""
+    if not key_path:
+        return None
+    members = paths.split(key_path)
+    pairs = zip(records[VALUE].to_pylist(), records[KEY].to_pylist(), strict=True)
+    return plain_keys((_key_in(value, members) if value else key for value, key in pairs), key_type)
+
+
+def _key_in(document: bytes, members: Sequence[str]) -> bytes | None:
+    try:
+        value = reduce(getitem, members, orjson.loads(document))
+    except ValueError, KeyError, TypeError:
+        return None
+    return str(value).encode() if type(value) in (int, str) else None
 
 
 def _hashes(

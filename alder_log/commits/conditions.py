@@ -29,6 +29,8 @@ from alder_log.topics import Partition, Topic
 VALUES_MAX: Final = 10_000_000
 """A commit with more keys and rows conflicts with every later record, so that it keeps none."""
 _UNSORTED_BYTES_MAX: Final = 4 << 20
+_BRIEF_BYTES: Final = 32 << 10
+"""So many bytes of records and keys are compared on the event loop, if the keys are plain."""
 _READ_BYTES: Final = 4 << 20
 Int64s = NDArray[np.int64]
 
@@ -151,15 +153,40 @@ class Conditions:
                 topic=spec.name, partition=number, offset=offset, size_bytes_max=_READ_BYTES
             )
             try:
-                records = arrow_ipc.from_bytes((await self._log.read(request)).records)
+                data = (await self._log.read(request)).records
             except AlderError as error:
                 if error.reason is not Reason.OUT_OF_RANGE:
                     raise
                 raise conflict(
                     f"the log of {spec.name} no longer has the records that came after it was read"
                 ) from error
-            await asyncio.to_thread(self._check_batch, records, offset, read_ends)
+            is_brief = len(data) <= _BRIEF_BYTES and self._unsorted_bytes <= _BRIEF_BYTES
+            records = arrow_ipc.from_bytes(data)
+            if not (is_brief and self._check_plain_keys(records, offset, read_ends)):
+                await asyncio.to_thread(self._check_batch, records, offset, read_ends)
             self._checked[number] = offset + records.num_rows
+
+    def _check_plain_keys(self, records: pa.Table, first_offset: int, read_ends: Int64s) -> bool:
+        """Checks a few documents and deletions by key. False if that needs :meth:`_check_batch`."""
+        if self._sorted_count:
+            return False
+        for rule, messages in self._unsorted_keys.items():
+            # The other kinds of records are not JSON, and so have no plain key.
+            written = key_hashes.plain_keys_of_records(records, rule.path, rule.type)
+            if written is None:
+                return False
+            last_offsets = {key: offset for offset, key in enumerate(written, first_offset)}
+            for encoded, read in messages:
+                values = log_records.decode(encoded)[log_records.VALUE].to_pylist()
+                if (keys := key_hashes.plain_keys(values, rule.type)) is None:
+                    return False
+                if any(last_offsets.get(key, -1) >= read_ends[read] for key in keys):
+                    raise self._key_conflict()
+        return bool(self._unsorted_keys)
+
+    def _key_conflict(self) -> AlderError:
+        name = self._topic.spec.name
+        return conflict(f"another write has changed a key of {name} since it was read")
 
     def _check_batch(self, records: pa.Table, first_offset: int, read_ends: Int64s) -> None:
         self._sort()
@@ -185,7 +212,7 @@ class Conditions:
             if hashed is None or self._overlap(
                 rule, hashed.hashes, offsets[hashed.indexes], read_ends
             ):
-                raise conflict(f"another write has changed a key of {name} since it was read")
+                raise self._key_conflict()
 
     def _overlap(self, kind: Hashable, values: Int64s, offsets: Int64s, read_ends: Int64s) -> bool:
         return any(part.overlap(values, offsets, read_ends) for part in self._sorted.get(kind, ()))

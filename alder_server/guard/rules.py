@@ -188,6 +188,8 @@ RULES: Final[Mapping[str, Rule]] = {
     "Log.Read": Rule(_RECORDS, "topic"),
     "Log.CreateTopic": NODES_ONLY,
     "Log.DeleteTopic": NODES_ONLY,
+    "Log.RoundCut": NODES_ONLY,
+    "Log.AwaitAnnouncement": NODES_ONLY,
     "Catalog.Watch": Rule(_needs(), trim=visible.snapshot),
     "Catalog.CreateCollection": Rule(_create, "name", is_change=True),
     "Catalog.DropCollection": Rule(_needs(DEFINE), "name", is_change=True),

@@ -4,6 +4,8 @@ import asyncio
 import json
 import shutil
 from contextlib import asynccontextmanager
+from itertools import product
+from uuid import UUID
 
 import numpy as np
 import pyarrow as pa
@@ -99,6 +101,12 @@ def deletion(*rows, key=("log", 0)):
 
 async def conflicts(call):
     assert (await refused(call, Reason.CONFLICT)).metadata["stored"] == "no"
+
+
+async def first_write(log):
+    """Waits until the store has the first blocks of a large commit."""
+    while not await log.on_reader(lambda store: store.entry_at(UNFINISHED + b"\xff", UNFINISHED)):
+        pass
 
 
 def transfer():
@@ -243,8 +251,7 @@ def test_other_topics_take_appends_between_the_writes_of_a_commit(tmp_path):
     async def scenario(log):
         await two_topics(log)
         large = asyncio.create_task(commit(log, *(part("a") for _ in range(30))))
-        while not log.topics.get("t").unpublished_us:
-            await asyncio.sleep(0)
+        await first_write(log)
         own = asyncio.create_task(append(log, message("own")))
         await append(log, message("other", topic="u"))
         before = await offsets(log)
@@ -253,7 +260,8 @@ def test_other_topics_take_appends_between_the_writes_of_a_commit(tmp_path):
         after_other = (await offsets(log, "u")).time_us
         assert before.time_us < after_other
         assert (await offsets(log, at_timestamp_us=after_other)).partitions[0].at_offset == 30
-        await asyncio.gather(large, own)
+        await large
+        await own
         assert [value for *_, value in await stored(log)] == [*[b"a"] * 30, b"other", b"own"]
 
     use(tmp_path, scenario, **SPILLED)
@@ -263,12 +271,7 @@ def test_dropping_one_topic_aborts_the_commit_in_the_others(tmp_path):
     async def scenario(log):
         await two_topics(log)
         large = asyncio.create_task(commit(log, *transfer() * 10))
-        while not log.topics.get("t").unpublished_us:
-            await asyncio.sleep(0)
-        while not await log.on_reader(
-            lambda store: store.entry_at(UNFINISHED + b"\xff", UNFINISHED)
-        ):
-            pass
+        await first_write(log)
         await log.delete_topic(log_pb2.DeleteTopicRequest(topic="u"))
         assert (await refused(large, Reason.IDENTITY_CHANGED)).metadata["stored"] == "no"
         await append(log, message("z"))
@@ -312,12 +315,15 @@ def test_deletions_of_own_rows_get_their_locations(tmp_path, limits):
         (ERASURE, "id", True),
     ],
 )
-def test_a_later_record_conflicts_if_it_may_have_a_key(tmp_path, value, key_path, is_conflict):
+@pytest.mark.parametrize("others", [1, 1_500])
+def test_a_later_record_conflicts_if_it_may_have_a_key(
+    tmp_path, value, key_path, is_conflict, others
+):
     async def scenario(log):
         await create(log, 2)
         await append(log, message('{"id": 10}'))
         condition = await on_keys(log, "9", "10", key_path=key_path)
-        await commit(log, part(*['{"id": 3}'] * 1_500, value, partition=1))
+        await commit(log, part(*['{"id": 3}'] * others, value, partition=1))
         call = commit(log, condition, part("new"))
         await (conflicts(call) if is_conflict else call)
         assert (await offsets(log)).partitions[0].end_offset == (1 if is_conflict else 2)
@@ -365,7 +371,7 @@ def test_too_many_keys_conflict_with_any_later_record(tmp_path, monkeypatch):
     async def scenario(log):
         await create(log)
         condition = await on_keys(log, "1", "2")
-        await append(log, message('{"id": 3}'))
+        await append(log, message('{"id": 3.5}'))
         await commit(log, condition)
         monkeypatch.setattr(conditions, "VALUES_MAX", 1)
         await conflicts(commit(log, condition))
@@ -464,6 +470,46 @@ def test_edits_are_redone_until_they_apply(tmp_path, restarts):
     use(tmp_path, fail)
     if restarts:
         use(tmp_path, finish)
+
+
+def test_few_plain_keys_are_checked_without_a_query(tmp_path, monkeypatch):
+    async def scenario(log):
+        await create(log)
+        first, second = await on_keys(log, "1", "ann"), await on_keys(log, "2", "bob")
+        await append(log, message('{"id": 3}', '{"id": "bob"}'))
+        monkeypatch.delattr(key_hashes, "_query")
+        await commit(log, first, part('{"id": 1}'))
+        await conflicts(commit(log, second, part('{"id": 2}')))
+
+    use(tmp_path, scenario)
+
+
+@pytest.mark.parametrize("key_type", ["", "BIGINT", "UUID"])
+def test_different_plain_keys_have_different_hashes(key_type):
+    pieces = [
+        "",
+        " ",
+        "-",
+        "+",
+        ".",
+        "_",
+        "0",
+        "1",
+        "e",
+        "E",
+        "x",
+        "b",
+        "f",
+        "d",
+        "inf",
+        "NaN",
+        "{",
+    ]
+    texts = {"".join(parts).encode() for parts in product(pieces, repeat=4)}
+    texts |= {str(UUID(int=0xAB)).encode(), str(UUID(int=0xAB)).upper().encode()}
+    texts |= {b"%d" % (10**digits + step) for digits in (14, 15, 17) for step in range(-2, 2)}
+    plain = [text for text in texts if key_hashes.plain_keys([text], key_type)]
+    assert len({*key_hashes.of_keys(pa.array(plain), "", key_type).hashes}) == len(plain) > 0
 
 
 NUMBERS = st.from_regex(r"-?(0|[1-9][0-9]{0,24})(\.[0-9]{1,22})?([eE]-?[0-9])?", fullmatch=True)

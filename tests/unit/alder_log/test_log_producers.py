@@ -344,4 +344,4 @@ def test_a_truncate_resets_only_the_file_loads_that_have_stopped(tmp_path):
 def test_a_truncate_needs_the_privilege_to_delete():
     user = Identity("u", frozenset({Grant(Right.APPEND, "t")}))
     with pytest.raises(AlderError, match="delete"):
-        RULES["Log.Append"].check(user, "t", log_pb2.AppendRequest(statement={"truncates": True}))
+        RULES["Log.Append"].check(user, "t", log_pb2.AppendRequest(commit={"truncates": True}))

@@ -34,7 +34,7 @@ def test_a_group_of_documents_and_inserts_needs_one_table(tmp_path, monkeypatch)
     monkeypatch.setattr(log_records, "decode", None)
 
     async def scenario(log, storage):
-        insert = {"statement": log_pb2.StatementPart(last=True)}
+        insert = {"commit": log_pb2.CommitPart(last=True)}
         kinds = [{}, insert, {"producer": "p"}, insert, {"producer": "q"}]
         await asyncio.gather(*(append(log, b"{}", **one) for one in kinds))
         assert (storage.groups, len(tables)) == ([5], 1)

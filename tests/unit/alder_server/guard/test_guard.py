@@ -16,6 +16,7 @@ from alder.errors import AlderError
 from alder.rpc.methods import methods
 from alder.rpc.security import ChannelSecurity
 from alder.v1 import access_pb2, backup_pb2, catalog_pb2, log_pb2, proof_pb2
+from alder_common.records.row_deletions import MARKER
 from alder_common.rpc.caller import CREDENTIALS, IDENTITY, on_behalf_of
 from alder_common.rpc.channels import open_channel
 from alder_common.rpc.clients import log_client
@@ -97,6 +98,35 @@ def test_every_message_of_an_upload_is_checked():
     requests = stream(*(log_pb2.AppendRequest(topic=name) for name in ("mine", "", "yours")))
     assert outcome(guarded(catalog("append"), LOG, append).append(requests)) == "FORBIDDEN"
     assert arrived == ["mine", ""]
+
+
+@pytest.mark.parametrize(
+    ("rights", "fields", "is_allowed"),
+    [
+        ("query", {"commit": {"unchanged_since_us": 1}}, True),
+        ("append", {"commit": {"unchanged_since_us": 1}}, False),
+        ("query", {"commit": {"unchanged_since_us": 1}, "documents": [b"{}"]}, False),
+        ("append", {"commit": {}, "documents": [b"{}"]}, True),
+        ("append query", {"commit": {}, "documents": [MARKER]}, False),
+        ("append delete", {"commit": {}, "documents": [MARKER]}, True),
+    ],
+)
+def test_each_message_of_a_commit_is_checked_for_its_own_topic(rights, fields, is_allowed):
+    async def append(requests, timeout_s):
+        return len([request async for request in requests])
+
+    async def commit(*requests):
+        try:
+            return await guarded(catalog(rights), LOG, append).append(stream(*requests))
+        except AlderError as error:
+            return error.reason, error.metadata
+
+    own = log_pb2.AppendRequest(topic="mine", **fields)
+    other = log_pb2.AppendRequest(topic="yours", **fields)
+    edits = log_pb2.AppendRequest(commit={"last": True, "edits": [{}]})
+    refusal = "FORBIDDEN", {"stored": "no"}
+    assert outcome(commit(own, edits)) == (2 if is_allowed else refusal)
+    assert outcome(commit(own, other, edits)) == refusal
 
 
 @pytest.mark.parametrize(
