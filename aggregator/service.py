@@ -111,6 +111,7 @@ class Aggregator:
         self._wall_clock_us = wall_clock_us
         self._new_query_id = new_query_id or _query_ids()
         self._queries = Queries(follower, directory, self._settings, wall_clock_us, log, spill)
+        self.commit_marks = self._queries.commit_marks
         if served is not None:
             self._queries.scatter.served = SharedServed(served)
         self._running = Running(wall_clock_us, siblings)

@@ -5,11 +5,12 @@ into memory. A query keeps running until its last row is fetched, so the time sp
 towards the query's time limit.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from copy import copy
 from importlib.util import find_spec
 from itertools import islice, takewhile
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import pyarrow as pa
 
@@ -24,6 +25,7 @@ from alder.client.token import merged as merged_token
 from alder.conversion import parameters, tables
 from alder.conversion.values import Row
 from alder.dbapi_errors import (
+    Error,
     InterfaceError,
     NotSupportedError,
     ProgrammingError,
@@ -194,29 +196,26 @@ class Cursor:
     def _insert_many(self, sql: str, params: Iterable[parameters.Parameters]) -> None:
         self._check_open()
         self._forget()
-        waiting: list[query_pb2.ParameterList] = []
-        size_bytes = 0
+        waiting: list[parameters.Parameters] = []
         try:
             for values in params:
-                waiting.append(query_pb2.ParameterList(elements=parameters.to_proto(values)))
-                size_bytes += waiting[-1].ByteSize()
-                if len(waiting) == _SETS_MAX or size_bytes > _SETS_BYTES_MAX:
-                    full, waiting, size_bytes = waiting, [], 0
+                # A copy, because a generator may yield one list again and again.
+                waiting.append(copy(values))
+                if len(waiting) == _SETS_MAX:
+                    full, waiting = waiting, []
                     self._insert_sets(sql, full)
         except Exception:
-            self._insert_sets(sql, waiting)  # The sets before one that can't be converted.
+            self._insert_sets(sql, waiting)  # The sets before the generator's failure.
             raise
         self._insert_sets(sql, waiting)
 
-    def _insert_sets(self, sql: str, sets: Sequence[query_pb2.ParameterList]) -> None:
+    def _insert_sets(self, sql: str, sets: Sequence[parameters.Parameters]) -> None:
         """A result has a row for each set that was used."""
         settings, done, count = self.connection.settings, 0, len(sets)
         while done < len(sets):
-            request = request_of(settings, None)
+            request = request_of(settings, sets[done])
             request.sql = _sendable(sql)
-            request.parameters.extend(sets[done].elements)
-            more = sets[done + 1 : done + count]
-            request.more_parameters.extend(takewhile(_is_small, more))
+            request.more_parameters.CopyFrom(_sets_like(sets[done], sets[done + 1 : done + count]))
             with closing(self.connection.run(request, settings.timeout_s)) as result:
                 used = max(1, sum(batch.num_rows for batch in result))
             # Sets that the server did not use were sent in vain, so the next offer is smaller.
@@ -389,8 +388,22 @@ def request_of(
     )
 
 
-def _is_small(values: query_pb2.ParameterList) -> bool:
-    return values.ByteSize() <= _SETS_BYTES_MAX
+def _sets_like(first: parameters.Parameters, sets: Sequence[Any]) -> query_pb2.ParameterSets:
+    """The leading sets that have the parameters of the first, can be converted, and are small."""
+    if isinstance(first, Mapping):
+        names = list(first)
+        alike = takewhile(lambda own: isinstance(own, Mapping) and own.keys() == first.keys(), sets)
+        rows = [[own[name] for name in names] for own in alike]
+    else:
+        names, count = [], len(first or ())
+        rows = list(
+            takewhile(lambda own: isinstance(own, list | tuple) and len(own) == count, sets)
+        )
+    while True:
+        with suppress(Error):  # It is raised when that set's turn comes.
+            if (converted := parameters.to_sets(rows, names)).ByteSize() <= _SETS_BYTES_MAX:
+                return converted
+        rows = rows[: len(rows) // 2]
 
 
 def _moment(as_of: Token | str) -> Token:

@@ -7,6 +7,7 @@ import datetime
 import uuid
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
+from types import NoneType
 from typing import Any, Final
 
 import numpy as np
@@ -44,6 +45,7 @@ _EPOCH: Final = datetime.datetime(1970, 1, 1)
 _MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _INT64: Final = range(-(1 << 63), 1 << 63)
 _DIGITS_MAX: Final = 38
+_COLUMN_FIELDS: Final[Mapping[type, str]] = {int: "ints", float: "floats", str: "strings"}
 _FIRST_SECOND: Final = np.datetime64("0001-01-01", "s")
 _LAST_SECOND: Final = np.datetime64("9999-12-31T23:59:59", "s")
 _LONGEST: Final = np.timedelta64(_INT64.stop // 1_000_000 - 1, "s")
@@ -69,6 +71,26 @@ def to_proto(parameters: Parameters) -> list[query_pb2.Parameter]:
             "parameters must be a list with a value for each `?`, or a dict for `$name`"
         )
     return [_parameter(value) for value in parameters]
+
+
+def to_sets(sets: Sequence[Sequence[Value]], names: Sequence[str] = ()) -> query_pb2.ParameterSets:
+    """Converts sets of equally many values, with ``names`` for ``$name``. Raises as to_proto."""
+    converted = query_pb2.ParameterSets(count=len(sets))
+    for index, values in enumerate(zip(*sets, strict=True)):
+        column = converted.columns.add(name=names[index] if names else "")
+        types = set(map(type, values))
+        if NoneType in types:
+            column.nulls.extend([at for at, value in enumerate(values) if value is None])
+            values = tuple(value for value in values if value is not None)
+            types.remove(NoneType)
+        if field := _COLUMN_FIELDS.get(types.pop() if len(types) == 1 else object):
+            try:
+                getattr(column, field).extend(values)
+                continue
+            except ValueError:  # An integer beyond 64 bits, or a string that is not Unicode.
+                column.ClearField(field)  # type: ignore[arg-type]
+        column.others.extend(map(_parameter, values))
+    return converted
 
 
 def _named(name: str, value: Value) -> query_pb2.Parameter:

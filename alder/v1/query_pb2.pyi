@@ -158,6 +158,30 @@ class ParameterList(_message.Message):
     elements: _containers.RepeatedCompositeFieldContainer[Parameter]
     def __init__(self, elements: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ...) -> None: ...
 
+class ParameterSets(_message.Message):
+    __slots__ = ("count", "columns")
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    COLUMNS_FIELD_NUMBER: _ClassVar[int]
+    count: int
+    columns: _containers.RepeatedCompositeFieldContainer[ParameterColumn]
+    def __init__(self, count: _Optional[int] = ..., columns: _Optional[_Iterable[_Union[ParameterColumn, _Mapping]]] = ...) -> None: ...
+
+class ParameterColumn(_message.Message):
+    __slots__ = ("name", "nulls", "ints", "floats", "strings", "others")
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    NULLS_FIELD_NUMBER: _ClassVar[int]
+    INTS_FIELD_NUMBER: _ClassVar[int]
+    FLOATS_FIELD_NUMBER: _ClassVar[int]
+    STRINGS_FIELD_NUMBER: _ClassVar[int]
+    OTHERS_FIELD_NUMBER: _ClassVar[int]
+    name: str
+    nulls: _containers.RepeatedScalarFieldContainer[int]
+    ints: _containers.RepeatedScalarFieldContainer[int]
+    floats: _containers.RepeatedScalarFieldContainer[float]
+    strings: _containers.RepeatedScalarFieldContainer[str]
+    others: _containers.RepeatedCompositeFieldContainer[Parameter]
+    def __init__(self, name: _Optional[str] = ..., nulls: _Optional[_Iterable[int]] = ..., ints: _Optional[_Iterable[int]] = ..., floats: _Optional[_Iterable[float]] = ..., strings: _Optional[_Iterable[str]] = ..., others: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ...) -> None: ...
+
 class MinPositions(_message.Message):
     __slots__ = ("collection", "positions", "opaque")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
@@ -229,12 +253,12 @@ class ExecuteRequest(_message.Message):
     min_lsn: int
     now_us: int
     exact_lsn: bool
-    more_parameters: _containers.RepeatedCompositeFieldContainer[ParameterList]
+    more_parameters: ParameterSets
     inserted_replaces_result: bool
     parts: PartsRequest
     owner_proof: str
     session: str
-    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Iterable[_Union[ParameterList, _Mapping]]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
+    def __init__(self, sql: _Optional[str] = ..., parameters: _Optional[_Iterable[_Union[Parameter, _Mapping]]] = ..., min_positions: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, str]] = ..., plan_class: _Optional[str] = ..., no_memoised_partials: _Optional[bool] = ..., no_code_kernels: _Optional[bool] = ..., no_direct_lookup: _Optional[bool] = ..., no_index_kinds: _Optional[_Iterable[str]] = ..., policy: _Optional[_Union[Policy, _Mapping]] = ..., as_of: _Optional[_Iterable[_Union[MinPositions, _Mapping]]] = ..., saved_query: _Optional[_Union[SavedQuery, _Mapping]] = ..., join_strategy: _Optional[str] = ..., query_id: _Optional[str] = ..., traceparent: _Optional[str] = ..., time_zone: _Optional[str] = ..., min_lsn: _Optional[int] = ..., now_us: _Optional[int] = ..., exact_lsn: _Optional[bool] = ..., more_parameters: _Optional[_Union[ParameterSets, _Mapping]] = ..., inserted_replaces_result: _Optional[bool] = ..., parts: _Optional[_Union[PartsRequest, _Mapping]] = ..., owner_proof: _Optional[str] = ..., session: _Optional[str] = ...) -> None: ...
 
 class PartsRequest(_message.Message):
     __slots__ = ("sql", "cut", "count", "part")

@@ -1,13 +1,15 @@
 """Converts common values of INSERT to the JSON that the general path would store, without DuckDB.
 
-Each rule accepts only values whose conversion is exact and gives no warning. For any other value it
-raises :class:`NotPlain`, and the general path decides. A differential test compares the two.
+Each rule converts many values of one kind at once, and accepts only values whose conversion is
+exact and gives no warning. For any other value it raises :class:`NotPlain`, and the general path
+decides. A differential test compares the two.
 """
 
 import datetime
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from json.encoder import encode_basestring
 from typing import Final, NamedTuple
 
 import orjson
@@ -20,10 +22,11 @@ from alder.v1.query_pb2 import Parameter
 
 INSTANT: Final = "INSTANT"
 _EPOCH: Final = datetime.datetime(1970, 1, 1)
+_MICROSECOND: Final = datetime.timedelta(microseconds=1)
 _YEARS: Final = range(1700, 2200)
 """All conversions agree on these years, also those to nanoseconds and to other calendars."""
 _INTEGER: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
-_NUMBER: Final = re.compile(r"(-?)(0|[1-9][0-9]{0,37})(?:\.([0-9]{1,38}))?")
+_NUMBER: Final = re.compile(r"-?(?:0|[1-9][0-9]{0,37})(?:\.[0-9]{1,38})?")
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _TIMESTAMP: Final = re.compile(
     r"\d{4}-\d\d-\d\d[ T]([01]\d|2[0-3]):\d\d:\d\d(\.\d{1,6})?(Z|[+-](0\d|1[0-4])(:[0-5]\d)?)?",
@@ -47,61 +50,61 @@ class NotPlain(Exception):
     """Only the general path can tell what a statement stores, or why it fails."""
 
 
-class Value(NamedTuple):
-    """A literal or a parameter.
+class Values(NamedTuple):
+    """Literals or parameters of one kind: that of a literal, or INSTANT, DATE, DECIMAL or LIST.
 
-    ``kind`` is that of a literal, or INSTANT, DATE, DECIMAL or LIST. The ``text`` of an instant or
-    a date is its number of microseconds since 1970.
+    The text of an instant or a date is its number of microseconds since 1970. A list is always
+    alone, has an empty text, and has one value in each of its ``elements``.
     """
 
     kind: str
-    text: str
-    elements: tuple[Value, ...] = ()
+    texts: Sequence[str]
+    elements: tuple[Values, ...] = ()
 
 
 class Json(NamedTuple):
-    """The JSON text of a value, and its field type; that is empty for lists and objects."""
+    """The JSON texts of values, and their field type; that is empty for lists and objects."""
 
-    text: str
+    texts: Sequence[str]
     tag: str
 
 
-NULL: Final = Json("null", "null")
+NULL_TAG: Final = "null"
 
 
-def value_of(parameter: Parameter) -> Value:
+def value_of(parameter: Parameter) -> Values:
     """Reads a parameter. Raises NotPlain."""
     match parameter.WhichOneof("value"):
         case "timestamp_us_value":
-            return Value(INSTANT, str(parameter.timestamp_us_value))
+            return Values(INSTANT, [str(parameter.timestamp_us_value)])
         case "date_value":
-            return Value("DATE", str(parameter.date_value * 86_400_000_000))
+            return Values("DATE", [str(parameter.date_value * 86_400_000_000)])
         case "decimal_value":
-            return Value("DECIMAL", parameter.decimal_value)
+            return Values("DECIMAL", [parameter.decimal_value])
         case "list_value":
-            return Value("LIST", "", tuple(map(value_of, parameter.list_value.elements)))
+            return Values("LIST", [""], tuple(map(value_of, parameter.list_value.elements)))
     kind, text = literals.scalar_of(parameter)
-    _require(kind and "\0" not in text)
-    return Value(kind, text)
+    _require(kind)
+    return Values(kind, [text])
 
 
-def to_json(value: Value, cast: str, target: Target, zone: str) -> Json:
-    """The JSON that a field stores for a value with an optional cast. Raises NotPlain."""
-    declared = target.sql_type * target.is_declared
-    if cast == "NUMERIC" and value.kind in {"DECIMAL", "NULL"}:
+def to_json(values: Values, cast: str, target: Target, zone: str) -> Json:
+    """The JSON that a field stores for values with an optional cast. Raises NotPlain."""
+    declared, kind = target.sql_type if target.is_declared else "", values.kind
+    if cast == "NUMERIC" and kind in {"DECIMAL", "NULL"}:
         cast = ""  # The PostgreSQL port adds it to parameters.
     cast = _SYNONYMS.get(cast, cast)
     _require(not cast or (cast in _CASTS and _are_alike(cast, declared or cast)))
-    if value.kind == "NULL":
-        return NULL
+    if kind == "NULL":
+        return Json(["null"] * len(values.texts), NULL_TAG)
     if cast:
-        _require(value.kind in _CASTS[cast] and not (cast == "TIMESTAMP" and zone))
+        _require(kind in _CASTS[cast] and not (cast == "TIMESTAMP" and zone))
         # This cast drops an offset, whereas a column of the type applies it.
-        _require(cast != "TIMESTAMP" or value.kind == INSTANT or not _offset_of(value.text))
+        _require(cast != "TIMESTAMP" or kind == INSTANT or not any(map(_offset_of, values.texts)))
     if not declared and target.sql.innermost.is_decimal:
-        _require(value.kind not in {"INTEGER", "NUMERIC", "DECIMAL", "LIST"})
-    result = _converted(value, cast or declared, zone) if cast or declared else _as_written(value)
-    return _converted(value, declared, zone) if cast and declared not in {"", cast} else result
+        _require(kind not in {"INTEGER", "NUMERIC", "DECIMAL", "LIST"})
+    result = _converted(values, cast or declared, zone) if cast or declared else _as_written(values)
+    return _converted(values, declared, zone) if cast and declared not in {"", cast} else result
 
 
 def _are_alike(cast: str, declared: str) -> bool:
@@ -110,121 +113,131 @@ def _are_alike(cast: str, declared: str) -> bool:
     return cast == declared or {cast, declared} == {"TIMESTAMP", _TIMESTAMPTZ}
 
 
-def _as_written(value: Value) -> Json:
-    kind, text, elements = value
+def _as_written(values: Values) -> Json:
+    kind, texts, elements = values
     match kind:
         case "STRING":
-            return Json(orjson.dumps(text).decode(), "string")
+            _require("\0" not in "".join(texts))
+            return Json(list(map(encode_basestring, texts)), "string")
         case "INTEGER" | "DECIMAL":
-            return _integer(value, 64)
+            return _integer(values, 64)
         case "NUMERIC":
-            number = float(text)
-            _require(math.isfinite(number) and literals.is_float(text) and not _is_minus_zero(text))
-            return Json(repr(number), "float")
+            numbers = list(map(float, texts))
+            _require(all(map(math.isfinite, numbers)))
+            shortest = list(map(repr, numbers))
+            _require("-0.0" not in shortest)
+            _require(shortest == texts or all(map(literals.is_float, texts)))
+            return Json(shortest, "float")
         case "BOOLEAN":
-            return Json(text.lower(), "bool")
+            return Json(list(map(str.lower, texts)), "bool")
         case "INSTANT":
-            return _timestamp(value, "")
+            return _timestamp(values, "")
         case "DATE":
-            return _date(value, "")
+            return _date(values, "")
         case "LIST":
             _require(all(one.kind in {"STRING", "INTEGER", "NUMERIC"} for one in elements))
             return _list([*map(_as_written, elements)])
     raise NotPlain
 
 
-def _converted(value: Value, sql_type: str, zone: str) -> Json:
+def _converted(values: Values, sql_type: str, zone: str) -> Json:
     if rule := _RULES.get(sql_type):
-        return rule(value, zone)
+        return rule(values, zone)
     if bits := _INTEGER_BITS.get(sql_type):
-        return _integer(value, bits)
+        return _integer(values, bits)
     if (sql := SqlType(sql_type)).precision:
-        return _decimal(value, sql.precision, sql.scale)
+        return _decimal(values, sql.precision, sql.scale)
     element = sql.element or sql_types.UNKNOWN
     _require(element == sql_types.VARCHAR or element in _INTEGER_BITS)
     kind = "STRING" if element == "VARCHAR" else "INTEGER"
-    _require(value.elements and all(one.kind == kind for one in value.elements))
-    return _list([_converted(one, element, zone) for one in value.elements])
+    _require(values.elements and all(one.kind == kind for one in values.elements))
+    return _list([_converted(one, element, zone) for one in values.elements])
 
 
 def _list(elements: list[Json]) -> Json:
-    tags = {one.tag for one in elements} or {"null"}
-    text = "[" + ",".join(one.text for one in elements) + "]"
-    return Json(text, f"list<{tags.pop()}>" if len(tags) == 1 else "")
+    tags = {one.tag for one in elements} or {NULL_TAG}
+    text = "[" + ",".join(one.texts[0] for one in elements) + "]"
+    return Json([text], f"list<{tags.pop()}>" if len(tags) == 1 else "")
 
 
-def _integer(value: Value, bits: int) -> Json:
-    _require(value.kind in {"INTEGER", "DECIMAL", "STRING"} and _INTEGER.fullmatch(value.text))
-    _require(abs(int(value.text)) < 1 << (bits - 1))
-    return Json(value.text, "int")
+def _integer(values: Values, bits: int) -> Json:
+    _require(values.kind in {"INTEGER", "DECIMAL", "STRING"} and _all_match(_INTEGER, values))
+    _require(max(map(abs, map(int, values.texts))) < 1 << (bits - 1))
+    return Json(values.texts, "int")
 
 
-def _number(value: Value) -> re.Match[str]:
-    number = _NUMBER.fullmatch(value.text)
-    if number is None or value.kind not in {"INTEGER", "NUMERIC", "DECIMAL", "STRING"}:
-        raise NotPlain
-    _require(not _is_minus_zero(value.text))
-    return number
+def _floats(values: Values) -> list[str]:
+    """The shortest text of the nearest float to each number."""
+    _require(values.kind in {"INTEGER", "NUMERIC", "DECIMAL", "STRING"})
+    _require(_all_match(_NUMBER, values))
+    texts = list(map(repr, map(float, values.texts)))
+    _require("-0.0" not in texts)
+    return texts
 
 
-def _is_minus_zero(text: str) -> bool:
-    return text[0] == "-" and not float(text)
+def _double(values: Values, zone: str) -> Json:
+    texts = _floats(values)
+    _require("e" not in "".join(texts))  # DuckDB writes exponents in another form.
+    return Json(texts, "float")
 
 
-def _double(value: Value, zone: str) -> Json:
-    text = repr(float(_number(value)[0]))
-    _require("e" not in text)  # DuckDB writes exponents in another form.
-    return Json(text, "float")
+def _decimal(values: Values, precision: int, scale: int) -> Json:
+    def with_scale(text: str) -> str:
+        whole, _, fraction = text.partition(".")
+        fraction = fraction.rstrip("0")
+        _require(len(fraction) <= scale and len(whole.lstrip("-")) <= precision - scale)
+        return f"{whole}.{fraction.ljust(scale, '0')}".removesuffix(".")
+
+    _floats(values)  # Only for its checks.
+    return Json(list(map(with_scale, values.texts)), f"decimal({precision},{scale})")
 
 
-def _decimal(value: Value, precision: int, scale: int) -> Json:
-    sign, whole, fraction = _number(value).groups("")
-    fraction = fraction.rstrip("0")
-    _require(len(fraction) <= scale and len(whole) <= precision - scale)
-    text = f"{sign}{whole}.{fraction.ljust(scale, '0')}".removesuffix(".")
-    return Json(text, f"decimal({precision},{scale})")
+def _string(values: Values, zone: str) -> Json:
+    _require(values.kind in {"STRING", "INTEGER"})
+    _require(not _RARE_CONTROL.search("".join(values.texts)))
+    return Json(list(map(encode_basestring, values.texts)), "string")
 
 
-def _string(value: Value, zone: str) -> Json:
-    _require(value.kind in {"STRING", "INTEGER"} and not _RARE_CONTROL.search(value.text))
-    return Json(orjson.dumps(value.text).decode(), "string")
+def _boolean(values: Values, zone: str) -> Json:
+    texts = list(map(str.lower, values.texts))
+    _require(values.kind in {"BOOLEAN", "STRING"} and _BOOLEANS.keys() >= set(texts))
+    return Json([_BOOLEANS[text] for text in texts], "bool")
 
 
-def _boolean(value: Value, zone: str) -> Json:
-    text = value.text.lower()
-    _require(value.kind in {"BOOLEAN", "STRING"} and text in _BOOLEANS)
-    return Json(_BOOLEANS[text], "bool")
+def _uuid(values: Values, zone: str) -> Json:
+    _require(values.kind == "STRING" and _all_match(_UUID, values))
+    return Json([f'"{text.lower()}"' for text in values.texts], "string")
 
 
-def _uuid(value: Value, zone: str) -> Json:
-    _require(value.kind == "STRING" and _UUID.fullmatch(value.text))
-    return Json(f'"{value.text.lower()}"', "string")
-
-
-def _container(value: Value, zone: str) -> Json:
+def _container(values: Values, zone: str) -> Json:
     """An object or a list in JSON text. A single number or a long one may need a declared type."""
-    _require(not re.search(literals.LONG_DIGITS, value.text))
-    _require(value.kind == "STRING" and value.text[:1] in {"{", "["})
-    _require("\\u0000" not in value.text)
-    try:
-        orjson.loads(value.text)
-    except orjson.JSONDecodeError:
-        raise NotPlain from None
-    return Json(value.text.replace("\n", " ").replace("\r", " "), "")
+    _require(values.kind == "STRING")
+    for text in values.texts:
+        _require(text[:1] in {"{", "["} and "\\u0000" not in text)
+        _require(not re.search(literals.LONG_DIGITS, text))
+        try:
+            orjson.loads(text)
+        except orjson.JSONDecodeError:
+            raise NotPlain from None
+    return Json([text.replace("\n", " ").replace("\r", " ") for text in values.texts], "")
 
 
-def _date(value: Value, zone: str) -> Json:
-    _require(value.kind == "DATE" or (value.kind == "STRING" and _DATE.fullmatch(value.text)))
-    return Json(f'"{_in_utc(value).date()}"', "date")
+def _date(values: Values, zone: str) -> Json:
+    _require(values.kind == "DATE" or (values.kind == "STRING" and _all_match(_DATE, values)))
+    return Json([f'"{moment.date()}"' for moment in _in_utc(values)], "date")
 
 
-def _timestamp(value: Value, zone: str) -> Json:
-    if value.kind != INSTANT:
-        _require(value.kind == "STRING" and _TIMESTAMP.fullmatch(value.text))
+def _timestamp(values: Values, zone: str) -> Json:
+    if values.kind != INSTANT:
+        _require(values.kind == "STRING" and _all_match(_TIMESTAMP, values))
         # Only DuckDB knows its rules for a zone, and how it reads a skipped or repeated hour.
-        _require(not zone or _offset_of(value.text))
-    text = _in_utc(value).isoformat(timespec="microseconds").rstrip("0").removesuffix(".")
-    return Json(f'"{text}Z"', "timestamp")
+        _require(not zone or all(map(_offset_of, values.texts)))
+    texts = (moment.isoformat(timespec="microseconds") for moment in _in_utc(values))
+    return Json([f'"{text.rstrip("0").removesuffix(".")}Z"' for text in texts], "timestamp")
+
+
+def _all_match(pattern: re.Pattern[str], values: Values) -> bool:
+    return all(map(pattern.fullmatch, values.texts))
 
 
 def _offset_of(text: str) -> str:
@@ -232,17 +245,21 @@ def _offset_of(text: str) -> str:
     return (found and found[3]) or ""
 
 
-def _in_utc(value: Value) -> datetime.datetime:
+def _in_utc(values: Values) -> list[datetime.datetime]:
     try:
-        if value.kind == "STRING":
-            given = datetime.datetime.fromisoformat(value.text)
-            moment = given.replace(tzinfo=None) - (given.utcoffset() or datetime.timedelta())
+        if values.kind == "STRING":
+            moments = [
+                given.replace(tzinfo=None) - offset
+                if (offset := given.utcoffset()) is not None
+                else given
+                for given in map(datetime.datetime.fromisoformat, values.texts)
+            ]
         else:
-            moment = _EPOCH + datetime.timedelta(microseconds=int(value.text))
+            moments = [_EPOCH + _MICROSECOND * int(text) for text in values.texts]
     except ValueError, OverflowError:
         raise NotPlain from None
-    _require(moment.year in _YEARS)
-    return moment
+    _require(min(moments).year in _YEARS and max(moments).year in _YEARS)
+    return moments
 
 
 def _require(condition: object) -> None:
@@ -250,7 +267,7 @@ def _require(condition: object) -> None:
         raise NotPlain
 
 
-_RULES: Final[Mapping[str, Callable[[Value, str], Json]]] = {
+_RULES: Final[Mapping[str, Callable[[Values, str], Json]]] = {
     "VARCHAR": _string,
     "DOUBLE": _double,
     "BOOLEAN": _boolean,

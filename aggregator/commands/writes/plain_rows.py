@@ -1,18 +1,17 @@
 """Builds the documents of plain VALUES for one collection, if no tailer could refuse them."""
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 import orjson
 
 from aggregator.commands.writes import plain_json
 from aggregator.commands.writes.columns import Fields
-from aggregator.commands.writes.plain_json import INSTANT, NULL, Json, NotPlain, Value
-from aggregator.commands.writes.plain_values import NOW, PARAMETER, Cell
+from aggregator.commands.writes.plain_columns import Given, Group, groups_of
+from aggregator.commands.writes.plain_json import NULL_TAG, Json, NotPlain
+from aggregator.commands.writes.plain_values import NOW, Cell
 from alder.catalog import paths
 from alder.catalog.model import Collection
-from alder.v1.query_pb2 import Parameter
 
 DOCUMENT_BYTES_MAX: Final = 64 << 10
 KEYS_MAX: Final = 1_000
@@ -28,19 +27,12 @@ def largest_document() -> bytes:
     return f'{{{members}"k":{nested},"text":"{"x" * DOCUMENT_BYTES_MAX}"}}'.encode()
 
 
-@dataclass(slots=True)
-class Documents:
+class Documents(NamedTuple):
     """Documents with their type declarations. ``adds_fields``: they may change the schema."""
 
-    values: list[bytes] = field(default_factory=list)
-    types: list[str | None] = field(default_factory=list)
-    adds_fields: bool = False
-
-    def extend(self, other: Documents) -> None:
-        """Adds the documents of another statement."""
-        self.values += other.values
-        self.types += other.types
-        self.adds_fields |= other.adds_fields
+    values: list[bytes]
+    types: list[str | None]
+    adds_fields: bool
 
 
 class RowFormat:
@@ -61,11 +53,12 @@ class RowFormat:
         ):
             raise NotPlain
         self._collection = collection
-        self._required = [self._paths.index(path) for path in required]
+        self._required = set(required)
         lengths = {one.name: one.length_max for one in settings.columns}
-        self._lengths = [(at, lengths[key]) for at, key in enumerate(keys) if lengths.get(key)]
+        self._lengths = [lengths.get(key, 0) for key in keys]
         self._targets = fields.of_keys(keys)
-        self._members = [orjson.dumps(key).decode() + ":" for key in keys]
+        members = (orjson.dumps(key).decode().replace("%", "%%") + ":%s" for key in keys)
+        self._template = "{" + ",".join(members) + "}"
         self._undeclared = {
             at: _known_tags(fields, path)
             for at, path in enumerate(self._paths)
@@ -73,62 +66,90 @@ class RowFormat:
         }
 
     def documents(
-        self, rows: Sequence[Sequence[Cell]], given: Mapping[str, Parameter], zone: str, now_us: int
+        self,
+        rows: Sequence[Sequence[Cell]],
+        given: Mapping[str, Given],
+        sets: int,
+        zone: str,
+        now_us: int,
     ) -> Documents:
-        """The documents of one statement. Raises NotPlain."""
-        made, declared = Documents(), dict[int, str]()
-        forms = set[tuple[int, object]]()
-        for cells in rows:
-            row = []
-            for at, (kind, text, cast) in enumerate(cells):
-                if kind == PARAMETER:
-                    value = plain_json.value_of(given[text])
-                elif kind == NOW and not cast:
-                    value = Value(INSTANT, str(now_us))
-                else:
-                    value = Value(kind, text)
-                row.append(one := plain_json.to_json(value, cast, self._targets[at], zone))
-                if one.tag and not one.tag.startswith(_SHOWN_BY_JSON):
-                    declared[at] = one.tag
-                if len(rows) > 1 and (cast or one is not NULL):
-                    forms.add((at, _form(kind, value, cast)))
-            made.values.append(self._document(row))
-            made.adds_fields |= any(
-                row[at].tag not in tags for at, tags in self._undeclared.items()
-            )
+        """The documents of a statement for each of its first sets. Raises NotPlain."""
+        count, adds_fields, is_mixed = len(rows) * sets, False, False
+        columns: list[Sequence[str]] = []
+        nested: list[Sequence[str]] = []
+        declared: dict[str, list[str]] = {}
+        """For each path that needs a declaration, its type in each statement."""
+        for at, cells in enumerate(zip(*rows, strict=True)):
+            groups = list(groups_of(cells, given, sets, now_us))
+            converted = [self._convert(at, group, zone) for group in groups]
+            columns.append(_in_order(groups, converted, count))
+            tags = {json.tag for json in converted}
+            adds_fields |= at in self._undeclared and not tags <= self._undeclared[at]
+            if "" in tags:
+                nested.append(_in_order(groups, [*map(_if_nested, converted)], count))
+            for group, (_, tag) in zip(groups, converted, strict=True):
+                if tag and not tag.startswith(_SHOWN_BY_JSON):
+                    own = declared.setdefault(self._paths[at], [""] * sets)
+                    for index in group.indexes:
+                        own[index // len(rows)] = tag
+            if len(rows) > 1:
+                is_mixed |= len(set(map(_form, groups)) - {("NULL", "")}) > 1
         # The general path declares types row by row if the values of a column differ in form.
-        is_mixed = len(forms) > len({at for at, _ in forms})
         if declared and is_mixed:
             raise NotPlain
-        tags = {self._paths[at]: declared[at] for at in sorted(declared)}
-        made.types = [orjson.dumps(tags).decode() if tags else None] * len(rows)
-        return made
+        values = list(map(str.encode, map(self._template.__mod__, zip(*columns, strict=True))))
+        if max(map(len, values)) > DOCUMENT_BYTES_MAX or len(columns) > KEYS_MAX:
+            raise NotPlain
+        for text in map("".join, zip(*nested, strict=True)):
+            # Counting characters overestimates the keys and the depth, and needs no parser.
+            has_many_keys = len(columns) + text.count(":") > KEYS_MAX
+            if has_many_keys or text.count("{") + text.count("[") > DEPTH_MAX:
+                raise NotPlain
+        types = _declarations(declared) if declared else [None] * sets
+        if len(rows) > 1:
+            types = [text for text in types for _ in rows]
+        return Documents(values, types, adds_fields)
 
-    def _document(self, row: Sequence[Json]) -> bytes:
-        collection = self._collection
-        for at in self._required:
-            path, tag = self._paths[at], row[at].tag
-            if (
-                tag == NULL.tag
-                or (path in collection.key_paths and tag not in {"int", "string"})
-                or (path == collection.settings.version_path and tag != "int")
-            ):
-                raise NotPlain
-        for at, length_max in self._lengths:
-            # Escapes overestimate the length, which the general path then counts exactly.
-            if len(row[at].text) > length_max + len('""') and row[at].tag != NULL.tag:
-                raise NotPlain
-        text = ",".join([key + one.text for key, one in zip(self._members, row, strict=True)])
-        document = f"{{{text}}}".encode()
-        # Counting characters overestimates the keys and the depth, and needs no parser.
-        nested = "".join([one.text for one in row if not one.tag])
-        if (
-            len(document) > DOCUMENT_BYTES_MAX
-            or len(row) + nested.count(":") > KEYS_MAX
-            or nested.count("{") + nested.count("[") > DEPTH_MAX
+    def _convert(self, at: int, group: Group, zone: str) -> Json:
+        """The JSON of some values of a column, which must meet its constraints."""
+        collection, path = self._collection, self._paths[at]
+        texts, tag = json = plain_json.to_json(group.values, group.cast, self._targets[at], zone)
+        if path in self._required and (
+            tag == NULL_TAG
+            or (path in collection.key_paths and tag not in {"int", "string"})
+            or (path == collection.settings.version_path and tag != "int")
         ):
             raise NotPlain
-        return document
+        # Escapes overestimate the length, which the general path then counts exactly.
+        length_max = self._lengths[at]
+        if length_max and tag != NULL_TAG and max(map(len, texts)) > length_max + len('""'):
+            raise NotPlain
+        return json
+
+
+def _in_order(groups: Sequence[Group], converted: Sequence[Json], count: int) -> Sequence[str]:
+    """The texts of a column's groups in the order of their documents."""
+    if len(groups) == 1 and groups[0].indexes == list(range(count)):
+        return converted[0].texts
+    texts = [""] * count
+    for group, json in zip(groups, converted, strict=True):
+        for index, text in zip(group.indexes, json.texts, strict=True):
+            texts[index] = text
+    return texts
+
+
+def _if_nested(json: Json) -> Json:
+    return Json([""] * len(json.texts), "") if json.tag else json
+
+
+def _declarations(declared: Mapping[str, Sequence[str]]) -> list[str | None]:
+    """The declaration of each statement, from the type that it gives each path."""
+    statements = list(zip(*declared.values(), strict=True))
+    texts: dict[tuple[str, ...], str | None] = {}
+    for tags in set(statements):
+        types = {path: tag for path, tag in zip(declared, tags, strict=True) if tag}
+        texts[tags] = orjson.dumps(types).decode() if types else None
+    return [texts[tags] for tags in statements]
 
 
 def _is_plain_name(key: str) -> bool:
@@ -139,14 +160,15 @@ def _known_tags(fields: Fields, path: str) -> frozenset[str]:
     """The types of values that leave the name and the SQL type of a field as they are."""
     tags = fields.schema.fields.get(path)
     if any(one.startswith(f"{path}.") for one in fields.schema.fields) or "json" in (tags or ()):
-        return (tags or frozenset()) | {"", NULL.tag}
-    return frozenset() if tags is None else tags | {NULL.tag}
+        return (tags or frozenset()) | {"", NULL_TAG}
+    return frozenset() if tags is None else tags | {NULL_TAG}
 
 
-def _form(kind: str, value: Value, cast: str) -> object:
+def _form(group: Group) -> object:
     """Equal only for values that :mod:`aggregator.commands.writes.literals` keeps in one column."""
-    if value.kind == "LIST":
-        return tuple(sorted({one.kind for one in value.elements}))
-    if value.kind in {"STRING", "INTEGER", "NUMERIC"} and not cast:
+    kind, _, elements = group.values
+    if kind == "LIST":
+        return tuple(sorted({one.kind for one in elements}))
+    if kind in {"STRING", "INTEGER", "NUMERIC"} and not group.cast:
         return "text"
-    return kind if kind == NOW else value.kind, cast
+    return NOW if group.is_clock else kind, group.cast

@@ -5,10 +5,10 @@ leaves every statement to that path whose outcome it can't be sure of.
 """
 
 import asyncio
-from collections.abc import Callable, Hashable, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import replace
-from itertools import chain
 from typing import Final, NamedTuple
 
 from aggregator.commands.model import Answer, Server
@@ -18,11 +18,11 @@ from aggregator.commands.writes.appending import Stored, commit_batch, inserted
 from aggregator.commands.writes.attempts import RACES
 from aggregator.commands.writes.columns import Fields
 from aggregator.commands.writes.insert import NO_SCHEMA, Insert, declared_types, fields_to_insert
+from aggregator.commands.writes.plain_columns import read_parameters
 from aggregator.commands.writes.plain_json import NotPlain
 from aggregator.commands.writes.plain_rows import Documents, RowFormat
 from aggregator.commands.writes.plain_values import PlainValues
 from aggregator.execution.model import Run
-from aggregator.statement import parameters
 from alder.catalog.model import Collection
 from alder.conversion import documents, log_records
 from alder.errors import AlderError
@@ -93,9 +93,9 @@ class QuickInserts:
         row_format = await self._format(run, collection, insert)
         if row_format is None or not await self._tailers_accept(run):
             return None
-        made, sets = self._documents(run, row_format, insert.values)
-        if not sets:
+        if (converted := self._documents(run, row_format, insert.values)) is None:
             return None
+        made, sets = converted
         sizes = [0] * len(made.values)
         batch = documents.Batch(made.values, sizes, made.types, sum(map(len, made.values)))
         try:
@@ -142,25 +142,28 @@ class QuickInserts:
 
     def _documents(
         self, run: Run, row_format: RowFormat, values: PlainValues
-    ) -> tuple[Documents, int]:
+    ) -> tuple[Documents, int] | None:
         """The documents of the leading sets of parameters that are plain, and their number."""
-        request, made, sets, size_bytes = run.request, Documents(), 0, 0
-        more = (one.elements for one in request.more_parameters)
         sets_max, now_us = VALUES_MAX // sum(map(len, values.rows)), self._wall_clock_us()
-        given: Sequence[query_pb2.Parameter]
-        with suppress(NotPlain, AlderError):
-            zone = run.zone
-            for given in chain([request.parameters], more):
-                by_name = parameters.by_name(given)
-                if sets == sets_max or by_name.keys() != values.parameters:
-                    break
-                own = row_format.documents(values.rows, by_name, zone, now_us)
-                size_bytes += sum(map(len, own.values)) + len(own.types[0] or "") * len(own.types)
-                if size_bytes > documents.MESSAGE_BYTES_MAX:
-                    break
-                made.extend(own)
-                sets += 1
-        return made, sets
+        try:
+            zone, (given, sets) = run.zone, read_parameters(run.request, sets_max)
+        except AlderError:
+            return None
+        if given.keys() != values.parameters:
+            return None
+
+        def convert(count: int) -> Documents | None:
+            try:
+                made = row_format.documents(values.rows, given, count, zone, now_us)
+            except NotPlain:
+                return None
+            size_bytes = sum(map(len, made.values)) + sum(map(len, filter(None, made.types)))
+            return made if size_bytes <= documents.MESSAGE_BYTES_MAX else None
+
+        if (made := convert(sets)) is None:
+            sets = bisect_left(range(1, sets), True, key=lambda count: convert(count) is None)
+            made = convert(sets) if sets else None
+        return made and (made, sets)
 
     async def _tailers_accept(self, run: Run) -> bool:
         """True if the limits in the tailers' settings are no lower than those of plain rows."""

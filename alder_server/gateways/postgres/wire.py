@@ -71,18 +71,12 @@ class Wire(asyncio.Protocol):
         """The type byte of the next message, or empty if that byte has not arrived yet."""
         return bytes(self._received[:1])
 
-    def peek(self) -> Iterator[tuple[bytes, bytes, int]]:
-        """Yields the type byte, payload and end of each whole message that is still unread."""
-        received, begin = self._received, 0
-        while begin + 5 <= len(received):
-            end = begin + 1 + int.from_bytes(received[begin + 1 : begin + 5])
-            if not begin + 5 <= end <= len(received):
-                return
-            yield bytes(received[begin : begin + 1]), bytes(received[begin + 5 : end]), end
-            begin = end
+    def peek(self, size_bytes_max: int) -> bytes:
+        """The beginning of what has arrived and is still unread. It may end inside a message."""
+        return bytes(self._received[:size_bytes_max])
 
     def skip(self, end: int) -> None:
-        """Discards the messages up to an end that :meth:`peek` has reported."""
+        """Discards the messages up to an end in the result of :meth:`peek`."""
         del self._received[:end]
 
     async def first_message(self) -> bytes:

@@ -19,7 +19,7 @@ from aggregator.commands.writes.quick_insert import QuickInserts
 from alder.common_errors import invalid
 from alder.conversion import log_records
 from alder.conversion.arrow_ipc import from_bytes
-from alder.conversion.parameters import to_proto
+from alder.conversion.parameters import to_proto, to_sets
 from alder.errors import AlderError
 from alder.v1.log_pb2 import AppendResponse
 from alder.v1.query_pb2 import ExecuteRequest
@@ -178,8 +178,7 @@ class Observed:
 
     async def run(self, sql, values=(), zone="", more=()):
         request = ExecuteRequest(sql=sql, parameters=to_proto(values), time_zone=zone)
-        for one in more:
-            request.more_parameters.add(elements=to_proto(one))
+        request.more_parameters.CopyFrom(to_sets(more))
         self.records = []
         try:
             [response] = [one async for one in self.server.aggregator.execute(request)]

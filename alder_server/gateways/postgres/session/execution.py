@@ -1,7 +1,7 @@
 """Executes a session's statements, for both the simple and the extended query protocol."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from typing import Final
@@ -11,7 +11,7 @@ from pygwire import messages
 
 from alder.conversion.arrow_ipc import SMALL_BYTES, exceeds
 from alder.sql.tokens import ROW_VERBS
-from alder.v1.query_pb2 import Parameter
+from alder.v1.query_pb2 import ParameterSets
 from alder_common.sql.postgres_dialect import DATABASE
 from alder_server.gateways.postgres.copying.incoming import Reader
 from alder_server.gateways.postgres.copying.outgoing import Writer
@@ -109,7 +109,7 @@ class Executor:
             end = messages.EmptyQueryResponse()
         self._complete(statement, end)
 
-    async def insert(self, portal: Portal, more: Sequence[Sequence[Parameter]]) -> list[str]:
+    async def insert(self, portal: Portal, more: ParameterSets) -> list[str]:
         """Executes an INSERT, and in the same append for the first sets of ``more`` if it can.
 
         Sends only the portal's own command tag. Returns the tags of the further sets that ran.
@@ -182,7 +182,7 @@ class Executor:
         return ""
 
     async def _write(
-        self, query: Query, portal: Portal, more: Sequence[Sequence[Parameter]] = ()
+        self, query: Query, portal: Portal, more: ParameterSets | None = None
     ) -> list[str]:
         """Returns a command tag for each time that the statement ran."""
         counts = await self._queries.write(query, portal.values, more)

@@ -2,8 +2,9 @@
 
 import datetime
 import re
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal
+from functools import partial
 from itertools import pairwise
 from typing import Final
 
@@ -12,8 +13,10 @@ from pygwire import messages
 from alder.conversion.parameters import Value
 from alder.sql.tokens import tokens
 from alder_server.gateways.postgres.errors import PgError, State
+from alder_server.gateways.postgres.session.portals import Prepared
+from alder_server.gateways.postgres.session.settings import Settings
 from alder_server.gateways.postgres.types import ARRAYS, ELEMENTS, Oid
-from alder_server.gateways.postgres.values.reading import HAS_OFFSET, read
+from alder_server.gateways.postgres.values.reading import HAS_OFFSET, Reader, read, reader_of
 from alder_server.gateways.postgres.values.rows import each_format
 
 PARAMETERS_MAX: Final = 65_535
@@ -109,42 +112,59 @@ def needs_types(bind: messages.Bind, oids: Sequence[int]) -> bool:
     )
 
 
-def with_local_texts(
-    bind: messages.Bind, oids: Sequence[int], inferred: Container[int]
-) -> list[int]:
-    """Gives the type text to the times that lack an offset, so that they get the session's zone.
-
-    A declared ``timestamp`` keeps its type, because its meaning depends on the dialect.
-    """
-    types, formats = list(oids), each_format(bind.param_formats, len(bind.param_values))
-    for at, (data, oid, code) in enumerate(zip(bind.param_values, oids, formats, strict=False)):
-        element = ELEMENTS.get(oid, oid)
-        is_time = element == Oid.TIMESTAMPTZ or (element == Oid.TIMESTAMP and at in inferred)
-        if is_time and data and not code:
-            texts = data.decode(errors="replace").split(",")
-            if not all(HAS_OFFSET.search(one) or "NULL" in one for one in texts):
-                types[at] = ARRAYS[Oid.TEXT] if oid in ELEMENTS else Oid.TEXT
-    return types
-
-
-def values_of(bind: messages.Bind, oids: Sequence[int]) -> list[Value]:
+def values_of(bind: messages.Bind, prepared: Prepared, settings: Settings) -> list[Value]:
     """Decodes the values of a Bind message. Untyped values stay text and are coerced later."""
-    if len(bind.param_values) != len(oids):
+    if len(bind.param_values) != len(prepared.oids):
         raise PgError(
             State.PROTOCOL_VIOLATION,
-            f"the statement has {len(oids)} parameters, but {len(bind.param_values)} values were "
-            "sent",
+            f"the statement has {len(prepared.oids)} parameters, but {len(bind.param_values)} "
+            "values were sent",
         )
-    sent = zip(bind.param_values, oids, each_format(bind.param_formats, len(oids)), strict=True)
-    return [read(data, oid or Oid.TEXT, bool(code)) for data, oid, code in sent]
-
-
-def with_local_times(values: Sequence[Value], oids: Sequence[int]) -> list[Value]:
-    """Turns each ``timestamp`` into a string, because the aggregator would take it for UTC."""
+    sent = zip(bind.param_values, each_format(bind.param_formats, len(prepared.oids)), strict=True)
     return [
-        str(value) if oid == Oid.TIMESTAMP and value is not None else value
-        for value, oid in zip(values, oids, strict=True)
+        None if data is None else _read(prepared, at, bool(code), settings, data)
+        for at, (data, code) in enumerate(sent)
     ]
+
+
+def readers_of(bind: messages.Bind, prepared: Prepared, settings: Settings) -> list[Reader]:
+    """For each parameter, what :func:`values_of` does with a value in this message's format.
+
+    A reader also fails for a value that :func:`needs_types`.
+    """
+    readers: list[Reader] = []
+    formats = each_format(bind.param_formats, len(prepared.oids))
+    for at, (oid, code) in enumerate(zip(prepared.oids, formats, strict=True)):
+        if oid == UNTYPED:
+            readers.append(_refuse if code else _read_untyped)
+        elif ELEMENTS.get(oid, oid) in (Oid.TIMESTAMP, Oid.TIMESTAMPTZ):
+            readers.append(partial(_read, prepared, at, bool(code), settings))
+        else:
+            readers.append(reader_of(oid, bool(code)))
+    return readers
+
+
+def _read(prepared: Prepared, at: int, is_binary: bool, settings: Settings, data: bytes) -> Value:
+    declared = oid = prepared.oids[at] or Oid.TEXT
+    element = ELEMENTS.get(oid, oid)
+    # A time without an offset stays text, so that it gets the session's zone. A declared
+    # `timestamp` keeps its type, because its meaning depends on the dialect.
+    is_time = element == Oid.TIMESTAMPTZ or (element == Oid.TIMESTAMP and at in prepared.inferred)
+    if settings.zone and is_time and data and not is_binary:
+        texts = data.decode(errors="replace").split(",")
+        if not all(HAS_OFFSET.search(one) or "NULL" in one for one in texts):
+            oid = ARRAYS[Oid.TEXT] if oid in ELEMENTS else Oid.TEXT
+    value = read(data, oid, is_binary)
+    # As a time, the aggregator would take a `timestamp` for UTC.
+    return str(value) if settings.is_postgres and declared == Oid.TIMESTAMP else value
+
+
+def _read_untyped(data: bytes) -> Value:
+    return _refuse(data) if _UNLIKE_SQL.match(data) else data.decode()
+
+
+def _refuse(data: bytes) -> Value:
+    raise ValueError("the parameter's type must be inferred first")
 
 
 def _places(sql: str) -> Iterator[tuple[int, int]]:

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final
 
 import pyarrow as pa
@@ -186,15 +186,8 @@ class Session:
         prepared = self._executor.statements.get(message.statement)
         if parameters.needs_types(message, prepared.oids):
             await self._infer(prepared)
-        oids = prepared.oids
-        if self._queries.settings.zone:
-            oids = parameters.with_local_texts(message, oids, prepared.inferred)
-        if len(payload) > _SHORT_BYTES:
-            values = await asyncio.to_thread(parameters.values_of, message, oids)
-        else:
-            values = parameters.values_of(message, oids)
-        if self._queries.settings.is_postgres:
-            values = parameters.with_local_times(values, prepared.oids)
+        read = partial(parameters.values_of, message, prepared, self._queries.settings)
+        values = await asyncio.to_thread(read) if len(payload) > _SHORT_BYTES else read()
         await self._open(
             message.portal, Portal(prepared, values, message.result_formats, len(payload))
         )

@@ -2,7 +2,7 @@
 
 import itertools
 import json
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import suppress
 
 import pyarrow as pa
@@ -95,7 +95,7 @@ class Queries:
         self,
         query: Query,
         values: Sequence[Value],
-        more: Iterable[Sequence[query_pb2.Parameter]] = (),
+        more: query_pb2.ParameterSets | None = None,
     ) -> list[int]:
         """Runs a statement that changes something, and perhaps again for the first of ``more``.
 
@@ -105,8 +105,8 @@ class Queries:
             await self.transactions.open_session()
         request = self._request(query, values)
         request.inserted_replaces_result = True
-        for parameters in more:
-            request.more_parameters.add(elements=parameters)
+        if more and more.count:
+            request.more_parameters.CopyFrom(more)
         responses = [
             one async for one in self._backend.query.execute(request, self.settings.timeout_s)
         ]
@@ -117,7 +117,7 @@ class Queries:
         if trailer.HasField("inserted"):
             self._report(trailer.inserted.position)
             return [trailer.inserted.rows] * trailer.inserted.sets
-        runs = trailer.rows if request.more_parameters else 1
+        runs = trailer.rows if request.more_parameters.count else 1
         rows = join_chunks([one.arrow for one in responses]).slice(0, runs).to_pylist()
         self._report(rows[0].get("position") if rows else None)
         return [int(row.get("rows", 0)) for row in rows] or [0]

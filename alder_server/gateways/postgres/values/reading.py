@@ -10,7 +10,7 @@ import struct
 import uuid
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any, Final
 
 from alder.conversion.parameters import Value
@@ -33,13 +33,28 @@ HAS_OFFSET: Final = re.compile(r"\d[T ]\d[\d:.,]* ?[-+Zz]")
 _NAMES: Final[Mapping[int, str]] = {oid: oid.name.lower() for oid in Oid}
 
 
+MALFORMED: Final = ValueError, LookupError, ArithmeticError, struct.error
+Reader = Callable[[bytes], Value]
+"""Decodes a value that is not NULL. Raises one of :data:`MALFORMED`."""
+
+
+@lru_cache(maxsize=256)
+def reader_of(oid: int, binary: bool) -> Reader:
+    """The function that decodes the values of a type in one format."""
+    if binary:
+        return _BINARY_READERS.get(oid) or partial(_from_binary, oid=oid)
+    if oid in ELEMENTS or oid in _TEXT_READERS:
+        return lambda data: _from_text(data.decode(), oid)
+    return bytes.decode
+
+
 def read(data: bytes | None, oid: int, binary: bool) -> Value:
     """Decodes one value of the type ``oid``. Raises PgError if the data is malformed."""
     if data is None:
         return None
     try:
-        return _from_binary(data, oid) if binary else _from_text(data.decode(), oid)
-    except (ValueError, LookupError, ArithmeticError, struct.error) as error:
+        return reader_of(oid, binary)(data)
+    except MALFORMED as error:
         name = "one-dimensional array" if oid in ELEMENTS else _NAMES.get(oid, f"type {oid}")
         shown = "a binary value" if binary else repr(data[:80].decode(errors="replace"))
         message = f"{shown} is not a valid {name}"
@@ -116,6 +131,11 @@ def _number(layout: str, data: bytes) -> Any:
     return struct.unpack(layout, data)[0]
 
 
+def _unpacking(layout: str) -> Reader:
+    unpack = struct.Struct(layout).unpack
+    return lambda data: unpack(data)[0]
+
+
 def _binary_decimal(data: bytes) -> Decimal | float:
     count, weight, sign, scale = struct.unpack_from("!HhHH", data)
     if sign in _NOT_FINITE:
@@ -162,13 +182,13 @@ _BINARY_READERS: Final[Mapping[int, Callable[[bytes], Value]]] = {
         (Oid.TEXT, Oid.VARCHAR, Oid.BPCHAR, Oid.NAME, Oid.CHAR, Oid.JSON), bytes.decode
     ),
     **dict.fromkeys((Oid.TIMESTAMP, Oid.TIMESTAMPTZ), _binary_timestamp),
-    Oid.BOOL: partial(_number, "!?"),
-    Oid.INT2: partial(_number, "!h"),
-    Oid.INT4: partial(_number, "!i"),
-    Oid.INT8: partial(_number, "!q"),
-    Oid.OID: partial(_number, "!I"),
-    Oid.FLOAT4: partial(_number, "!f"),
-    Oid.FLOAT8: partial(_number, "!d"),
+    Oid.BOOL: _unpacking("!?"),
+    Oid.INT2: _unpacking("!h"),
+    Oid.INT4: _unpacking("!i"),
+    Oid.INT8: _unpacking("!q"),
+    Oid.OID: _unpacking("!I"),
+    Oid.FLOAT4: _unpacking("!f"),
+    Oid.FLOAT8: _unpacking("!d"),
     Oid.NUMERIC: _binary_decimal,
     Oid.BYTEA: bytes,
     Oid.DATE: _binary_date,
