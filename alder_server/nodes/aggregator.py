@@ -226,6 +226,10 @@ async def _start_process(
     )
     if number == MAIN:
         await metrics(stack, config)
+        announcements = Supervisor()
+        follow = partial(aggregator.commit_marks.follow, log, config.node_id)
+        announcements.supervise("announcements of commits", follow)
+        stack.push_async_callback(announcements.close)
     queries: Aggregator | InStep = aggregator
     if siblings:
         await serve(stack, siblings.address(name), {QUERY: aggregator})
