@@ -953,7 +953,7 @@ class AccelerateResponse(_message.Message):
     def __init__(self, revision: _Optional[int] = ...) -> None: ...
 
 class RegisterPartitionsRequest(_message.Message):
-    __slots__ = ("collection", "source", "found", "topic_id", "files", "known_files", "table_format", "table_folder", "gone", "is_partial", "round", "searched_us", "ambiguity", "renamed")
+    __slots__ = ("collection", "source", "found", "topic_id", "files", "known_files", "table_format", "table_folder", "gone", "is_partial", "round", "searched_us", "ambiguity", "renamed", "collection_id")
     class RenamedEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -975,6 +975,7 @@ class RegisterPartitionsRequest(_message.Message):
     SEARCHED_US_FIELD_NUMBER: _ClassVar[int]
     AMBIGUITY_FIELD_NUMBER: _ClassVar[int]
     RENAMED_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     collection: str
     source: str
     found: _containers.RepeatedCompositeFieldContainer[SourcePartition]
@@ -989,7 +990,8 @@ class RegisterPartitionsRequest(_message.Message):
     searched_us: int
     ambiguity: str
     renamed: _containers.ScalarMap[str, str]
-    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., searched_us: _Optional[int] = ..., ambiguity: _Optional[str] = ..., renamed: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    collection_id: int
+    def __init__(self, collection: _Optional[str] = ..., source: _Optional[str] = ..., found: _Optional[_Iterable[_Union[SourcePartition, _Mapping]]] = ..., topic_id: _Optional[str] = ..., files: _Optional[_Union[FileList, _Mapping]] = ..., known_files: _Optional[int] = ..., table_format: _Optional[str] = ..., table_folder: _Optional[str] = ..., gone: _Optional[_Iterable[_Union[GoneRange, _Mapping]]] = ..., is_partial: _Optional[bool] = ..., round: _Optional[int] = ..., searched_us: _Optional[int] = ..., ambiguity: _Optional[str] = ..., renamed: _Optional[_Mapping[str, str]] = ..., collection_id: _Optional[int] = ...) -> None: ...
 
 class SettleFilesRequest(_message.Message):
     __slots__ = ("collection", "collection_id", "source", "worker", "round", "refusal", "begin", "finish")
@@ -1070,12 +1072,14 @@ class ChangeSourcesRequest(_message.Message):
     def __init__(self, collection: _Optional[str] = ..., sources: _Optional[_Iterable[str]] = ..., paused: _Optional[bool] = ..., seeks: _Optional[_Iterable[_Union[PartitionSeek, _Mapping]]] = ..., epoch: _Optional[int] = ..., add_urls: _Optional[_Iterable[str]] = ..., listed: _Optional[_Union[ListedTopics, _Mapping]] = ..., remove_sources: _Optional[_Iterable[str]] = ..., keep_slots: _Optional[bool] = ..., copy_again: _Optional[bool] = ..., log_partitions: _Optional[int] = ..., owner_proof: _Optional[str] = ..., within: _Optional[_Iterable[str]] = ..., removed: _Optional[str] = ...) -> None: ...
 
 class ListedTopics(_message.Message):
-    __slots__ = ("source", "topics")
+    __slots__ = ("source", "topics", "collection_id")
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     source: str
     topics: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, source: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ...) -> None: ...
+    collection_id: int
+    def __init__(self, source: _Optional[str] = ..., topics: _Optional[_Iterable[str]] = ..., collection_id: _Optional[int] = ...) -> None: ...
 
 class ChangeSourcesResponse(_message.Message):
     __slots__ = ("collection", "revision")

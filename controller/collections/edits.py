@@ -152,12 +152,7 @@ def _changes_of(
     end_offsets: EndOffsets,
 ) -> Sequence[Change]:
     snapshot, name = state.snapshot, edited_name(edit)
-    if edit.collection_id:
-        named = snapshot.collections.get(name)
-        if named is None or named.collection_id != edit.collection_id:
-            raise conflict(
-                f"{name.partition('#')[0]} was dropped, renamed or replaced meanwhile; try again"
-            )
+    requests.check_same(snapshot, name, edit.collection_id)
     match edit.WhichOneof("change"):
         case "drop":
             return drop_changes(state, edit.drop)

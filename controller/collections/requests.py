@@ -26,7 +26,7 @@ from alder.catalog.periods import PERIOD_US_MAX
 from alder.catalog.positions import HISTORY
 from alder.catalog.source_kinds import is_file_url, kind_of
 from alder.catalog.sources import Source, SourcePartition
-from alder.common_errors import invalid, over_limit, unsupported
+from alder.common_errors import conflict, invalid, over_limit, unsupported
 from alder.errors import AlderError, Reason
 from alder.sql.tokens import name_of, tokens
 from alder.v1 import catalog_pb2
@@ -308,6 +308,14 @@ def unknown_collection(name: str, collections: Iterable[str]) -> AlderError:
     near = difflib.get_close_matches(name, sorted(filter(IDENTITY.get().sees, public)), n=1)
     hint = f"; did you mean {near[0]}?" if near else ""
     return AlderError(Reason.UNKNOWN_COLLECTION, f"there is no collection {name!r}{hint}")
+
+
+def check_same(snapshot: Snapshot, name: str, collection_id: int) -> None:
+    """Raises AlderError(CONFLICT) unless the name has the collection with this id, or that is 0."""
+    named = snapshot.collections.get(name)
+    if collection_id and (named is None or named.collection_id != collection_id):
+        shown = name.partition("#")[0]
+        raise conflict(f"{shown} was dropped, renamed or replaced meanwhile; try again")
 
 
 def found_source(collection: Collection, name: str) -> Source:

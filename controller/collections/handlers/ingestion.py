@@ -36,6 +36,7 @@ class IngestionHandlers(Handlers):
 
         def decide(state: CatalogState) -> Sequence[Change]:
             collection = self._collection(state, request.collection)
+            requests.check_same(state.snapshot, request.collection, request.listed.collection_id)
             return sources.changed(state, collection, request, self._settings)
 
         if request.log_partitions:
@@ -89,6 +90,7 @@ class IngestionHandlers(Handlers):
 
         def decide(state: CatalogState) -> Sequence[Change]:
             collection = self._collection(state, request.collection)
+            requests.check_same(state.snapshot, request.collection, request.collection_id)
             return registration(state.snapshot, collection, request, self._settings)
 
         state = await self._catalog.change(decide)

@@ -66,6 +66,7 @@ class Discovery:
         settings: TailerSettings,
     ) -> None:
         self.collection = collection.name
+        self._collection_id = collection.collection_id
         self.errors: dict[int, str] = {}
         self.warning = ""
         self.follow(collection, source)
@@ -207,6 +208,7 @@ class Discovery:
     async def _switch_to_table(self, source: Source, table: Table) -> None:
         request = catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,
+            collection_id=self._collection_id,
             source=source.name,
             table_format=table.format.lower(),
             table_folder=table.url,
@@ -245,6 +247,7 @@ class Discovery:
         request = partial(
             catalog_pb2.RegisterPartitionsRequest,
             collection=self.collection,
+            collection_id=self._collection_id,
             source=source.name,
             searched_us=search.begun_us,
         )

@@ -32,6 +32,7 @@ class TopicDiscovery:
     source: Source
     settings: TailerSettings
     clients: KafkaClients
+    collection_id: int = 0
     errors: dict[int, str] = field(default_factory=dict, init=False)
     warning: str = field(default="", init=False)
     _listed: list[str] | None = field(default=None, init=False)
@@ -72,6 +73,7 @@ class TopicDiscovery:
 
     async def _report_topics(self, topics: list[str]) -> None:
         listed = catalog_pb2.ListedTopics(source=self.source.name, topics=topics)
+        listed.collection_id = self.collection_id
         request = catalog_pb2.ChangeSourcesRequest(collection=self.collection, listed=listed)
         # Sources don't change during a rebuild; new topics are added after it.
         with ignoring(Reason.CONFLICT):
@@ -92,6 +94,7 @@ class TopicDiscovery:
         begins = {} if source.topic_id else begin_offsets(source, topic.partitions, self.clients)
         return catalog_pb2.RegisterPartitionsRequest(
             collection=self.collection,
+            collection_id=self.collection_id,
             source=source.name,
             found=[
                 catalog_pb2.SourcePartition(partition=number, begin_offset=begins.get(number, 0))

@@ -42,7 +42,9 @@ class Driver(SourceDriver):
     def discovery(
         self, catalog: CatalogClient, collection: Collection, source: Source
     ) -> TopicDiscovery:
-        return TopicDiscovery(catalog, collection.name, source, self.settings, self.kafka)
+        return TopicDiscovery(
+            catalog, collection.name, source, self.settings, self.kafka, collection.collection_id
+        )
 
     async def poll_ends(self, partitions: Sequence[Polled]) -> None:
         topics: dict[str, list[Polled]] = {}

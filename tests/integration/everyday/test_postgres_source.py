@@ -512,3 +512,19 @@ def test_a_snapshot_gives_way_to_a_migration(t, monkeypatch):
     with ThreadPoolExecutor() as threads:
         run_connector(t, on_append, lambda: migrations and migrations[0].done())
     assert sum(counts) < 300_000
+
+
+def test_a_slot_begins_with_the_commit_and_outlasts_a_rename(t):
+    t.write("CREATE TABLE @ (id int PRIMARY KEY); INSERT INTO @ VALUES (1)")
+    slots = "SELECT slot_name FROM pg_replication_slots"
+    with t.db.transaction():
+        t.db.execute(f"CREATE TABLE first WITH (source = '{t.pg.url(t.name, 'app')}')")
+        assert not t.write(slots)
+    assert t.read("SELECT id FROM first") == [(1,)]
+    slot = t.write(slots)
+    t.db.execute(f"ALTER TABLE first RENAME TO {t.name}")
+    t.write("INSERT INTO @ VALUES (2)")
+    t.check()
+    assert (t.write(slots), t.copy()) == (slot, 0)
+    t.db.execute(f"CREATE OR REPLACE TABLE {t.name} AS SELECT 1 AS id")
+    assert not t.write(slots)

@@ -57,7 +57,7 @@ _RPCS = {
         "Append Producer": APPEND,
         "Offsets": ANY_RIGHT,
         "Read": RECORDS,
-        "CreateTopic DeleteTopic": NODES,
+        "CreateTopic DeleteTopic RoundCut AwaitAnnouncement": NODES,
     },
     "Proof": {"Digest Probe CheckStored": RECORDS},
     "Query": {

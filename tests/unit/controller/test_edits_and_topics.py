@@ -11,6 +11,7 @@ from log_records import records_of
 from log_scenario import append, message, refused
 
 from alder.auth.model import Identity
+from alder.catalog.file_blocks import ListedFile, list_of
 from alder.common_errors import ignoring, unavailable
 from alder.errors import Reason
 from alder.v1 import catalog_pb2, leaf_pb2, log_pb2
@@ -264,5 +265,23 @@ def test_a_replacement_stays_in_the_colocation_group(tmp_path):
         mate = (await create(controller, "b", key_path="id", colocate_with="a")).collection
         new = await create(controller, "a", key_path="id", colocate_with="a", is_private=True)
         assert (new.collection.group, new.collection.shards) == (mate.group, mate.shards)
+
+    run(tmp_path, scenario)
+
+
+def test_files_that_were_found_before_a_swap_do_not_reach_the_other_collection(tmp_path):
+    async def scenario(controller, log):
+        for name in "ab":
+            await create(controller, name, source_urls=[f"file:///{name}/*.jsonl"])
+        request = catalog_pb2.RegisterPartitionsRequest(
+            collection="a",
+            collection_id=controller.snapshot.collections["a"].collection_id,
+            source="file1",
+            files=list_of([ListedFile("/a/1.jsonl", "1:1")]),
+        )
+        await edit(controller, *swap("a", "b"))
+        await refused(controller.register_partitions(request), Reason.CONFLICT)
+        request.collection = "b"
+        assert (await controller.register_partitions(request)).source.partitions
 
     run(tmp_path, scenario)
