@@ -112,7 +112,7 @@ async def _log_lags(
     """The lag of each shard behind the log; infinite if the log has lost the shard's position."""
     if all(source.name != LOG_SOURCE for source in collection.sources):
         return dict.fromkeys(positions, Lag())
-    request = log_pb2.OffsetsRequest(topic=collection.log_topic)
+    request = log_pb2.OffsetsRequest(topic=collection.log_topic, topic_id=collection.topic_id)
     bounds = (await log.offsets(request, timeout_s=timeout_s)).partitions
     behind = _behind(bounds, positions)
     begins = {entry.partition: entry.begin_offset for entry in bounds}

@@ -71,6 +71,14 @@ class Wire(asyncio.Protocol):
         """The type byte of the next message, or empty if that byte has not arrived yet."""
         return bytes(self._received[:1])
 
+    async def is_sync_next(self) -> bool:
+        """True if the next message is Sync, or a Flush that has arrived together with a Sync.
+
+        It waits for that message, which a client must send before it can expect a response.
+        """
+        await self._wait_for(1)
+        return self._received.startswith((b"S", b"H\0\0\0\4S"))
+
     def peek(self, size_bytes_max: int) -> bytes:
         """The beginning of what has arrived and is still unread. It may end inside a message."""
         return bytes(self._received[:size_bytes_max])

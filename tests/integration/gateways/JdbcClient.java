@@ -10,6 +10,7 @@ public class JdbcClient {
             print("session", connection.getSchema() + " " + connection.isValid(0));
             prepared(connection);
             inPortions(connection);
+            transactions(connection);
         }
     }
 
@@ -53,6 +54,32 @@ public class JdbcClient {
         List<String> numbers = rows(query.executeQuery("SELECT n FROM range(1000) t(n)"), "n");
         print("fetched", numbers.stream().mapToLong(Long::parseLong).sum());
         connection.commit();
+    }
+
+    static void transactions(Connection connection) throws SQLException {
+        Statement statement = connection.createStatement();
+        statement.execute("CREATE TABLE by_jdbc (id int PRIMARY KEY, name text)");
+        PreparedStatement insert = connection.prepareStatement("INSERT INTO by_jdbc VALUES (?, ?)");
+        for (int id = 0; id < 300; id++) {
+            insert.setInt(1, id);
+            insert.setString(2, "row " + id);
+            insert.addBatch();
+        }
+        int inserted = Arrays.stream(insert.executeBatch()).sum();
+        connection.commit();
+
+        connection.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE);
+        statement.execute("DELETE FROM by_jdbc");
+        connection.rollback();
+
+        int deleted = statement.executeUpdate("DELETE FROM by_jdbc WHERE id < 100");
+        Savepoint savepoint = connection.setSavepoint();
+        statement.execute("DROP TABLE by_jdbc");
+        connection.rollback(savepoint);
+        connection.setAutoCommit(true);
+        List<String> left = rows(statement.executeQuery("SELECT count(*) AS n FROM by_jdbc"), "n");
+        print("transactions", inserted + " " + deleted + " " + left);
+        statement.execute("DROP TABLE by_jdbc");
     }
 
     static List<String> rows(ResultSet result, String... columns) throws SQLException {

@@ -128,11 +128,11 @@ def pipeline(values):
 
 
 @pytest.mark.parametrize(("wrong", "answer"), [(b"x", "2 22P02"), (b"\xff", "22P02")])
-def test_a_pipeline_stops_at_the_run_that_fails(server, connection, appends, wrong, answer):
+def test_a_run_that_fails_undoes_its_pipeline(server, connection, appends, wrong, answer):
     with RawClient(server.pg_port, password=server.token) as client:
         said = client.ask(*pipeline([b"1", b"2", b"3", wrong, b"4"]))
     assert said == f"1 2 C 2 C 2 C {answer} Z"
-    assert ([n for n, *_ in stored(connection)], appends) == ([1, 2, 3], [3])
+    assert ([n for n, *_ in stored(connection)], appends) == ([], [3])
 
 
 def test_no_run_is_acknowledged_if_the_append_fails(server, monkeypatch):
@@ -142,6 +142,35 @@ def test_no_run_is_acknowledged_if_the_append_fails(server, monkeypatch):
     monkeypatch.setattr(quick_insert, "commit_batch", fail)
     with RawClient(server.pg_port, password=server.token) as client:
         assert "C" not in client.ask(*pipeline([b"1", b"2"])).split()
+
+
+def test_a_pipeline_commits_at_its_sync(server, connection):
+    *first, sync = pipeline([b"1", b"2"])
+    with RawClient(server.pg_port, password=server.token) as client:
+        assert client.ask(*first, messages.Flush(), until="C") == "1 2 C"
+        assert stored(connection) == []
+        assert client.ask(sync) == "2 C Z"
+    assert [n for n, *_ in stored(connection)] == [1, 2]
+
+
+def test_a_pipeline_reports_a_conflict_at_its_sync(server, connection):
+    connection.execute("INSERT INTO t (n) VALUES (1)")
+    update = messages.Parse("", "UPDATE t SET n = n + 10", []), messages.Bind("", "", [], [], [])
+    with RawClient(server.pg_port, password=server.token) as client:
+        assert client.ask(*update, messages.Execute("", 0), messages.Flush(), until="C") == "1 2 C"
+        connection.execute("UPDATE t SET n = n + 1")
+        assert client.ask(messages.Sync()) == "40001 Z"
+    assert [n for n, *_ in stored(connection)] == [2]
+
+
+def test_begin_takes_over_the_earlier_runs_of_a_pipeline(server, connection):
+    with connected(server.pg_port, password=server.token) as pg:
+        with pg.pipeline():
+            pg.execute("INSERT INTO t (n) VALUES (%s)", [1])
+            pg.execute("BEGIN")
+        assert pg.execute("SELECT n FROM t").fetchall() == [(1,)]
+        pg.execute("ROLLBACK")
+    assert stored(connection) == []
 
 
 def test_a_rollback_undoes_every_run(server):

@@ -273,6 +273,7 @@ def test_jdbc(server, database):
         "session": "public true",
         "prepared": "[1 2.50 2026-01-31 [hot, a,b] int8]",
         "fetched": "499500",
+        "transactions": "300 100 [200]",
     }
 
 

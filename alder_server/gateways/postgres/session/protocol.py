@@ -41,6 +41,7 @@ _COPY_KINDS: Final = (b"d", b"c", b"f")
 A client keeps sending them until it learns that its COPY has failed.
 """
 logger = logging.getLogger(__name__)
+type Handler = Callable[[Session, bytes], Awaitable[None]]
 
 
 class Session:
@@ -71,7 +72,7 @@ class Session:
                 elif kind == b"H":
                     await self._wire.flush()
                 elif kind in REQUESTS and not skipping:
-                    succeeded = await self._answer(kind, payload)
+                    succeeded = await self._answer(*REQUESTS[kind], payload)
                     if kind in (b"Q", b"F"):
                         await self._ready()
                     else:
@@ -92,9 +93,8 @@ class Session:
         if self._running and not self._running.expired() and not self._transactions.is_committing:
             self._running.reschedule(0)
 
-    async def _answer(self, kind: bytes, payload: bytes) -> bool:
+    async def _answer(self, name: str, handle: Handler, payload: bytes) -> bool:
         """Handles one request message. Returns false if it failed and the client got an error."""
-        name, handle = REQUESTS[kind]
         QUERY_ID.set("")
         try:
             async with asyncio.timeout(None) as self._running:
@@ -138,7 +138,13 @@ class Session:
             [name for name, one in portals if one.result and not one.result.is_readable_by(now)]
         )
 
+    async def _sync(self, payload: bytes) -> None:
+        await self._transactions.commit()
+        self._executor.send_notices()
+
     async def _ready(self) -> None:
+        if self._transactions.is_implicit:
+            await self._answer("Sync", Session._sync, b"")
         if not self._transactions.is_open:
             await self._executor.end_transaction()
         for name, value in self._queries.settings.unreported():
@@ -246,6 +252,15 @@ class Session:
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)
         portal = self._executor.portals.get(message.portal)
+        statement = portal.prepared.statement
+        if (
+            isinstance(statement, Query)
+            and statement.change
+            and statement.fits_transaction
+            and not self._transactions.is_open
+            and not await self._wire.is_sync_next()
+        ):
+            await self._transactions.begin_implicit()
         if not message.portal and is_insert(portal.prepared):
             await self._pipeline.insert(portal)
             return
@@ -274,7 +289,7 @@ class Session:
         )
 
 
-REQUESTS: Final[Mapping[bytes, tuple[str, Callable[[Session, bytes], Awaitable[None]]]]] = {
+REQUESTS: Final[Mapping[bytes, tuple[str, Handler]]] = {
     b"Q": ("Query", Session._query),
     b"P": ("Parse", Session._parse),
     b"B": ("Bind", Session._bind),

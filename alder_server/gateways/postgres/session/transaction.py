@@ -33,6 +33,8 @@ class Transactions:
         self.status = TransactionStatus.IDLE
         self.session = ""
         self.is_committing = False
+        self.is_implicit = False
+        """True if the open transaction has had no BEGIN, and ends with the next Sync."""
         self._query = query
         self._settings = settings
         self._warnings = warnings
@@ -80,7 +82,9 @@ class Transactions:
     async def begin(self, modes: dict[str, str]) -> None:
         """``modes`` are values for the settings of this transaction."""
         if self.is_open:
-            self._warnings.append("there is already a transaction in progress")
+            if not self.is_implicit:
+                self._warnings.append("there is already a transaction in progress")
+            self.is_implicit = False
             await self.set_modes(modes)
             return
         await self.open_session()
@@ -92,6 +96,11 @@ class Transactions:
             self._settings.end_transaction()
             raise
         self.status = TransactionStatus.IN_TRANSACTION
+
+    async def begin_implicit(self) -> None:
+        """Begins the transaction that the pipelined statements up to a Sync share."""
+        await self.begin({})
+        self.is_implicit = True
 
     async def set_modes(self, modes: dict[str, str]) -> None:
         """Changes settings of the transaction, and passes on those that SET has changed."""
@@ -109,7 +118,7 @@ class Transactions:
         if not self.is_open:
             self._warnings.append("there is no transaction in progress")
             return "COMMIT"
-        self.status, self.is_committing = TransactionStatus.IDLE, True
+        self.status, self.is_implicit, self.is_committing = TransactionStatus.IDLE, False, True
         try:
             response = await self._control(query_pb2.TRANSACTION_ACTION_COMMIT)
         except AlderError:
@@ -128,7 +137,7 @@ class Transactions:
         """Undoes the transaction, if there is one."""
         if self.is_open:
             await self._control(query_pb2.TRANSACTION_ACTION_ROLLBACK)
-            self.status = TransactionStatus.IDLE
+            self.status, self.is_implicit = TransactionStatus.IDLE, False
             self._settings.restore(self._at_begin)
             self._settings.end_transaction()
 
@@ -168,7 +177,7 @@ class Transactions:
         self._modes = values[ISOLATION], values[READ_ONLY]
 
     async def _at_savepoint(self, action: query_pb2.TransactionAction, name: str) -> None:
-        if not self.is_open:
+        if not self.is_open or self.is_implicit:
             raise PgError(State.NO_TRANSACTION, "savepoints need a transaction; run BEGIN first")
         await self._control(action, query_pb2.TransactionRequest(savepoint=name))
 
