@@ -34,9 +34,7 @@ class Announcements:
         self._revision = max(self._revision, revision)
         self._announced.notify()
         end_s = asyncio.get_running_loop().time() + CONFIRMATION_S_MAX
-        while late := [
-            node for node in live_nodes() if self._confirmed.get(node, revision) < revision
-        ]:
+        while late := [node for node in live_nodes() if self._confirmed.get(node, 0) < revision]:
             if asyncio.get_running_loop().time() > end_s or not self._may_wait:
                 raise unavailable(
                     f"the aggregator {late[0]} has not confirmed a change of the catalog that the "

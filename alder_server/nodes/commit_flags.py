@@ -110,7 +110,8 @@ class CommitFlags:
 
     def _live_aggregators(self) -> list[str]:
         nodes = self.controller.snapshot.live_nodes(catalog_pb2.NODE_ROLE_AGGREGATOR)
-        return [node.node_id for node in nodes]
+        # A restore clears the addresses of the original nodes.
+        return [node.node_id for node in nodes if node.address]
 
     async def _clear_forever(self) -> None:
         while True:

@@ -4,14 +4,13 @@ import asyncio
 import uuid
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
-from types import SimpleNamespace
 
 from kafka_cluster import KafkaCluster
 from log_records import Record, records_of
 from log_scenario import Clock, message
 from waiting import WAIT_S_MAX
 
-from alder.catalog.model import Collection
+from alder.catalog.model import Collection, Snapshot
 from alder.errors import AlderError, Reason
 from alder.v1 import log_pb2
 from alder_log import EmbeddedLog, LogSettings
@@ -60,7 +59,7 @@ class Logs:
         spec = log.topics.get("t").spec
         own_log = sources([], str(spec.topic_id), spec.partitions)
         made = Collection("t", 1, sources=own_log, first_name=spec.first_name)
-        snapshot = SimpleNamespace(collections={"t": made})
+        snapshot = Snapshot(1, {"t": made})
         client = KafkaLogClient(self.url, controller or Away(), lambda: snapshot)
         self.stack.push_async_callback(client.close)
         return client

@@ -5,6 +5,7 @@ import json
 import shutil
 from contextlib import asynccontextmanager
 from itertools import product
+from operator import methodcaller
 from uuid import UUID
 
 import numpy as np
@@ -105,7 +106,8 @@ async def conflicts(call):
 
 async def first_write(log):
     """Waits until the store has the first blocks of a large commit."""
-    while not await log.on_reader(lambda store: store.entry_at(UNFINISHED + b"\xff", UNFINISHED)):
+    find_marker = methodcaller("entry_at", UNFINISHED + b"\xff", UNFINISHED)
+    while not await log.exclusively(log.on_reader, find_marker):
         pass
 
 
@@ -250,7 +252,8 @@ def test_a_failed_write_leaves_nothing_and_the_log_goes_on(tmp_path, monkeypatch
 def test_other_topics_take_appends_between_the_writes_of_a_commit(tmp_path):
     async def scenario(log):
         await two_topics(log)
-        large = asyncio.create_task(commit(log, *(part("a") for _ in range(30))))
+        messages = [part("a" * 600_000) for _ in range(30)]
+        large = asyncio.create_task(commit(log, *messages))
         await first_write(log)
         own = asyncio.create_task(append(log, message("own")))
         await append(log, message("other", topic="u"))
@@ -262,7 +265,11 @@ def test_other_topics_take_appends_between_the_writes_of_a_commit(tmp_path):
         assert (await offsets(log, at_timestamp_us=after_other)).partitions[0].at_offset == 30
         await large
         await own
-        assert [value for *_, value in await stored(log)] == [*[b"a"] * 30, b"other", b"own"]
+        assert [value[:5] for *_, value in await stored(log)] == [
+            *[b"aaaaa"] * 30,
+            b"other",
+            b"own",
+        ]
 
     use(tmp_path, scenario, **SPILLED)
 
