@@ -33,6 +33,7 @@ from alder_log.storage import LogStorage
 from alder_server.saving.composing import Composed, Composer
 from alder_server.saving.contents import shard_folders
 from alder_server.saving.forking import check_objects, needed_objects
+from alder_server.saving.whole_commits import check_commits_known
 from controller import promotion
 from controller.alerts.edits import restarted
 from controller.changes import (
@@ -88,6 +89,9 @@ def restore(store: BackupStore, data: Path, request: Request, tell: Tell) -> Res
         if LOG in plan.owners:
             if composed:
                 from_archive.create(built / LOG, composed.logs)
+            if request.to:
+                check_commits_known(composed.logs if composed else {}, request.to)
+                rewriting.check_whole_commits(built / LOG, plan.cut)
             for topic, ends in plan.cut.items():
                 rewriting.cut(built / LOG, topic, ends, archive)
             if target is None and any(objects_of(plan.parts)):

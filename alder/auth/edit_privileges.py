@@ -1,8 +1,6 @@
 """The privileges that the edits of a transaction need: those of the single requests."""
 
 from alder.auth.model import Identity, Right
-from alder.catalog.definitions import unpinned
-from alder.catalog.model import PRIVATE
 from alder.common_errors import invalid
 from alder.v1 import access_pb2, catalog_pb2
 
@@ -26,12 +24,12 @@ def authorize_edit(caller: Identity, edit: catalog_pb2.CatalogEdit) -> catalog_p
     if edit.HasField("rename"):
         caller.require(Right.DEFINE, edit.rename.new_name)
         # Otherwise the caller could move the rows to a name that it may query.
-        if not name.startswith(edit.rename.new_name + PRIVATE):
+        if name.partition("#")[0] != edit.rename.new_name:
             caller.require(Right.QUERY, name)
     if caller.node or not edit.HasField("define"):
         return edit
     for read in edit.define.definition.reads:
-        caller.require(Right.QUERY, unpinned(read)[0])
+        caller.require(Right.QUERY, read.partition("@")[0])  # Without a pinned version.
     published = catalog_pb2.CatalogEdit()
     published.CopyFrom(edit)
     publisher = access_pb2.Publisher(user=caller.user, claimed_roles=caller.claimed_roles)

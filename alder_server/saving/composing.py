@@ -30,6 +30,7 @@ from alder_log.guard import topic_of
 from alder_log.kafka.url import is_in_kafka
 from alder_log.topics import TopicSpec
 from alder_server.saving import contents
+from alder_server.saving.whole_commits import RestoreTimes
 from controller.changes import CatalogState
 from controller.election.encoding import decode_state
 from upgrade.catalog import read_collection
@@ -66,6 +67,15 @@ class Composer:
 
     def compose(self, at_us: int | None, wanted: str) -> Composed:
         """The state of a server at a time, by default the newest state of the store."""
+        self._times = RestoreTimes(at_us)
+        while True:
+            self._notes = []
+            composed = self._compose(at_us, wanted)
+            if not self._times.move_back():
+                composed.notes += self._times.notes()
+                return composed
+
+    def _compose(self, at_us: int | None, wanted: str) -> Composed:
         saved = {one.server for one in self._listed if one.subject == OF_CATALOG}
         servers = {name: one for name, one in servers_in(self._store).items() if name in saved}
         if not servers:
@@ -89,8 +99,7 @@ class Composer:
         composed = Composed(manifest, catalog, notes=self._notes)
         names = then.unsaved
         revisions = [
-            self._add(composed, topic_id, names.get(topic_id, ""), at_us)
-            for topic_id in then.topic_ids
+            self._add(composed, topic_id, names.get(topic_id, "")) for topic_id in then.topic_ids
         ]
         revisions += self._add_unlisted(composed, then.topic_ids, names, at_us)
         for name in sorted({*names.values()} - composed.catalog.snapshot.collections.keys()):
@@ -153,7 +162,7 @@ class Composer:
             if name.lower() not in taken and existed:
                 if at_us is None:
                     self._notes.append(f"{name} was being created or dropped; check it")
-                yield self._add(composed, topic_id, name, at_us)
+                yield self._add(composed, topic_id, name)
 
     def _has_begun(self, first: RestorePoint, at_us: int | None) -> bool:
         """True if its records show that a collection was public at a time before its first point.
@@ -168,8 +177,9 @@ class Composer:
                     return True
         return False
 
-    def _add(self, composed: Composed, topic_id: str, name: str, at_us: int | None) -> int:
+    def _add(self, composed: Composed, topic_id: str, name: str) -> int:
         """Adds a collection, by default under its saved name. Returns the revision of its entry."""
+        at_us = self._times.of(topic_id)
         before, after = self._around(topic_id, at_us)
         if (base := before or after) is None:
             raise corrupt(
@@ -198,6 +208,7 @@ class Composer:
                 f"{name} will read its files and Kafka topics to their end, also what came after "
                 "that time; remove unwanted files before the start"
             )
+        self._times.note(topic_id, name, log, is_cut=name in composed.to)
         composed.manifest.parts.extend(shards)
         described = composed.manifest.topics[name]
         described.paused = entries[0].source(LOG_SOURCE).paused

@@ -96,6 +96,23 @@ def test_a_renamed_table_keeps_its_collection_and_its_exclusions(t):
     assert t.read("SELECT * FROM a") == [(3,)]
 
 
+def test_collections_are_renamed_and_dropped_together(t):
+    t.write("CREATE TABLE a (id int PRIMARY KEY); CREATE TABLE b (id int PRIMARY KEY)")
+    t.db.mirror(t.pg.url())
+    t.write("INSERT INTO a VALUES (1); INSERT INTO b VALUES (-1)")
+    same(t, "SELECT a.id, b.id FROM a, b")
+    with t.db.transaction():
+        for old, new in ("ac", "ba", "cb"):
+            t.db.execute(f"ALTER TABLE {old} RENAME TO {new}")
+    t.write("INSERT INTO a VALUES (2); INSERT INTO b VALUES (-2)")
+    assert t.read("SELECT (SELECT sum(id) FROM a), (SELECT sum(id) FROM b)") == [(-3, 3)]
+    assert [one.copy_begin for one in t.db.collections()] == [0, 0]
+    with t.db.transaction():
+        t.db.execute("DROP TABLE a")
+        t.db.execute("DROP TABLE b")
+    assert t.write(SLOTS) == [(0,)]
+
+
 def test_a_paused_table_holds_the_slot_and_a_broken_one_does_not(t):
     follow(t, "(id int PRIMARY KEY)", "CREATE TABLE other (id int PRIMARY KEY)")
     passed = f"{SLOTS} WHERE confirmed_flush_lsn >= '{{}}'".format

@@ -103,8 +103,10 @@ def test_a_collection_keeps_its_id_sources_and_history(tmp_path, kind):
         assert tables_of(connection) == expected
 
 
-def test_appends_and_queries_go_on_during_swaps(tmp_path):
-    deployment, stop = standalone(tmp_path, {}), threading.Event()
+@pytest.mark.parametrize("kind", ["serve", "cluster"])
+def test_appends_and_queries_go_on_during_swaps(tmp_path, kind):
+    deployment = standalone(tmp_path, {}) if kind == "serve" else cluster(tmp_path, {}, 1, 1)
+    stop = threading.Event()
 
     def write():
         with deployment.connect() as own:
@@ -126,7 +128,7 @@ def test_appends_and_queries_go_on_during_swaps(tmp_path):
             connection.execute(f"CREATE TABLE {name} AS SELECT {marker} AS n")
         writer, reader = threads.submit(write), threads.submit(read)
         try:
-            for _ in range(20):
+            for _ in range(40):
                 swap(connection, "a", "b")
         finally:
             stop.set()
@@ -191,6 +193,7 @@ def test_restore_points_from_before_and_after_renames(tmp_path):
         with deployment.connect() as other, other.transaction():
             other.execute("CREATE TABLE late AS SELECT 1 AS n")
             states[saved_time(connection)] = {"a": list(range(200)), "b": [-1]}
+        saved_time(connection)  # So that only the names differ in the next point of the catalog.
         swap(connection, "a", "b")
         append(connection, "b", [200])
         states[saved_time(connection)] = {"a": [-1], "b": list(range(201)), "late": [1]}
