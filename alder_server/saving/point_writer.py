@@ -85,7 +85,7 @@ class PointWriter:
             if not is_ready or self._catalog_of == (state.snapshot.revision, topic_ids):
                 return
             point = contents.catalog_point(state, topic_ids)
-            listed = *point.topic_ids, "", *sorted(point.unsaved)
+            listed = *point.topic_ids, "", *map(" ".join, sorted(point.unsaved.items()))
             definition = contents.hash_of([point.catalog, *map(str.encode, listed)])
             if definition not in (one.definition for one in self.stored.get(OF_CATALOG, ())[-1:]):
                 await self._write(OF_CATALOG, definition, point, self.log.now_us())
