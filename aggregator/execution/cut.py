@@ -193,10 +193,10 @@ class CutSelector:
         newest_of = {
             one.collection_id for name, one in collections.items() if name not in as_of_cuts
         }
-        for key, needed in waits.awaited.items():
-            awaited[key] = awaited[key].merged(needed)
-        for key, needed in waits.required.items():
-            wanted[key] = wanted[key].merged(needed)
+        for key, vector in waits.awaited.items():
+            awaited[key] = awaited[key].merged(vector)
+        for key, vector in waits.required.items():
+            wanted[key] = wanted[key].merged(vector)
         for one in unique.values():
             run.coverage.leave_out_diverged(one)
             if one.has_commits and one.collection_id in newest_of:

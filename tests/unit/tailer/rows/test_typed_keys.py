@@ -103,5 +103,5 @@ def test_the_log_sees_a_conflict_between_the_spellings_of_a_key(sql_type, text, 
     key_type = declared_key_types(collection_of(sql_type)).key
     values = [json.dumps({"id": spelling}).encode() for spelling in (text, *others, "another")]
     records = pa.table({"value": values, "key": [b""] * len(values)})
-    *equal, other = key_hashes.of_records(records, "id", key_type)
-    assert {*equal} == {*key_hashes.of_keys(pa.array([text]), "id", key_type)} != {other}
+    *equal, other = key_hashes.of_records(records, "id", key_type).hashes
+    assert {*equal} == {*key_hashes.of_keys(pa.array([text]), "id", key_type).hashes} != {other}
