@@ -25,6 +25,7 @@ SQL_BYTES_MAX: Final = 1 << 20
 NODES_MAX: Final = 50_000
 EXPRESSION_DEPTH_MAX: Final = 128
 _SUPPORTED: Final = "write a SELECT, or another statement that the manual lists under SQL"
+_TRANSACTIONS: Final = "use the PostgreSQL port, or `with connection.transaction():` in Python"
 _NO_SESSION: Final = (
     "this call keeps no session; set a field of the request instead, such as time_zone, or send "
     "`SET ...; SELECT ...` to Json.Execute"
@@ -190,7 +191,7 @@ def _refusal(sql: str, fault: SyntaxFault) -> AlderError:
             return unsupported(f"nested {name} statements are not supported; {advice}")
         if name in {"SET", "RESET"}:
             return unsupported(f"{name} can't be run here, because {_NO_SESSION}")
-        advice = "each statement commits by itself" if name == "TRANSACTION" else _SUPPORTED
+        advice = _TRANSACTIONS if name == "TRANSACTION" else _SUPPORTED
         return unsupported(f"{name} statements are not supported; {advice}")
     place = ""
     if fault.offset is not None:

@@ -167,6 +167,8 @@ class FakeLog:
 
 
 class FakeQuery:
+    open_session = control_transaction = stage_records = None  # No test calls these.
+
     def __init__(self, model: Model) -> None:
         self.model = model
 

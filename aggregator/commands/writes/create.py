@@ -87,7 +87,7 @@ class CreateCollection:
             raise invalid(f"{known} exists; to replace it, write its name in the exact letter case")
         if self.is_temporary and SESSION.get() is None:
             raise unsupported(
-                "a temporary table needs a session; use the PostgreSQL port, or `with "
+                "CREATE TEMPORARY TABLE needs a session; use the PostgreSQL port, or `with "
                 "connection.transaction():` in Python"
             )
         if self.is_temporary and any(kind_of(url).is_database for url in self.request.source_urls):

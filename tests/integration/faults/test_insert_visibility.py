@@ -8,9 +8,9 @@ import pytest
 from event_loops import on_a_loop
 from small_server import patiently, running
 
-from aggregator.commands.writes import appending
 from aggregator.execution import recent_inserts
 from aggregator.execution.shared_offsets import SLOTS, SharedOffsets
+from aggregator.transactions import committing
 from alder.conversion.arrow_ipc import from_bytes
 from alder.v1 import query_pb2
 
@@ -136,7 +136,7 @@ async def test_a_new_aggregator_waits_for_the_inserts_before_its_start(tmp_path)
 @on_a_loop
 async def test_an_insert_waits_if_queries_should_not(tmp_path, monkeypatch, reason):
     if reason == "many rows":
-        monkeypatch.setattr(appending, "UNAWAITED_ROWS", 1)
+        monkeypatch.setattr(committing, "UNAWAITED_ROWS", 1)
     else:
         monkeypatch.setattr(SharedOffsets, "raise_to", lambda *_: False)
     async with running(tmp_path) as server:

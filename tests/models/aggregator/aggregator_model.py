@@ -595,6 +595,9 @@ class CatalogModel:
 
     drop_alert = list_alerts = create_alert
 
+    async def edit_catalog(self, request: object, timeout_s: float | None = None) -> None:
+        raise AlderError(Reason.UNSUPPORTED, "this model can't rename")
+
     async def accelerate(
         self, request: catalog_pb2.AccelerateRequest, timeout_s: float | None = None
     ) -> catalog_pb2.AccelerateResponse:

@@ -170,7 +170,7 @@ def test_every_other_kind_of_statement_is_refused_by_name(kind: str) -> None:
     with pytest.raises(AlderError) as caught:
         parse_statement(STATEMENTS[kind])
     assert caught.value.reason in {Reason.UNSUPPORTED, Reason.SYNTAX}, caught.value
-    advice = "each statement commits by itself" if "TRANSACTION" in kind else "write a SELECT"
+    advice = "use the PostgreSQL port" if "TRANSACTION" in kind else "write a SELECT"
     is_setting = STATEMENTS[kind].startswith(("SET ", "RESET "))
     wanted = "keeps no session" if is_setting else f"statements are not supported; {advice}"
     assert wanted in caught.value.message or caught.value.reason is Reason.SYNTAX
