@@ -113,6 +113,7 @@ class Group:
             block_end = before[block.partition] = block.first_offset + block.records
             if block.partition == partition.number and end <= block_end:
                 first_us = block.first_timestamp_us + begin - block.first_offset
+                block.commits.append((first_us, first_us + end - begin))
                 break
         before[partition.number] = begin
         commit = LogCommit(

@@ -1,7 +1,7 @@
 """The interfaces of the log's storage backends (a directory or Kafka). All methods are blocking."""
 
 from collections.abc import Generator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
@@ -13,7 +13,7 @@ from alder.conversion.arrow_ipc import to_bytes
 from alder.errors import AlderError
 from alder.v1.storage_pb2 import LogObject
 from alder_log.appending import Payload, table_of
-from alder_log.block import COMPRESSION, Block, payload_of
+from alder_log.block import COMPRESSION, Block, FoundTime, payload_of
 from alder_log.history import Bounds, History
 from alder_log.topics import TopicSpec
 
@@ -50,6 +50,8 @@ class PlacedBlock:
     payloads: tuple[Payload, ...]
     generation: int
     encoded: EncodedRecords | None = None
+    commits: list[tuple[int, int]] = field(default_factory=list)
+    """As in :class:`Block`."""
 
     @cached_property
     def table(self) -> pa.Table:
@@ -58,14 +60,14 @@ class PlacedBlock:
 
     def block(self) -> Block:
         """Encodes the records as a block for the store."""
+        header = self.first_offset, self.records, self.first_timestamp_us
         if self.encoded:
-            data, has_types, _ = self.encoded
-            return Block(self.first_offset, self.records, self.first_timestamp_us, data, has_types)
+            return Block(*header, self.encoded.data, self.encoded.has_types, tuple(self.commits))
         # A table that was built from documents has no rest of another buffer to remove.
         is_built = all(isinstance(one.content, list) for one in self.payloads)
         payload = to_bytes(self.table, COMPRESSION) if is_built else payload_of(self.table)
         has_types = any(one.has_types for one in self.payloads)
-        return Block(self.first_offset, self.records, self.first_timestamp_us, payload, has_types)
+        return Block(*header, payload, has_types, tuple(self.commits))
 
 
 class ReadRange(NamedTuple):
@@ -145,9 +147,9 @@ class Storage(Protocol):
 
     def read(self, wanted: ReadRange) -> memoryview: ...
 
-    def first_after(
+    def find_time(
         self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int
-    ) -> int: ...
+    ) -> FoundTime: ...
 
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int

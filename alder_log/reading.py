@@ -11,14 +11,14 @@ from alder.v1 import log_pb2
 from alder_common.messages.log_read import Read
 from alder_common.telemetry.metrics import Cache, count_lookup
 from alder_log.archive.reader import ArchiveReader, object_at
-from alder_log.block import Block, block_key, decode
+from alder_log.block import Block, FoundTime, block_key, decode, whole_time
 from alder_log.disk import LogDisk
 from alder_log.history import UNKNOWN, Bounds
 from alder_log.newest_blocks import NewestBlocks
 from alder_log.place import ReadRange
 from alder_log.registry import Topics
 from alder_log.storage import LogStorage
-from alder_log.topics import Partition
+from alder_log.topics import Partition, Topic
 
 READ_BYTES_MAX: Final = 32 << 20
 """The largest response to one read. It has to fit into one gRPC message."""
@@ -81,37 +81,45 @@ class Reads:
             for partition in topic.partitions:
                 partition.wake_readers()
 
-    async def first_after(self, partition: Partition, moment_us: int) -> int:
-        """The offset of the first record after ``moment_us``; the end offset if there is none.
+    async def offsets_at(self, topic: Topic, moment_us: int) -> list[int]:
+        """Each partition's offset after the whole commits up to a time. Raises AlderError."""
+        found = [await self.find_time(partition, moment_us) for partition in topic.partitions]
+        if (whole_us := whole_time(found, moment_us)) < moment_us:
+            return await self.offsets_at(topic, whole_us)
+        return [offset for offset, _ in found]
+
+    async def find_time(self, partition: Partition, moment_us: int) -> FoundTime:
+        """Finds the first record after ``moment_us``, or else the end.
 
         Raises AlderError: OUT_OF_RANGE if that record may have been truncated or lost, CORRUPT.
         """
         spec, number, bounds = partition.topic.spec, partition.number, partition.bounds
 
-        async def first_in(part: Bounds) -> int:
+        async def find_in(part: Bounds) -> FoundTime:
             begin = min(max(part.begin, partition.local_begin), part.end)
             local = spec, number, Bounds(begin, part.end), moment_us
             try:
-                found = await self._disk.read(lambda storage: storage.first_after(*local))
+                on_disk = await self._disk.read(lambda storage: storage.find_time(*local))
             except AlderError:
                 if partition.local_begin <= begin:
                     raise
-                return await first_in(part)  # The records have left the disk meanwhile.
-            if part.begin < begin == found:
-                archive = self._archived()
-                search = partial(archive.first_after, partition.objects, moment_us)
-                if (earlier := await archive.run(search)) is not None:
-                    return min(max(earlier, part.begin), found)
-            return found
+                return await find_in(part)  # The records have left the disk meanwhile.
+            if not part.begin < begin == on_disk.offset:
+                return on_disk
+            archive = self._archived()
+            earlier = await archive.run(partial(archive.first_after, partition.objects, moment_us))
+            offset = begin if earlier is None else min(max(earlier, part.begin), begin)
+            before = await self.block_at(partition, offset - 1) if offset > part.begin else None
+            return FoundTime(offset, before)
 
         for stretch in partition.history.stretches(bounds):
-            if (found := await first_in(stretch)) < stretch.end:
+            if (found := await find_in(stretch)).offset < stretch.end:
                 break
-        if found == stretch.begin > 0:
-            begins = "begins" if found == bounds.begin else "resumes after lost records"
+        if (offset := found.offset) == stretch.begin > 0:
+            begins = "begins" if offset == bounds.begin else "resumes after lost records"
             raise AlderError(
                 Reason.OUT_OF_RANGE,
-                f"the log of {spec.name} {begins} at offset {found} of partition {number}, and "
+                f"the log of {spec.name} {begins} at offset {offset} of partition {number}, and "
                 "that record is newer than the requested time; use a later time",
             )
         return found

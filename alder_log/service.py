@@ -314,8 +314,6 @@ class EmbeddedLog:
                 response.ahead_us = self._writes.advance_past(moment_us)
         if request.waits_for_commit or (moment_us and not response.ahead_us):
             await self.wait_for_commit(topic, moment_us or self.now_us())
-        if moment_us is not None and not response.ahead_us:
-            moment_us = await self._before_commit(topic, moment_us)
         if self._place.is_shared and self._disk.failure is not None:
             # Readers may have the records of the failed write, or of another controller.
             raise self._disk.failure.with_traceback(None)
@@ -334,8 +332,9 @@ class EmbeddedLog:
             for lost in history.lost:
                 entry.lost.add(begin=lost.begin, end=lost.end)
         if moment_us is not None and not response.ahead_us:
-            for partition, entry in zip(partitions, response.partitions, strict=True):
-                entry.at_offset = await self.reads.first_after(partition, moment_us)
+            offsets = await self.reads.offsets_at(topic, moment_us)
+            for entry, offset in zip(response.partitions, offsets, strict=False):
+                entry.at_offset = offset
         return response
 
     async def round_cut(
@@ -381,13 +380,6 @@ class EmbeddedLog:
                 if topic.unpublished_us:
                     self.check_writable()
                     raise awaiting_edits()
-
-    async def _before_commit(self, topic: Topic, moment_us: int) -> int:
-        """The time itself, or the time just before the topic's commit that it would divide."""
-        commit = await self._disk.read(
-            lambda store: CommitList(store, topic.spec.key).first_ending_after(moment_us + 1)
-        )
-        return min(moment_us, commit.first_us - 1) if commit else moment_us
 
     async def producer(
         self, request: log_pb2.ProducerRequest, timeout_s: float | None = None

@@ -185,12 +185,14 @@ class LogStorage:
         with closing(self._blocks(topic, partition, offset, end)) as following:
             return read_blocks(topic.name, partition, following, offset, size_bytes_max)
 
-    def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
-        """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``.
+    def find_time(
+        self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int
+    ) -> blocks.FoundTime:
+        """Finds the first record after ``moment_us``, or else ``bounds.end``.
 
         Raises AlderError(CORRUPT) if a block that the search reads is damaged or missing.
         """
-        begin, end = bounds.begin, bounds.end
+        begin, end, before = bounds.begin, bounds.end, None
         while begin < end:
             middle = (begin + end) // 2
             block = self.block_at(topic, partition, middle)
@@ -199,10 +201,11 @@ class LogStorage:
             if block.first_timestamp_us > moment_us:
                 end = block.first_offset
             elif block.end_timestamp_us <= moment_us + 1:
-                begin = block.end_offset
+                begin, before = block.end_offset, block
             else:
-                return block.first_offset + moment_us + 1 - block.first_timestamp_us
-        return begin
+                offset = block.first_offset + moment_us + 1 - block.first_timestamp_us
+                return blocks.FoundTime(offset, block)
+        return blocks.FoundTime(begin, before)
 
     def block_at(self, topic: TopicSpec, partition: int, offset: int) -> blocks.Block | None:
         """The last block that begins at or before an offset. Raises AlderError(CORRUPT)."""

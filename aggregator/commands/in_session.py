@@ -1,6 +1,7 @@
 """Runs a statement in its session: in the open transaction, or else so that it commits itself."""
 
-from collections.abc import Awaitable, Callable
+import re
+from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import replace
 from typing import Final
 
@@ -20,12 +21,15 @@ from aggregator.commands.writes.rename import Rename
 from aggregator.commands.writes.update import Update
 from aggregator.execution.log_snapshot import SNAPSHOT
 from aggregator.execution.model import Run
+from aggregator.execution.session_catalog import TEMPORARY_NAMES, check_not_hidden
 from aggregator.statement import privileges
+from aggregator.statement.table_name import is_default_schema
 from aggregator.transactions.session import Session
 from aggregator.transactions.transaction import Transaction
 from alder.auth.model import Right
 from alder.common_errors import invalid, transaction_error, unsupported
 from alder.conversion import log_records
+from alder.sql.tokens import name_of, tokens
 from alder.v1.log_pb2 import AppendRequest
 from alder_common.records.erasures import ERASURE
 from alder_common.records.row_deletions import MARKER
@@ -40,6 +44,8 @@ _IRREVERSIBLE: Final[dict[type, str]] = {
     DropAlert: "DROP ALERT",
     SetReplicas: "SET REPLICAS",
 }
+_RUNNING_CLOCK: Final = re.compile(r"(clock|statement)_timestamp", re.IGNORECASE)
+"""Unlike now(), these go on during a transaction. A statement has only one clock."""
 
 
 async def run_in_session(
@@ -51,6 +57,8 @@ async def run_in_session(
     work: Callable[[], Awaitable[Answer]],
 ) -> Answer:
     """Checks that the session's state allows a statement, and then runs ``work``."""
+    if TEMPORARY_NAMES.get():
+        check_not_hidden(_qualified_names(run.sql), "a name with a schema")
     if transaction := session.transaction:
         _check_allowed(transaction, command)
         if not is_plain_insert:
@@ -65,6 +73,14 @@ async def run_in_session(
     elif isinstance(command, Erase | SetReplicas) and command.name in session.catalog.temporary:
         raise unsupported(f"{_IRREVERSIBLE[type(command)]} does not work on a temporary table")
     return await work()
+
+
+def _qualified_names(sql: str) -> Iterator[str]:
+    """The names that follow a schema, as in ``public.orders``."""
+    every = list(tokens(sql))
+    for schema, dot, name in zip(every, every[1:], every[2:], strict=False):
+        if dot.text == "." and is_default_schema([name_of(schema) or ""]):
+            yield name_of(name) or ""
 
 
 def _check_allowed(transaction: Transaction, command: Command | None) -> None:
@@ -83,6 +99,8 @@ def _check_allowed(transaction: Transaction, command: Command | None) -> None:
 def _read_in(transaction: Transaction, run: Run, server: Server) -> None:
     """Makes a statement read at the transaction's cut, and wait for the rows of its new tables."""
     run.snapshot = SNAPSHOT.get()
+    if not (run.now_us or _RUNNING_CLOCK.search(run.sql)):
+        run.now_us = transaction.begun_us
     if transaction.has_one_cut or transaction.holds_changes:
         run.request.ClearField("consistency")
     for name, collection in (

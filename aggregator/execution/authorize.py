@@ -11,6 +11,11 @@ from hashlib import blake2b
 from aggregator.binding import utc_views
 from aggregator.execution.metadata import Metadata
 from aggregator.execution.model import Run
+from aggregator.execution.session_catalog import (
+    TEMPORARY_NAMES,
+    check_not_hidden,
+    check_views_unchanged,
+)
 from aggregator.planning.statement_cache import ParsedStatement, StatementCache
 from aggregator.statement import privileges, views
 from aggregator.statement.reader_values import BARE_USER
@@ -56,6 +61,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
         parsed = await statements.attach_bindings(parsed, run.version)
     if run.rights.node:
         pinned = await _views(run, parsed, metadata)
+        await _check_session(run, statements, parsed, pinned)
         return Authorized(await _expanded(run, statements, parsed, pinned), pinned)
     tables = [TableName.decode(name) for name in parsed.tables]
     if not run.lent_by:
@@ -63,6 +69,7 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
     for table in tables:
         privileges.require(run.rights, Right.QUERY, table.name, metadata.snapshot)
     pinned = await _views(run, parsed, metadata)
+    await _check_session(run, statements, parsed, pinned)
     snapshot = metadata.snapshot
     # Check the tables in each view's SQL text, not its stored `reads`, which any client can forge.
     reads = {
@@ -92,6 +99,17 @@ async def authorized(run: Run, statements: StatementCache, metadata: Metadata) -
                 "start again at the first page"
             )
     return Authorized(parsed, pinned, check.collections)
+
+
+async def _check_session(
+    run: Run, statements: StatementCache, parsed: ParsedStatement, pinned: views.Views
+) -> None:
+    """Checks that views mean the same in this session and transaction as anywhere else."""
+    check_views_unchanged(pinned.values())
+    if TEMPORARY_NAMES.get():
+        stored = [await statements.statement(view.version.sql) for view in pinned.values()]
+        tables = (name for one in stored + [parsed] * bool(run.version) for name in one.tables)
+        check_not_hidden((TableName.decode(name).name for name in tables), "a view or saved query")
 
 
 def _hash_definitions(

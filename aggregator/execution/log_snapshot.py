@@ -39,15 +39,15 @@ class LogSnapshot:
 
     async def log_end(self, log: LogClient, collection: Collection, timeout_s: float) -> LogEnd:
         """The end of a collection's log at the snapshot's moment. Raises AlderError."""
-        if known := self.ends.get(collection.collection_id):
-            return known
         # Only its own session writes to a private collection, and it must see all of that.
         moment_us = None if collection.is_private else self.time_us or None
         if moment_us and self.catalog and not _has_log_of(self.catalog, collection):
             raise conflict(
-                f"{collection.name} was created or replaced after this transaction took its cut; "
-                "repeat the transaction"
+                f"{collection.name} was created, renamed or replaced after this transaction took "
+                "its cut; repeat the transaction"
             )
+        if known := self.ends.get(collection.collection_id):
+            return known
         end = await read_log_end(log, collection, timeout_s, moment_us)
         if not collection.is_private:
             self.time_us = self.time_us or end.time_us
@@ -72,9 +72,9 @@ SNAPSHOT: Final[ContextVar[LogSnapshot | None]] = ContextVar("snapshot", default
 
 
 def _has_log_of(catalog: Snapshot, collection: Collection) -> bool:
-    """A rename or a rebuild keeps the log, and so the rows of the past."""
-    known = catalog.collection_of_topic(collection.topic_id)
-    return known is not None and not known.is_private
+    """A rebuild keeps the log, and a rename by the same transaction keeps its name."""
+    known = catalog.collections.get(collection.log_topic)
+    return known is not None and known.topic_id == collection.topic_id
 
 
 async def read_log_end(

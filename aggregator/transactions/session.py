@@ -10,7 +10,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from aggregator.execution.log_snapshot import SNAPSHOT
-from aggregator.execution.session_catalog import CATALOG_VIEW
+from aggregator.execution.session_catalog import CATALOG_VIEW, TEMPORARY_NAMES
 from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.transactions import committing
 from aggregator.transactions.pending_catalog import PendingCatalog
@@ -116,9 +116,10 @@ class Session:
         Unless it ``reads_rows``, it neither takes nor uses the transaction's cut.
         """
         transaction = self.transaction
+        temporary = frozenset(map(str.lower, (transaction or self).catalog.temporary))
         if transaction is None:
             view = self.catalog.apply_to if self.catalog else None
-            with SESSION.set(self), CATALOG_VIEW.set(view):
+            with SESSION.set(self), CATALOG_VIEW.set(view), TEMPORARY_NAMES.set(temporary):
                 yield
             return
         snapshot = transaction.snapshot if reads_rows and transaction.has_one_cut else None
@@ -129,6 +130,7 @@ class Session:
             SESSION.set(self),
             TRANSACTION.set(transaction),
             CATALOG_VIEW.set(transaction.view),
+            TEMPORARY_NAMES.set(temporary),
             SNAPSHOT.set(snapshot),
             OWN_CHANGES.set(MappingProxyType(transaction.staging.by_id)),
         ):
@@ -150,6 +152,7 @@ class Session:
     def _begin(self) -> Transaction:
         staging = Staging(self._directory, self._services.settings.transaction_bytes_max)
         self.transaction = Transaction(self._services, staging, self.private_tables, self.catalog)
+        self.transaction.begun_us = self._services.queries.wall_clock_us()
         return self.transaction
 
     def open_transaction(self) -> Transaction:

@@ -36,6 +36,8 @@ class _Entry(NamedTuple):
     partition: int
     is_plain: bool
     """It has no conditions, so it may be joined with its neighbours."""
+    is_guarded: bool
+    """It has conditions on keys or rows."""
 
 
 class _File:
@@ -78,6 +80,11 @@ class StagedCollection:
     def records(self) -> int:
         """The number of records so far."""
         return self._entries[-1].first_record + self._entries[-1].records if self._entries else 0
+
+    @property
+    def has_inserts(self) -> bool:
+        """True if some records come without conditions on the rows that they replace."""
+        return any(entry.records and not entry.is_guarded for entry in self._entries)
 
     def messages(self) -> Iterator[AppendRequest]:
         """Yields the messages in order, with small ones joined. It blocks."""
@@ -146,7 +153,8 @@ class Staging:
             key, StagedCollection(collection, file)
         )
         begin, is_plain = file.size_bytes, not message.commit.HasField("read_to")
-        staged.add(_Entry(begin, len(data), staged.records, records, message.partition, is_plain))
+        place = begin, len(data), staged.records, records, message.partition
+        staged.add(_Entry(*place, is_plain, bool(message.commit.keys or message.commit.rows)))
         file.size_bytes += len(data)
         self._messages += 1
         return begin, data

@@ -39,8 +39,12 @@ _ACTIONS: Final[Mapping[str | None, str]] = {
     "add_columns": "Catalog.AddColumns",
 }
 """What the audit log calls each kind of edit."""
-_OVERTAKEN: Final = frozenset({Reason.IDENTITY_CHANGED, Reason.UNKNOWN_COLLECTION})
-"""At a commit, these mean that someone has dropped, renamed or replaced a table meanwhile."""
+_MOVES: Final = "drop", "rename"
+_SERIALIZABLE: Final = query_pb2.ISOLATION_SERIALIZABLE
+_OVERTAKEN: Final = frozenset(
+    {Reason.IDENTITY_CHANGED, Reason.UNKNOWN_COLLECTION, Reason.ALREADY_EXISTS}
+)
+"""At a commit, these mean that someone has created, dropped or renamed a table meanwhile."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +91,8 @@ class Transaction:
     """It has one statement, which was sent without BEGIN."""
     failure: AlderError | None = None
     """The error that has made it unusable."""
+    begun_us: int = 0
+    """The value of now() in its statements."""
     has_started: bool = False
     snapshot: LogSnapshot = field(default_factory=LogSnapshot)
     filled: dict[int, PositionVector] = field(default_factory=dict)
@@ -126,10 +132,7 @@ class Transaction:
 
     def require_unchanged(self, collection: Collection, read: LogEnd) -> None:
         """Makes the commit fail if a collection has got any record since it was read."""
-        message = committing.addressed(AppendRequest(partition=-1), collection)
-        message.commit.read_to.CopyFrom(read.positions.to_proto())
-        message.commit.has_no_later_records = True
-        self._conditions.append(message)
+        self._conditions.append(_without_later_records(collection, read))
 
     async def edit(self, edit: CatalogEdit, timeout_s: float | None) -> None:
         """Adds a change of the catalog, if the controller would accept it now."""
@@ -234,8 +237,9 @@ class Transaction:
         except AlderError as error:
             if self.is_implicit or error.reason not in {*_OVERTAKEN, Reason.CONFLICT}:
                 raise
+            cause = error.message.partition("; ")[0]  # Its advice is for a single statement.
             raise conflict(
-                f"the transaction was rolled back, because {error.message}; you can repeat it"
+                f"the transaction was rolled back, because {cause}; you can repeat it"
             ) from error
         positions |= self.filled
         records = {key: staged.records for key, staged in self.staging.by_id.items()}
@@ -267,7 +271,7 @@ class Transaction:
             for collection in staged:
                 async for message in _messages_of(collection):
                     # Serializable transactions are ordered by their commits, whatever they read.
-                    message.commit.has_read |= self.isolation == query_pb2.ISOLATION_SERIALIZABLE
+                    message.commit.has_read |= self.isolation == _SERIALIZABLE
                     yield message
             if edits:
                 last = AppendRequest(partition=-1)
@@ -282,8 +286,15 @@ class Transaction:
         }
 
     def _read_conditions(self) -> Iterator[AppendRequest]:
-        if self.isolation == query_pb2.ISOLATION_SERIALIZABLE:
-            for collection in self.snapshot.collections.values():
+        """Writes that have read nothing count as later, unless this commit would undo them."""
+        edits, is_serializable = self.catalog.edits, self.isolation == _SERIALIZABLE
+        moved = {edit.collection_id for edit in edits if edit.WhichOneof("change") in _MOVES}
+        for key, collection in self.snapshot.collections.items():
+            staged = self.staging.by_id.get(key)
+            replaces_keys = collection.keyed and staged and staged.has_inserts
+            if key in moved or (is_serializable and replaces_keys):
+                yield _without_later_records(collection, self.snapshot.ends[key])
+            elif is_serializable:
                 message = committing.addressed(AppendRequest(partition=-1), collection)
                 message.commit.unchanged_since_us = self.snapshot.time_us
                 yield message
@@ -308,6 +319,13 @@ class Transaction:
 
 TRANSACTION: Final[ContextVar[Transaction | None]] = ContextVar("transaction", default=None)
 """The transaction of the current statement."""
+
+
+def _without_later_records(collection: Collection, read: LogEnd) -> AppendRequest:
+    message = committing.addressed(AppendRequest(partition=-1), collection)
+    message.commit.read_to.CopyFrom(read.positions.to_proto())
+    message.commit.has_no_later_records = True
+    return message
 
 
 def _dropped_ids(catalog: PendingCatalog, staged: Mapping[int, StagedCollection]) -> list[int]:

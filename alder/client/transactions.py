@@ -1,5 +1,6 @@
 """Transactions: statements and appends that commit together, over one stream to one server."""
 
+import logging
 import threading
 from collections import deque
 from collections.abc import Iterable
@@ -18,6 +19,7 @@ from alder.errors import AlderError, Reason, from_details
 from alder.v1 import query_pb2
 from alder.v1.query_pb2 import SessionRequest, SessionResponse, TransactionRequest
 
+logger = logging.getLogger(__name__)
 _ISOLATIONS: Final = {
     "read committed": query_pb2.ISOLATION_READ_COMMITTED,
     "repeatable read": query_pb2.ISOLATION_REPEATABLE_READ,
@@ -188,6 +190,8 @@ class Transaction:
             raise OperationalError(error.reason, message, outcome="unknown") from error
         self.positions = Token.from_text(done.position) if done.position else Token()
         self.warnings = tuple(done.warnings)
+        for warning in self.warnings:  # Many programs never look at them.
+            logger.warning("%s", warning)
 
     def _control(
         self, action: query_pb2.TransactionAction, savepoint: str = ""

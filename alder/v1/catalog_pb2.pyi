@@ -849,12 +849,14 @@ class ClaimIndexResponse(_message.Message):
     def __init__(self, index_name: _Optional[str] = ...) -> None: ...
 
 class AddConventionsRequest(_message.Message):
-    __slots__ = ("collection", "decisions")
+    __slots__ = ("collection", "decisions", "collection_id")
     COLLECTION_FIELD_NUMBER: _ClassVar[int]
     DECISIONS_FIELD_NUMBER: _ClassVar[int]
+    COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     collection: str
     decisions: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, collection: _Optional[str] = ..., decisions: _Optional[_Iterable[str]] = ...) -> None: ...
+    collection_id: int
+    def __init__(self, collection: _Optional[str] = ..., decisions: _Optional[_Iterable[str]] = ..., collection_id: _Optional[int] = ...) -> None: ...
 
 class Conventions(_message.Message):
     __slots__ = ("keys", "names", "decisions")

@@ -26,7 +26,7 @@ from alder.v1 import backup_pb2 as alder_dot_v1_dot_backup__pb2
 from alder.v1 import catalog_pb2 as alder_dot_v1_dot_catalog__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/storage.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/backup.proto\x1a\x16\x61lder/v1/catalog.proto\"\x98\x02\n\x0bOwnerRecord\x12\r\n\x05token\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x03\x12\x12\n\ncreated_us\x18\x03 \x01(\x03\x12\x12\n\nwritten_us\x18\x04 \x01(\x03\x12\x0e\n\x06origin\x18\x05 \x01(\x03\x12>\n\rsaved_offsets\x18\x06 \x03(\x0b\x32\'.alder.v1.OwnerRecord.SavedOffsetsEntry\x12\x14\n\x0cis_forgotten\x18\x07 \x01(\x08\x12\x12\n\nis_running\x18\x08 \x01(\x08\x12\x11\n\twent_back\x18\t \x01(\x08\x1a\x33\n\x11SavedOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\x82\x03\n\x0cRestorePoint\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12\x0f\n\x07\x63\x61talog\x18\x02 \x01(\x0c\x12\x11\n\ttopic_ids\x18\x03 \x03(\t\x12)\n\x0b\x63ollections\x18\x04 \x03(\x0b\x32\x14.alder.v1.Collection\x12<\n\x0b\x63heckpoints\x18\x05 \x03(\x0b\x32\'.alder.v1.RestorePoint.CheckpointsEntry\x12\x1f\n\x03log\x18\x06 \x01(\x0b\x32\x12.alder.v1.SavedLog\x12\x34\n\x07unsaved\x18\x07 \x03(\x0b\x32#.alder.v1.RestorePoint.UnsavedEntry\x1aL\n\x10\x43heckpointsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\'\n\x05value\x18\x02 \x01(\x0b\x32\x18.alder.v1.BackupManifest:\x02\x38\x01\x1a.\n\x0cUnsavedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\xe3\x01\n\x08SavedLog\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.alder.v1.SavedPartition\x12\x15\n\rproducer_keys\x18\x02 \x03(\x0c\x12\x18\n\x10producer_entries\x18\x03 \x03(\x0c\x12\x0f\n\x07time_us\x18\x04 \x01(\x03\x12$\n\x07\x63ommits\x18\x05 \x03(\x0b\x32\x13.alder.v1.LogCommit\x12\x18\n\x10\x63ommits_since_us\x18\x06 \x01(\x03\x12\'\n\x06shared\x18\x07 \x03(\x0b\x32\x17.alder.v1.SharedCommits\"@\n\rSharedCommits\x12\r\n\x05topic\x18\x01 \x01(\x0c\x12\x10\n\x08\x66irst_us\x18\x02 \x03(\x03\x12\x0e\n\x06\x65nd_us\x18\x03 \x03(\x03\"t\n\x0eSavedPartition\x12\r\n\x05\x62\x65gin\x18\x01 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x03\x12\x0f\n\x07\x65xpired\x18\x03 \x01(\x03\x12\x0f\n\x07history\x18\x04 \x01(\x0c\x12$\n\x07objects\x18\x05 \x03(\x0b\x32\x13.alder.v1.LogObject\"m\n\tLogObject\x12\x0e\n\x06sha256\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x03\x12\r\n\x05\x62\x65gin\x18\x03 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x03\x12\x10\n\x08\x66irst_us\x18\x05 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x06 \x01(\x03\"b\n\tLogCommit\x12\x10\n\x08\x66irst_us\x18\x01 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x02 \x01(\x03\x12\x0e\n\x06\x62\x65\x66ore\x18\x03 \x03(\x03\x12\r\n\x05\x61\x66ter\x18\x04 \x03(\x03\x12\x14\n\x0cother_topics\x18\x05 \x03(\x0c\"_\n\x10UnfinishedCommit\x12\x10\n\x08\x66irst_us\x18\x01 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x02 \x01(\x03\x12\x12\n\npartitions\x18\x03 \x03(\x0c\x12\x15\n\rfirst_offsets\x18\x04 \x03(\x03\"+\n\nEditIntent\x12\r\n\x05\x65\x64its\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\x0c\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16\x61lder/v1/storage.proto\x12\x08\x61lder.v1\x1a\x15\x61lder/v1/backup.proto\x1a\x16\x61lder/v1/catalog.proto\"\x98\x02\n\x0bOwnerRecord\x12\r\n\x05token\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x03\x12\x12\n\ncreated_us\x18\x03 \x01(\x03\x12\x12\n\nwritten_us\x18\x04 \x01(\x03\x12\x0e\n\x06origin\x18\x05 \x01(\x03\x12>\n\rsaved_offsets\x18\x06 \x03(\x0b\x32\'.alder.v1.OwnerRecord.SavedOffsetsEntry\x12\x14\n\x0cis_forgotten\x18\x07 \x01(\x08\x12\x12\n\nis_running\x18\x08 \x01(\x08\x12\x11\n\twent_back\x18\t \x01(\x08\x1a\x33\n\x11SavedOffsetsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\xec\x03\n\x0cRestorePoint\x12\x10\n\x08revision\x18\x01 \x01(\x03\x12\x0f\n\x07\x63\x61talog\x18\x02 \x01(\x0c\x12\x11\n\ttopic_ids\x18\x03 \x03(\t\x12)\n\x0b\x63ollections\x18\x04 \x03(\x0b\x32\x14.alder.v1.Collection\x12<\n\x0b\x63heckpoints\x18\x05 \x03(\x0b\x32\'.alder.v1.RestorePoint.CheckpointsEntry\x12\x1f\n\x03log\x18\x06 \x01(\x0b\x32\x12.alder.v1.SavedLog\x12\x34\n\x07unsaved\x18\x07 \x03(\x0b\x32#.alder.v1.RestorePoint.UnsavedEntry\x12\x37\n\tedited_us\x18\x08 \x03(\x0b\x32$.alder.v1.RestorePoint.EditedUsEntry\x1aL\n\x10\x43heckpointsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\'\n\x05value\x18\x02 \x01(\x0b\x32\x18.alder.v1.BackupManifest:\x02\x38\x01\x1a.\n\x0cUnsavedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x1a/\n\rEditedUsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\xe3\x01\n\x08SavedLog\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.alder.v1.SavedPartition\x12\x15\n\rproducer_keys\x18\x02 \x03(\x0c\x12\x18\n\x10producer_entries\x18\x03 \x03(\x0c\x12\x0f\n\x07time_us\x18\x04 \x01(\x03\x12$\n\x07\x63ommits\x18\x05 \x03(\x0b\x32\x13.alder.v1.LogCommit\x12\x18\n\x10\x63ommits_since_us\x18\x06 \x01(\x03\x12\'\n\x06shared\x18\x07 \x03(\x0b\x32\x17.alder.v1.SharedCommits\"@\n\rSharedCommits\x12\r\n\x05topic\x18\x01 \x01(\x0c\x12\x10\n\x08\x66irst_us\x18\x02 \x03(\x03\x12\x0e\n\x06\x65nd_us\x18\x03 \x03(\x03\"t\n\x0eSavedPartition\x12\r\n\x05\x62\x65gin\x18\x01 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x02 \x01(\x03\x12\x0f\n\x07\x65xpired\x18\x03 \x01(\x03\x12\x0f\n\x07history\x18\x04 \x01(\x0c\x12$\n\x07objects\x18\x05 \x03(\x0b\x32\x13.alder.v1.LogObject\"m\n\tLogObject\x12\x0e\n\x06sha256\x18\x01 \x01(\t\x12\x12\n\nsize_bytes\x18\x02 \x01(\x03\x12\r\n\x05\x62\x65gin\x18\x03 \x01(\x03\x12\x0b\n\x03\x65nd\x18\x04 \x01(\x03\x12\x10\n\x08\x66irst_us\x18\x05 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x06 \x01(\x03\"u\n\tLogCommit\x12\x10\n\x08\x66irst_us\x18\x01 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x02 \x01(\x03\x12\x0e\n\x06\x62\x65\x66ore\x18\x03 \x03(\x03\x12\r\n\x05\x61\x66ter\x18\x04 \x03(\x03\x12\x14\n\x0cother_topics\x18\x05 \x03(\x0c\x12\x11\n\thas_edits\x18\x06 \x01(\x08\"_\n\x10UnfinishedCommit\x12\x10\n\x08\x66irst_us\x18\x01 \x01(\x03\x12\x0e\n\x06\x65nd_us\x18\x02 \x01(\x03\x12\x12\n\npartitions\x18\x03 \x03(\x0c\x12\x15\n\rfirst_offsets\x18\x04 \x03(\x03\"+\n\nEditIntent\x12\r\n\x05\x65\x64its\x18\x01 \x01(\x0c\x12\x0e\n\x06topics\x18\x02 \x03(\x0c\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -39,28 +39,32 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_RESTOREPOINT_CHECKPOINTSENTRY']._serialized_options = b'8\001'
   _globals['_RESTOREPOINT_UNSAVEDENTRY']._loaded_options = None
   _globals['_RESTOREPOINT_UNSAVEDENTRY']._serialized_options = b'8\001'
+  _globals['_RESTOREPOINT_EDITEDUSENTRY']._loaded_options = None
+  _globals['_RESTOREPOINT_EDITEDUSENTRY']._serialized_options = b'8\001'
   _globals['_OWNERRECORD']._serialized_start=84
   _globals['_OWNERRECORD']._serialized_end=364
   _globals['_OWNERRECORD_SAVEDOFFSETSENTRY']._serialized_start=313
   _globals['_OWNERRECORD_SAVEDOFFSETSENTRY']._serialized_end=364
   _globals['_RESTOREPOINT']._serialized_start=367
-  _globals['_RESTOREPOINT']._serialized_end=753
-  _globals['_RESTOREPOINT_CHECKPOINTSENTRY']._serialized_start=629
-  _globals['_RESTOREPOINT_CHECKPOINTSENTRY']._serialized_end=705
-  _globals['_RESTOREPOINT_UNSAVEDENTRY']._serialized_start=707
-  _globals['_RESTOREPOINT_UNSAVEDENTRY']._serialized_end=753
-  _globals['_SAVEDLOG']._serialized_start=756
-  _globals['_SAVEDLOG']._serialized_end=983
-  _globals['_SHAREDCOMMITS']._serialized_start=985
-  _globals['_SHAREDCOMMITS']._serialized_end=1049
-  _globals['_SAVEDPARTITION']._serialized_start=1051
-  _globals['_SAVEDPARTITION']._serialized_end=1167
-  _globals['_LOGOBJECT']._serialized_start=1169
-  _globals['_LOGOBJECT']._serialized_end=1278
-  _globals['_LOGCOMMIT']._serialized_start=1280
-  _globals['_LOGCOMMIT']._serialized_end=1378
-  _globals['_UNFINISHEDCOMMIT']._serialized_start=1380
-  _globals['_UNFINISHEDCOMMIT']._serialized_end=1475
-  _globals['_EDITINTENT']._serialized_start=1477
-  _globals['_EDITINTENT']._serialized_end=1520
+  _globals['_RESTOREPOINT']._serialized_end=859
+  _globals['_RESTOREPOINT_CHECKPOINTSENTRY']._serialized_start=686
+  _globals['_RESTOREPOINT_CHECKPOINTSENTRY']._serialized_end=762
+  _globals['_RESTOREPOINT_UNSAVEDENTRY']._serialized_start=764
+  _globals['_RESTOREPOINT_UNSAVEDENTRY']._serialized_end=810
+  _globals['_RESTOREPOINT_EDITEDUSENTRY']._serialized_start=812
+  _globals['_RESTOREPOINT_EDITEDUSENTRY']._serialized_end=859
+  _globals['_SAVEDLOG']._serialized_start=862
+  _globals['_SAVEDLOG']._serialized_end=1089
+  _globals['_SHAREDCOMMITS']._serialized_start=1091
+  _globals['_SHAREDCOMMITS']._serialized_end=1155
+  _globals['_SAVEDPARTITION']._serialized_start=1157
+  _globals['_SAVEDPARTITION']._serialized_end=1273
+  _globals['_LOGOBJECT']._serialized_start=1275
+  _globals['_LOGOBJECT']._serialized_end=1384
+  _globals['_LOGCOMMIT']._serialized_start=1386
+  _globals['_LOGCOMMIT']._serialized_end=1503
+  _globals['_UNFINISHEDCOMMIT']._serialized_start=1505
+  _globals['_UNFINISHEDCOMMIT']._serialized_end=1600
+  _globals['_EDITINTENT']._serialized_start=1602
+  _globals['_EDITINTENT']._serialized_end=1645
 # @@protoc_insertion_point(module_scope)

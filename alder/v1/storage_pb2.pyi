@@ -38,7 +38,7 @@ class OwnerRecord(_message.Message):
     def __init__(self, token: _Optional[str] = ..., sequence: _Optional[int] = ..., created_us: _Optional[int] = ..., written_us: _Optional[int] = ..., origin: _Optional[int] = ..., saved_offsets: _Optional[_Mapping[str, int]] = ..., is_forgotten: _Optional[bool] = ..., is_running: _Optional[bool] = ..., went_back: _Optional[bool] = ...) -> None: ...
 
 class RestorePoint(_message.Message):
-    __slots__ = ("revision", "catalog", "topic_ids", "collections", "checkpoints", "log", "unsaved")
+    __slots__ = ("revision", "catalog", "topic_ids", "collections", "checkpoints", "log", "unsaved", "edited_us")
     class CheckpointsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -53,6 +53,13 @@ class RestorePoint(_message.Message):
         key: str
         value: str
         def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    class EditedUsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     REVISION_FIELD_NUMBER: _ClassVar[int]
     CATALOG_FIELD_NUMBER: _ClassVar[int]
     TOPIC_IDS_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +67,7 @@ class RestorePoint(_message.Message):
     CHECKPOINTS_FIELD_NUMBER: _ClassVar[int]
     LOG_FIELD_NUMBER: _ClassVar[int]
     UNSAVED_FIELD_NUMBER: _ClassVar[int]
+    EDITED_US_FIELD_NUMBER: _ClassVar[int]
     revision: int
     catalog: bytes
     topic_ids: _containers.RepeatedScalarFieldContainer[str]
@@ -67,7 +75,8 @@ class RestorePoint(_message.Message):
     checkpoints: _containers.MessageMap[str, _backup_pb2.BackupManifest]
     log: SavedLog
     unsaved: _containers.ScalarMap[str, str]
-    def __init__(self, revision: _Optional[int] = ..., catalog: _Optional[bytes] = ..., topic_ids: _Optional[_Iterable[str]] = ..., collections: _Optional[_Iterable[_Union[_catalog_pb2.Collection, _Mapping]]] = ..., checkpoints: _Optional[_Mapping[str, _backup_pb2.BackupManifest]] = ..., log: _Optional[_Union[SavedLog, _Mapping]] = ..., unsaved: _Optional[_Mapping[str, str]] = ...) -> None: ...
+    edited_us: _containers.ScalarMap[str, int]
+    def __init__(self, revision: _Optional[int] = ..., catalog: _Optional[bytes] = ..., topic_ids: _Optional[_Iterable[str]] = ..., collections: _Optional[_Iterable[_Union[_catalog_pb2.Collection, _Mapping]]] = ..., checkpoints: _Optional[_Mapping[str, _backup_pb2.BackupManifest]] = ..., log: _Optional[_Union[SavedLog, _Mapping]] = ..., unsaved: _Optional[_Mapping[str, str]] = ..., edited_us: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class SavedLog(_message.Message):
     __slots__ = ("partitions", "producer_keys", "producer_entries", "time_us", "commits", "commits_since_us", "shared")
@@ -128,18 +137,20 @@ class LogObject(_message.Message):
     def __init__(self, sha256: _Optional[str] = ..., size_bytes: _Optional[int] = ..., begin: _Optional[int] = ..., end: _Optional[int] = ..., first_us: _Optional[int] = ..., end_us: _Optional[int] = ...) -> None: ...
 
 class LogCommit(_message.Message):
-    __slots__ = ("first_us", "end_us", "before", "after", "other_topics")
+    __slots__ = ("first_us", "end_us", "before", "after", "other_topics", "has_edits")
     FIRST_US_FIELD_NUMBER: _ClassVar[int]
     END_US_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     OTHER_TOPICS_FIELD_NUMBER: _ClassVar[int]
+    HAS_EDITS_FIELD_NUMBER: _ClassVar[int]
     first_us: int
     end_us: int
     before: _containers.RepeatedScalarFieldContainer[int]
     after: _containers.RepeatedScalarFieldContainer[int]
     other_topics: _containers.RepeatedScalarFieldContainer[bytes]
-    def __init__(self, first_us: _Optional[int] = ..., end_us: _Optional[int] = ..., before: _Optional[_Iterable[int]] = ..., after: _Optional[_Iterable[int]] = ..., other_topics: _Optional[_Iterable[bytes]] = ...) -> None: ...
+    has_edits: bool
+    def __init__(self, first_us: _Optional[int] = ..., end_us: _Optional[int] = ..., before: _Optional[_Iterable[int]] = ..., after: _Optional[_Iterable[int]] = ..., other_topics: _Optional[_Iterable[bytes]] = ..., has_edits: _Optional[bool] = ...) -> None: ...
 
 class UnfinishedCommit(_message.Message):
     __slots__ = ("first_us", "end_us", "partitions", "first_offsets")

@@ -4,7 +4,7 @@ A restore needs two things (:mod:`alder_server.saving.whole_commits`): the commi
 and since when a topic has commits that another topic's point lacks. So a point has
 
 - the newest commits, and all recent ones that a whole second would divide;
-- for each other topic, a few periods that contain all common commits.
+- for each other topic, and for the catalog, a few periods that contain all common commits.
 """
 
 from collections import defaultdict, deque
@@ -18,6 +18,8 @@ from alder_log.commits.index import CommitList
 from alder_log.place import Storage
 from alder_log.topics import Topic
 
+CATALOG: Final = b""
+"""Stands for the catalog among the keys of topics."""
 SECOND_US: Final = 1_000_000
 NEWEST_MAX: Final = 1_000
 _ACROSS_SECONDS_MAX: Final = 10_000
@@ -44,7 +46,7 @@ class CommitSummary:
         while commits := await log.on_reader(partial(self._next, topic.spec.key, saved.time_us)):
             self._add(commits)
         existing = {other.spec.key for other in log.topics.by_name.values()}
-        for key in self._periods.keys() - existing:
+        for key in self._periods.keys() - {*existing, CATALOG}:
             del self._periods[key]
         saved.commits.extend([*self._across_seconds, *self._newest])
         saved.commits_since_us = self._complete_since_us
@@ -64,7 +66,7 @@ class CommitSummary:
         for commit in commits:
             self._until_us = commit.end_us
             self._newest.append(commit)
-            for key in commit.other_topics:
+            for key in (*commit.other_topics, *[CATALOG] * commit.has_edits):
                 self._periods[key].append((commit.first_us, commit.end_us))
         while len(self._newest) > NEWEST_MAX:
             commit = self._newest.popleft()

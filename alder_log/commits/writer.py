@@ -10,7 +10,7 @@ from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder.v1.storage_pb2 import LogCommit, UnfinishedCommit
 from alder_log.commits import index
-from alder_log.commits.keys import UNFINISHED, timed_key
+from alder_log.commits.keys import INTENT, UNFINISHED, timed_key
 from alder_log.commits.staging import StagedRecords
 from alder_log.disk import LogDisk
 from alder_log.group import Group
@@ -109,6 +109,7 @@ class CommitWriter:
         )
         blocks, size_bytes = list[PlacedBlock](), 0
         step_bytes = self.step_bytes if self.records.is_spilled else None
+        commits = [(self.first_us, self.end_us)] if self.end_us - self.first_us > 1 else []
         for staged in self.records.blocks(self._first_offsets):
             if blocks and step_bytes and size_bytes + staged.size_bytes > step_bytes:
                 yield blocks
@@ -116,7 +117,7 @@ class CommitWriter:
             partition, count = staged.partition, staged.records
             location = partition.topic.spec, partition.number, offsets[partition]
             content = tuple(staged.payloads), generation, staged.encoded
-            blocks.append(PlacedBlock(*location, count, time_us, *content))
+            blocks.append(PlacedBlock(*location, count, time_us, *content, commits))
             offsets[partition] += count
             time_us += count
             size_bytes += staged.size_bytes
@@ -176,6 +177,7 @@ class CommitWriter:
             other_topics=[
                 other.spec.key for other in self.records.topic_counts if other is not topic
             ],
+            has_edits=INTENT in self.entries,
         )
 
     async def _abort(self) -> None:

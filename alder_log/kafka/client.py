@@ -4,7 +4,7 @@ The client fetches records directly from Kafka, so reading works even while no c
 leader. If the records in Kafka do not continue from the reader's last record, the client forwards
 the request to the controller, because the controller knows which offsets are lost.
 
-For end offsets and timestamps, the client prefers the controller, which knows the commits.
+For end offsets and recent timestamps, the client prefers the controller, which has them in memory.
 The client looks these values up in Kafka only while the controller does not respond.
 """
 
@@ -13,7 +13,6 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from typing import Final
 
 from alder.catalog.model import Snapshot
@@ -25,6 +24,7 @@ from alder_common.interfaces.health import LOG_PART, problem_of
 from alder_common.interfaces.tiers import LogClient
 from alder_common.kafka.brokers import Brokers, TopicMissing
 from alder_common.messages.log_read import Read, ReadFields
+from alder_log.block import whole_time
 from alder_log.guard import topic_of
 from alder_log.kafka.cursors import Cursors
 from alder_log.kafka.messages import KafkaPartition
@@ -94,10 +94,6 @@ class KafkaLogClient:
         if not (partitions := self._partitions(request.topic, request.topic_id)):
             return await self._controller.offsets(request, timeout_s)
         if request.HasField("at_timestamp_us"):
-            # Only the controller knows whether the time is inside a commit.
-            ask = partial(self._controller.offsets, request)
-            if (found := await self._ask(ask, timeout_s)) is not None:
-                return found
             moment_us = request.at_timestamp_us
             found = await self._look(lambda: self._bounds_at(partitions, moment_us), timeout_s)
             return found or await self._controller.offsets(request, timeout_s)
@@ -202,7 +198,11 @@ class KafkaLogClient:
         response, next_us = self._bounds(partitions)
         if moment_us >= max(next_us, time.time_ns() // 1_000 - SETTLED_US):
             return None
-        for partition, entry in zip(partitions, response.partitions, strict=True):
-            entry.at_offset = self._cursors.search.first_after(partition, moment_us)
+        find = self._cursors.search.find_time
+        found = [find(partition, moment_us) for partition in partitions]
+        if (whole_us := whole_time(found, moment_us)) < moment_us:
+            found = [find(partition, whole_us) for partition in partitions]
+        for (offset, _), entry in zip(found, response.partitions, strict=True):
+            entry.at_offset = offset
             entry.end_offset = max(entry.end_offset, entry.at_offset)
         return response

@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaError, Message, TopicPartition
 from alder.catalog.kafka_url import TopicUrl
 from alder.errors import AlderError, Reason
 from alder_common.kafka.brokers import Brokers, unreadable
-from alder_log.block import Block
+from alder_log.block import Block, FoundTime
 from alder_log.kafka.messages import Fetched, KafkaPartition
 
 FETCH_WAIT_MS: Final = 5
@@ -82,16 +82,16 @@ class Search:
             raise AlderError(Reason.OUT_OF_RANGE, message)
         return Block(0, 0, 0, b"") if last is None else last.block
 
-    def first_after(self, partition: KafkaPartition, moment_us: int) -> int:
-        """Returns the offset of the first record that is newer than ``moment_us``.
+    def find_time(self, partition: KafkaPartition, moment_us: int) -> FoundTime:
+        """Finds the first record that is newer than ``moment_us``, or else the end.
 
-        Returns the end offset if no record is newer. Raises AlderError(OUT_OF_RANGE) if the offset
-        can't be determined, because the records around that time were removed or lost.
+        Raises AlderError(OUT_OF_RANGE) if the records around that time were removed or lost.
         """
         settle(self._brokers, partition.url, partition.number)
         last = self.last(partition, lambda block: block.first_timestamp_us <= moment_us)
         if last is not None and last.block.end_timestamp_us > moment_us + 1:
-            return last.block.first_offset + moment_us + 1 - last.block.first_timestamp_us
+            offset = last.block.first_offset + moment_us + 1 - last.block.first_timestamp_us
+            return FoundTime(offset, last.block)
         end = 0 if last is None else last.block.end_offset
         after = self._begin(partition) if last is None else last.kafka_offset + 1
         following = self._next(partition, after)
@@ -101,7 +101,7 @@ class Search:
                 f"the log of {partition.topic.name} no longer has the records of the requested "
                 "time; use a later time",
             )
-        return end
+        return FoundTime(end, last.block if last else None)
 
     def stable_offset(self, partition: KafkaPartition) -> int:
         """Returns Kafka's last stable offset: all transactions before this offset have ended."""

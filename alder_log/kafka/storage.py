@@ -10,7 +10,7 @@ from confluent_kafka import OFFSET_BEGINNING, TopicPartition
 from alder.common_errors import unavailable
 from alder.errors import AlderError, Reason
 from alder_common.kafka.brokers import Brokers
-from alder_log.block import Block, partition_prefix
+from alder_log.block import Block, FoundTime, partition_prefix
 from alder_log.history import Bounds, History
 from alder_log.kafka import state
 from alder_log.kafka.cursors import Cursors
@@ -148,12 +148,16 @@ class KafkaStorage:
             cursor.wait(self._url.timeout_s / 10)
             return cursor.records(end, size_bytes_max)
 
-    def first_after(self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int) -> int:
-        """Returns the offset of the first record after ``moment_us``, or else ``bounds.end``."""
+    def find_time(
+        self, topic: TopicSpec, partition: int, bounds: Bounds, moment_us: int
+    ) -> FoundTime:
+        """Finds the first record after ``moment_us``, or else ``bounds.end``."""
         if bounds.begin == bounds.end:
-            return bounds.end
-        found = self._cursors.search.first_after(self._partition(topic, partition), moment_us)
-        return min(max(found, bounds.begin), bounds.end)
+            return FoundTime(bounds.end)
+        offset, before = self._cursors.search.find_time(
+            self._partition(topic, partition), moment_us
+        )
+        return FoundTime(min(max(offset, bounds.begin), bounds.end), before)
 
     def expired_until(
         self, topic: TopicSpec, partition: int, bounds: Bounds, horizon_us: int

@@ -41,7 +41,7 @@ class Starts:
         for one in topic.partitions[: len(firsts)]:
             # The search is refused if the partition has no older record.
             with ignoring(Reason.OUT_OF_RANGE):
-                firsts[one.number] = await self._reads.first_after(one, newest_us - period_us)
+                firsts[one.number], _ = await self._reads.find_time(one, newest_us - period_us)
         return firsts
 
     async def start_for(self, partition: Partition, first_needed: int) -> int:

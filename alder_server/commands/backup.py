@@ -156,7 +156,8 @@ def list_backups(store: str, form: str) -> None:
 @click.option(
     "--to",
     metavar="POSITIONS",
-    help="Omit the records at and after these offsets, such as 'events=log/0:120000'.",
+    multiple=True,
+    help="Omit the records at and after these offsets, such as 'events=log/0:120000'; repeatable.",
 )
 @click.option(
     "--as-of-backup",
@@ -178,7 +179,7 @@ def restore(
     at_us: int | None,
     server: str,
     only: tuple[str, ...],
-    to: str | None,
+    to: tuple[str, ...],
     as_of_backup: bool,
     storage: str,
     form: str,
@@ -193,7 +194,7 @@ def restore(
 
     if backup_id and (at_us or server):
         raise click.UsageError("a backup has one time and one server; omit --id, or --at and --of")
-    cuts = {} if to is None else vectors_of_text(to)
+    cuts = vectors_of_text(";".join(one.partition("#")[0] for one in to)) if to else {}
     request = restoring.Request(backup_id, at_us, server, only, cuts, as_of_backup, storage)
     progress = _Progress()
     plan, original, notes = restoring.restore(BackupStore(store), data, request, progress.tell)

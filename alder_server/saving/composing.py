@@ -83,11 +83,16 @@ class Composer:
         server = server_at(servers, at_us, wanted)
         self._own = dict(by_subject([one for one in self._listed if one.server == server]))
         first_us = self._own[OF_CATALOG][0].saved_us
-        then, newest = self._around(OF_CATALOG, at_us)[0], self._around(OF_CATALOG, None)[0]
+        catalog_us = self._times.of(OF_CATALOG)
+        then, newest = self._around(OF_CATALOG, catalog_us)[0], self._around(OF_CATALOG, None)[0]
         if then is None or newest is None:
             raise invalid(
                 f"the store has the server {server} only since {time_text(first_us + 10**6)}"
             )
+        used, later = around(self._own[OF_CATALOG], catalog_us)
+        assert used is not None
+        edited_us = then.edited_us if used.saved_us > first_us else {}
+        self._times.note_catalog(used.saved_us, edited_us, is_newest=later is None)
         catalog = _combined(
             *(decode_state(one.catalog, self._store.url, read_collection) for one in (then, newest))
         )

@@ -82,14 +82,22 @@ class PointWriter:
             state, every = self.controller.state, self.entries.keys()
             topic_ids = every & self.stored.keys()
             is_ready = OF_CATALOG in self.stored or topic_ids == every
-            if not is_ready or self._catalog_of == (state.snapshot.revision, topic_ids):
+            edited_us = self.edited_us()
+            if not is_ready or self._catalog_of == (state.snapshot.revision, topic_ids, edited_us):
                 return
             point = contents.catalog_point(state, topic_ids)
+            point.edited_us.update(edited_us)
             listed = *point.topic_ids, "", *map(" ".join, sorted(point.unsaved.items()))
+            listed += tuple(map(str, sorted(edited_us.values())))
             definition = contents.hash_of([point.catalog, *map(str.encode, listed)])
             if definition not in (one.definition for one in self.stored.get(OF_CATALOG, ())[-1:]):
                 await self._write(OF_CATALOG, definition, point, self.log.now_us())
-            self._catalog_of = state.snapshot.revision, topic_ids
+            self._catalog_of = state.snapshot.revision, topic_ids, edited_us
+
+    def edited_us(self) -> dict[str, int]:
+        """By topic id, when the last commit ended that had records there and catalog edits."""
+        topics = self.log.topics.by_name.values()
+        return {str(one.spec.topic_id): one.edited_at[0] for one in topics if one.edited_at[0]}
 
     async def save(self, topic_id: str, topic: Topic | None, purged_until: int = 0) -> None:
         """Writes a point of a collection if it has changed, after uploading its new records.
@@ -149,10 +157,11 @@ class PointWriter:
             if not await self.reader.run(partial(self.checkpoints.exists, folder, found[folder])):
                 self.saved[topic_id] = Saved(before.entries, ends=before.ends)
                 return False
-        if OF_CATALOG in self.stored:
-            await self.save_catalog()  # It has the origins and nodes that the entries refer to.
         if topic:
             point.log.CopyFrom(await self.archiver.save(topic))
+        if OF_CATALOG in self.stored:
+            # It has the origins and nodes that the entries refer to, and the edits of the commits.
+            await self.save_catalog()
         parts = contents.definition_of(entries), *sorted(found)
         definition = contents.hash_of(map(str.encode, parts))
         await self._write(topic_id, definition, point, point.log.time_us or self.log.now_us())

@@ -87,6 +87,7 @@ class Saver:
         """When the last successful save of each topic began."""
         self._seen = 0, -math.inf
         """The catalog's revision and the last drop, when definitions were last saved."""
+        self._edited_us: dict[str, int] = {}
         self._checked_s = -math.inf
         self._has_lost_store = False
         """Another copy of the directory has taken the store."""
@@ -304,9 +305,12 @@ class Saver:
         if seen != self._seen:
             topics, has_dropped, self._seen = self._topics(), seen[1] != self._seen[1], seen
             writer.checkpoints.refresh()
+            edited_us, self._edited_us = self._edited_us, writer.edited_us()
             for topic_id, entries in writer.entries.items():
                 known, defined = writer.saved.get(topic_id, Saved()).entries, contents.definition_of
-                if has_dropped or (known != entries and defined(known) != defined(entries)):
+                is_redefined = known != entries and defined(known) != defined(entries)
+                is_edited = self._edited_us.get(topic_id) != edited_us.get(topic_id)
+                if has_dropped or is_redefined or is_edited:
                     self._start_saving(entries[0], topics.get(topic_id), tidies=False)
         await self._turns.wait(self._round_s / _TICKS_PER_ROUND)
         await self._save_catalog()

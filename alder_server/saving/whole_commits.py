@@ -1,8 +1,9 @@
 """Chooses the time to which each collection is restored, so that no commit is divided. No I/O.
 
 The points of collections are written one by one. So after a crash, one of them may have a commit
-that another lacks, and must be restored to just before that commit. A time that the operator has
-chosen may also be inside a commit. :mod:`alder_log.archive.commit_summary` says what points know.
+that another lacks, and must be restored to just before that commit. The same holds for the points of
+the catalog. A time that the operator has chosen may also be inside a commit.
+:mod:`alder_log.archive.commit_summary` says what points know.
 """
 
 import uuid
@@ -13,8 +14,9 @@ from alder.catalog.positions import EVERY_COLLECTION, PositionVector
 from alder.common_errors import invalid
 from alder.v1.storage_pb2 import SavedLog
 from alder_common.backup.point_choice import time_text
+from alder_common.backup.points import OF_CATALOG
 from alder_common.records.erasures import log_positions
-from alder_log.archive.commit_summary import SECOND_US, is_divided_at
+from alder_log.archive.commit_summary import CATALOG, SECOND_US, is_divided_at
 from alder_log.topics import TopicSpec
 
 
@@ -36,9 +38,11 @@ class RestoreTimes:
         self._checked_us: set[int] = set()
         """Times that are known to be inside no commit."""
         self._chosen: dict[str, _Chosen] = {}
+        self._catalog_us, self._is_catalog_newest = 0, True
+        self._edited_us: Mapping[str, int] = {}
 
     def of(self, topic_id: str) -> int | None:
-        """The time to which a topic is restored; None for its newest point."""
+        """The time to which a topic or ``OF_CATALOG`` is restored; None for its newest point."""
         return self._limits_us.get(topic_id, self._wanted_us)
 
     def note(self, topic_id: str, name: str, log: SavedLog, is_cut: bool) -> None:
@@ -48,19 +52,26 @@ class RestoreTimes:
             until_us = log.time_us - 1 if time_us is None else min(time_us, log.time_us - 1)
             self._chosen[topic_id] = _Chosen(name, log, until_us)
 
+    def note_catalog(self, saved_us: int, edited_us: Mapping[str, int], is_newest: bool) -> None:
+        """Notes the catalog's point. ``edited_us`` is empty if there is no earlier one.
+
+        The newest point has the edits of every commit in the store, because it is written first.
+        """
+        self._catalog_us, self._edited_us, self._is_catalog_newest = saved_us, edited_us, is_newest
+
     def move_back(self) -> bool:
         """Moves the times of the topics that have part of a commit. False if there are none."""
         has_moved = False
         for topic_id, chosen in self._chosen.items():
             limit_us = self._outside_commits(chosen.until_us, chosen.log)
             for shared in chosen.log.shared:
-                if other := self._chosen.get(str(uuid.UUID(bytes=shared.topic))):
+                if other_us := self._until_us(shared.topic):
                     periods = zip(shared.first_us, shared.end_us, strict=True)
-                    first_us = next(
-                        (first for first, end in periods if end > other.until_us + 1), None
-                    )
+                    first_us = next((first for first, end in periods if end > other_us + 1), None)
                     if first_us is not None and first_us <= chosen.until_us:
-                        limit_us = min(limit_us, max(first_us - 1, other.until_us))
+                        limit_us = min(limit_us, max(first_us - 1, other_us))
+            if self._edited_us.get(topic_id, 0) > chosen.until_us + 1:
+                self._limits_us[OF_CATALOG], has_moved = self._catalog_us - 1, True
             # A topic that can't be cut at its limit stays at a later time, which is reported.
             if limit_us < chosen.until_us and limit_us < (self.of(topic_id) or limit_us + 1):
                 self._limits_us[topic_id], has_moved = limit_us, True
@@ -68,12 +79,20 @@ class RestoreTimes:
 
     def notes(self) -> list[str]:
         """Tells the operator which collections end earlier, and why."""
+        times_us = {key: (chosen.name, chosen.until_us) for key, chosen in self._chosen.items()}
+        times_us[OF_CATALOG] = "the catalog", self._catalog_us
         return [
-            f"{chosen.name} is as of {time_text(chosen.until_us, is_exact=True)}, so that it has "
-            "only whole commits"
-            for topic_id, chosen in self._chosen.items()
-            if topic_id in self._limits_us
+            f"{name} is as of {time_text(until_us, is_exact=True)}, so that it has only whole commits"
+            for key, (name, until_us) in times_us.items()
+            if key in self._limits_us
         ]
+
+    def _until_us(self, topic_key: bytes) -> int:
+        """Up to when a topic or the catalog is restored; 0 if that holds nothing back."""
+        if topic_key == CATALOG:
+            return 0 if self._is_catalog_newest else self._catalog_us
+        chosen = self._chosen.get(str(uuid.UUID(bytes=topic_key)))
+        return chosen.until_us if chosen else 0
 
     def _outside_commits(self, time_us: int, log: SavedLog) -> int:
         """The latest time up to ``time_us`` that is known to divide none of a log's commits."""

@@ -16,6 +16,7 @@ from aggregator.commands.writes.appending import WRITTEN, Records, Stored, log_m
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
+from aggregator.execution.session_catalog import check_not_hidden
 from aggregator.statement.dialect import check_precisions
 from aggregator.statement.privileges import resolved
 from aggregator.transactions.catalog_client import check_free_for_temporary, rename
@@ -92,6 +93,8 @@ class CreateCollection:
             )
         if self.is_temporary and any(kind_of(url).is_database for url in self.request.source_urls):
             raise unsupported("a temporary table can't follow a table of PostgreSQL")
+        if not self.is_temporary:
+            check_not_hidden([name], "CREATE TABLE")
         if self.if_not_exists and name in snapshot.collections and not self.is_temporary:
             return Answer.of_rows(WRITTEN, [])
         try:
@@ -162,7 +165,7 @@ class CreateCollection:
         self, run: Run, server: Server, transaction: Transaction, private: Collection
     ) -> None:
         name, or_replace = self.request.name, self.or_replace
-        if self.is_temporary or (or_replace and name in transaction.catalog.temporary):
+        if self.is_temporary:
             if not or_replace:
                 check_free_for_temporary(transaction, name)
             transaction.name_temporary(name, TemporaryTable(private.name, self.drops_on_commit))

@@ -144,7 +144,8 @@ class QuickInserts:
         self, run: Run, row_format: RowFormat, values: PlainValues
     ) -> tuple[Documents, int] | None:
         """The documents of the leading sets of parameters that are plain, and their number."""
-        sets_max, now_us = VALUES_MAX // sum(map(len, values.rows)), self._wall_clock_us()
+        sets_max = VALUES_MAX // sum(map(len, values.rows))
+        now_us = run.now_us or self._wall_clock_us()
         try:
             zone, (given, sets) = run.zone, read_parameters(run.request, sets_max)
         except AlderError:

@@ -11,6 +11,7 @@ from aggregator.commands.model import Server
 from aggregator.commands.writes.appending import Part, Records, Stored, commit, read_end
 from aggregator.execution.model import Run
 from aggregator.gather.own_changes import OWN_CHANGES
+from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.conversion import log_records
@@ -39,6 +40,9 @@ async def append_truncation(run: Run, server: Server, collection: Collection, ro
         for number, entry in enumerate(collection.source(LOG_SOURCE).partitions):
             yield Part(entry.partition, record, 0 if number else rows)
 
+    if read and (transaction := TRANSACTION.get()) and not collection.is_private:
+        # These records would also delete the rows that others store until the commit.
+        transaction.require_unchanged(collection, read)
     records = Records(make_parts, are_valid=True, truncates=True)
     await records.check(run, server, collection)
     return await commit(run, server, collection, records)

@@ -17,6 +17,7 @@ from typing import Final
 from alder.auth.edit_privileges import authorize_edit
 from alder.auth.model import UNRESTRICTED, Right
 from alder.catalog.model import Collection
+from alder.common_errors import unsupported
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2
 from alder.v1.catalog_pb2 import CatalogEdit
@@ -63,6 +64,15 @@ class EditHandlers(Handlers):
         """Checks edits and the caller's privileges, and keeps other edits away during the block."""
         self._catalog.check_open()
         edits = [authorize_edit(IDENTITY.get(), edit) for edit in edits]
+        for collection in self._check(edits).dropped():
+            # The log may still refuse the commit, and a slot can't be brought back.
+            if not collection.is_private and any(
+                one.kind.is_database for one in collection.sources
+            ):
+                raise unsupported(
+                    f"dropping {collection.name} may drop its replication slot, which can't be "
+                    "undone; do it in a transaction that neither writes nor depends on any rows"
+                )
         async with self._prepared(edits):
             message = catalog_pb2.EditCatalogRequest(edits=edits).SerializeToString()
             intent = fingerprint(self.snapshot, edits) + message

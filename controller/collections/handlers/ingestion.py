@@ -70,11 +70,14 @@ class IngestionHandlers(Handlers):
     ) -> catalog_pb2.Conventions:
         """Stores how files of a collection were read, and returns all its conventions."""
         self._catalog.check_open()
-        name, decisions = request.collection, request.decisions
-        state = await self._redefine(
-            lambda now: add_decisions(now.snapshot, self._collection(now, name), decisions)
-        )
-        return Conventions.of(self._collection(state, name)).to_proto()
+        name = request.collection
+
+        def decide(state: CatalogState) -> Sequence[Change]:
+            collection = self._collection(state, name)
+            requests.check_same(state.snapshot, name, request.collection_id)
+            return add_decisions(state.snapshot, collection, request.decisions)
+
+        return Conventions.of(self._collection(await self._redefine(decide), name)).to_proto()
 
     async def register_partitions(
         self, request: catalog_pb2.RegisterPartitionsRequest, timeout_s: float | None = None

@@ -232,7 +232,9 @@ class Discovery:
             )
             names = sorted(listed, key=name_order)[: max(files_max - count, 0)]
             listed = {name: listed[name] for name in names}
-        lookup = catalog_pb2.AddConventionsRequest(collection=self.collection)
+        lookup = catalog_pb2.AddConventionsRequest(
+            collection=self.collection, collection_id=self._collection_id
+        )
         stored = await self._catalog.add_conventions(lookup, _TIMEOUT_S)
         self._reader.conventions = Conventions.from_proto(stored)
         intake = Intake(self._reader.links, self._since_s)
@@ -255,6 +257,7 @@ class Discovery:
         while work.waiting or is_first:
             files = await asyncio.to_thread(work.next_files)
             if unsaved := self._reader.conventions.take_unsaved(self.collection):
+                unsaved.collection_id = self._collection_id
                 await self._catalog.add_conventions(unsaved, _TIMEOUT_S)
             sent = request(files=list_of(files), gone=gone, is_partial=bool(work.waiting))
             sent.known_files, sent.round = source.file_count, source.changes.round

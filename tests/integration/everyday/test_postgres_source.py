@@ -526,5 +526,11 @@ def test_a_slot_begins_with_the_commit_and_outlasts_a_rename(t):
     t.write("INSERT INTO @ VALUES (2)")
     t.check()
     assert (t.write(slots), t.copy()) == (slot, 0)
+    t.db.execute("CREATE TABLE beside (n int)")
+    with pytest.raises(alder.NotSupportedError, match="replication slot"), t.db.transaction():  # noqa: PT012
+        t.db.execute("INSERT INTO beside VALUES (1)")
+        t.db.execute(f"DROP TABLE {t.name}")
+    t.db.execute("DROP TABLE beside")
+    assert t.write(slots) == slot
     t.db.execute(f"CREATE OR REPLACE TABLE {t.name} AS SELECT 1 AS id")
     assert not t.write(slots)

@@ -178,3 +178,35 @@ def test_a_restore_to_positions_refuses_to_divide_a_commit(tmp_path):
         connection.append("a", [{"n": 9}])
         commit(connection, 1)
         assert fetch(connection) == (4, 3)
+
+
+def test_a_restore_has_the_rows_of_a_commit_only_with_its_changes_of_the_catalog(tmp_path):
+    store = tmp_path / "store"
+    with running(tmp_path / "first", storage=str(store)) as (_, connection):
+        create(connection)
+        commit(connection)
+        eventually(lambda: not connection.status().saved.unsaved_s, "a round of saving")
+        before_us = datetime.now(UTC).timestamp() * 1e6
+        with connection.transaction():
+            connection.execute("ALTER TABLE b RENAME TO c")
+            connection.append("a", [{"n": 9}])
+        [(committed_at,)] = connection.execute("SELECT max(_log_time) FROM a")
+        of_a = next(entry.topic_id for entry in connection.collections() if entry.name == "a")
+
+    def restored(name, *options):
+        restore(store, tmp_path / name, *options)
+        with running(tmp_path / name, storage=str(store)) as (_, connection):
+            names = "".join(entry.name for entry in connection.collections())
+            return names, *fetch(connection, "SELECT count(*) FROM a")
+
+    # The catalog's point is a little later than the commit.
+    assert restored("at", "--at", f"{committed_at.isoformat()}Z") == ("ab", 2)
+    for point in listed_points(BackupStore(str(store))):
+        if point.subject == of_a and point.saved_us > before_us:
+            (store / point.key).unlink()
+    [first] = {
+        point.server
+        for point in listed_points(BackupStore(str(store)))
+        if point.saved_us < before_us
+    }
+    assert restored("without", "--of", first) == ("ab", 2)

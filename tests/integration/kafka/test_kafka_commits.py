@@ -44,5 +44,13 @@ def test_the_next_controller_knows_the_commits(kafka: KafkaCluster, monkeypatch)
             lambda store: CommitList(store, key).between(0, keys.NEVER_US, 9)
         )
         assert [entry.after[0] for entry in kept] == [9, 11, 13]
+        # The first commit has left that list, but its blocks say when it ended.
+        inside_us = (await read_all(log))[2].timestamp_us
+        for source in (log, logs.reader(log)):
+            for time_us, offsets in ((inside_us, [0, 0]), (inside_us + 2, [3, 1])):
+                found = await source.offsets(
+                    log_pb2.OffsetsRequest(topic="t", at_timestamp_us=time_us)
+                )
+                assert [entry.at_offset for entry in found.partitions] == offsets
 
     logs.run(scenario)

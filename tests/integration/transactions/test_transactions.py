@@ -3,7 +3,7 @@
 import asyncio
 import random
 import threading
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import pandas
@@ -218,14 +218,75 @@ def test_the_cut_of_each_level(pg, other, db, level):
     assert pg.execute("COMMIT").statusmessage == "COMMIT"
 
 
-def test_a_table_that_was_replaced_after_the_cut_is_a_conflict(pg, other):
-    other.execute("CREATE TABLE b AS SELECT 1 AS id")
+@pytest.mark.parametrize(
+    "theirs",
+    [
+        "CREATE OR REPLACE TABLE b AS SELECT 2 AS id",
+        "ALTER TABLE b RENAME TO c; ALTER TABLE a RENAME TO b; ALTER TABLE c RENAME TO a",
+        "CREATE OR REPLACE VIEW v AS SELECT 2 AS id",
+    ],
+)
+def test_what_was_replaced_after_the_cut_is_a_conflict(pg, other, theirs):
+    other.execute("CREATE TABLE b AS SELECT 1 AS id; CREATE VIEW v AS SELECT id FROM b")
     pg.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
-    rows(pg)
-    other.execute("CREATE OR REPLACE TABLE b AS SELECT 2 AS id")
+    pg.execute("CREATE VIEW own AS SELECT id FROM v")
+    assert (rows(pg), rows(pg, "SELECT * FROM own")) == (BEFORE, [(1,)])
+    other.execute(theirs)
     with fails_with("40001", "replaced"):
-        rows(pg, "SELECT * FROM b")
+        rows(pg, "SELECT * FROM v")
     pg.execute("ROLLBACK")
+
+
+@pytest.mark.parametrize(
+    ("level", "own", "conflicts"),
+    [
+        ("SERIALIZABLE", "INSERT INTO t VALUES (3, 1)", True),
+        ("SERIALIZABLE", "UPDATE t SET n = 2; DELETE FROM t WHERE id = 1", False),
+        ("SERIALIZABLE", "INSERT INTO a SELECT * FROM t", False),
+        ("REPEATABLE READ", "DROP TABLE t", True),
+        ("REPEATABLE READ", "ALTER TABLE t RENAME TO u", True),
+        ("READ COMMITTED", "TRUNCATE t", True),
+    ],
+)
+def test_a_commit_undoes_no_insert_that_it_has_not_seen(pg, other, level, own, conflicts):
+    pg.execute("CREATE TABLE t (id int PRIMARY KEY, n int) WITH (version = 'n')")
+    pg.execute("INSERT INTO t VALUES (1, 1)")
+    pg.execute(f"BEGIN ISOLATION LEVEL {level}")
+    assert rows(pg, "SELECT id FROM t") == [(1,)]
+    pg.execute(own)
+    other.execute("INSERT INTO t VALUES (3, 1)")
+    with fails_with("40001") if conflicts else nullcontext():
+        pg.execute("COMMIT")
+    assert rows(other, "SELECT n FROM t WHERE id = 3") == [(1,)]
+
+
+def test_now_is_the_beginning_of_the_transaction(pg):
+    pg.execute("CREATE TABLE t (at timestamptz)")
+    with pg.transaction():
+        [(begun,)] = rows(pg, "SELECT now()")
+        pg.execute("INSERT INTO t VALUES (now())")
+        assert rows(pg, "SELECT at, now() FROM t") == [(begun, begun)]
+        assert rows(pg, "SELECT clock_timestamp()") > [(begun,)]
+    assert rows(pg, "SELECT now()") > [(begun,)]
+
+
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "INSERT INTO public.a VALUES (3, 3)",
+        'SELECT * FROM "public".A',
+        "DROP TABLE public.a",
+        "CREATE OR REPLACE TABLE a AS SELECT 1 AS id",
+        "CREATE VIEW w AS SELECT * FROM a",
+        "SELECT * FROM v",
+    ],
+)
+def test_a_name_of_a_permanent_table_never_means_a_temporary_one(pg, other, sql):
+    pg.execute("CREATE VIEW v AS SELECT * FROM a")
+    pg.execute("CREATE TEMP TABLE a (id int, n int)")
+    with fails_with("0A000", "temporary table"):
+        pg.execute(sql)
+    assert (rows(pg), state(other)) == ([], {"a": BEFORE, "v": BEFORE})
 
 
 WRITES = {"update": "UPDATE t SET n = n + 1 WHERE id = {}", "delete": "DELETE FROM t WHERE id = {}"}
@@ -311,7 +372,7 @@ def test_two_transactions_cannot_create_one_name(pg, other):
         connection.execute(f"CREATE TABLE b AS SELECT {value} AS id")
     other.execute("INSERT INTO a VALUES (3, 3)")
     pg.execute("COMMIT")
-    with fails_with("42P07"):
+    with fails_with("40001", "exists"):
         other.execute("COMMIT")
     assert state(other) == {"a": BEFORE, "b": [(1,)]}
 

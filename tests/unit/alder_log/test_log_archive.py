@@ -80,7 +80,7 @@ async def test_reads_and_searches_do_not_depend_on_where_records_are(tmp_path, m
                 Pruner(log.archive.store).delete_all_unused(lambda _: None)
                 found = await read(log, offset, chance.choice([1, 300, 1 << 20]))
                 assert found == model[offset : offset + len(found)] != []
-                assert await log.reads.first_after(partition, model[offset][1]) == offset + 1
+                assert (await log.reads.find_time(partition, model[offset][1])).offset == offset + 1
             assert partition.local_begin
             assert len(partition.objects) < 15
             while (offset := begin) < len(model) and (found := await read(log, offset)):

@@ -16,6 +16,7 @@ BLOCKS = st.builds(
     first_timestamp_us=st.integers(0, 2**62),
     payload=st.binary(max_size=300),
     has_types=st.booleans(),
+    commits=st.lists(st.tuples(st.integers(0, 2**62), st.integers(0, 2**62))).map(tuple),
 )
 
 
@@ -44,7 +45,7 @@ def test_any_changed_byte_is_found(block: Block, data: st.DataObject) -> None:
 def test_a_block_of_another_version_is_not_damage(monkeypatch: pytest.MonkeyPatch) -> None:
     key = block_key(TOPIC, 3, 7)
     monkeypatch.setattr(block_module, "LOG_FORMAT", 99)
-    value = encode(key, Block(7, 2, 1, b"abc", has_types=True))
+    value = encode(key, Block(7, 2, 1, b"abc", commits=((1, 3),)))
     monkeypatch.undo()
     with pytest.raises(AlderError, match=r"format 99.* run the version that wrote it") as caught:
         decode("clicks", key, value)
