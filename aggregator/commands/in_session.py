@@ -62,6 +62,7 @@ async def run_in_session(
     if transaction := session.transaction:
         _check_allowed(transaction, command)
         if not is_plain_insert:
+            transaction.check_staged()
             await transaction.fill_new_tables(server.queries.left_s(run))
         _read_in(transaction, run, server)
     elif isinstance(command, _EDITS) and session.catalog:

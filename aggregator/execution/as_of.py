@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
+from aggregator.execution.whole_cuts import before_commit
 from aggregator.statement.table_name import POSITION, AsOf
 from alder.catalog.file_blocks import end_at
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -68,10 +69,13 @@ async def as_of_cut(
     of the log, UNSUPPORTED for a time in a collection with a Kafka source.
     """
     if as_of.kind == POSITION:
-        except_at = None
-        if as_of.except_at is not None:
-            except_at = positions_of(vectors_of_text(as_of.except_at), collection)
-        return AsOfCut(positions_of(vectors_of_text(as_of.text), collection), except_at=except_at)
+
+        async def whole(text: str) -> PositionVector:
+            given = positions_of(vectors_of_text(text), collection)
+            return await before_commit(log, collection, given, deadline_s - time.monotonic())
+
+        except_at = None if as_of.except_at is None else await whole(as_of.except_at)
+        return AsOfCut(await whole(as_of.text), except_at=except_at)
     if any(source.kind.is_external_stream for source in collection.sources):
         raise unsupported(
             f"{collection.name} reads a Kafka topic, whose offsets at an earlier time are not "

@@ -142,6 +142,7 @@ class WholeCuts:
             if is_first:
                 waits.awaited, waits.round = needed, _Round.HAS_AWAITED
             elif waits.round is _Round.HAS_AWAITED:
+                _check_not_paused(collections, in_log, needed)
                 waits.required, waits.round = needed, _Round.HAS_REQUIRED
             else:
                 raise unavailable("the shards lack a part of a commit that was read; try again")
@@ -187,6 +188,30 @@ class WholeCuts:
                 raise AlderError(
                     Reason.SCHEMA_CHANGED, f"{collection.name} has changed; run the query again"
                 )
+
+
+async def before_commit(
+    log: LogClient, collection: Collection, given: PositionVector, timeout_s: float
+) -> PositionVector:
+    """Moves positions that a user has written back, if they divide a commit."""
+    # A table that a transaction has created was filled before it had a reader.
+    if not (collection.had_commits or any(collection.initial_ends)):
+        return given
+    key = collection.collection_id
+    request = _request({key: collection}, {key: _in_log(given)}, {key: PositionVector()}, 0)
+    [topic] = (await log.round_cut(request, timeout_s=max(timeout_s, 0.001))).topics
+    return _with_log({key: given}, {key: log_positions(topic.offsets)})[key]
+
+
+def _check_not_paused(
+    collections: Mapping[int, Collection], indexed: Positions, needed: Positions
+) -> None:
+    for key, collection in collections.items():
+        if collection.source(LOG_SOURCE).paused and not indexed[key].reaches(needed[key]):
+            raise unavailable(
+                f"{collection.name} is paused, and lacks its part of a commit that queries have "
+                f"already seen; run `alder source {collection.name} resume`"
+            )
 
 
 def _request(

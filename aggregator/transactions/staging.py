@@ -45,7 +45,8 @@ class _File:
 
     def __init__(self, directory: Path | None) -> None:
         self.size_bytes = 0
-        self._file = SpooledTemporaryFile(IN_MEMORY_BYTES, dir=directory)  # noqa: SIM115
+        folder = None if directory is None else str(directory)
+        self._file = SpooledTemporaryFile(IN_MEMORY_BYTES, dir=folder)  # noqa: SIM115
         self._lock = threading.Lock()
 
     def write(self, begin: int, data: bytes) -> None:

@@ -22,6 +22,7 @@ from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, query_pb2
 from alder.v1.catalog_pb2 import CatalogEdit, EditCatalogRequest
 from alder.v1.log_pb2 import AppendRequest, AppendResponse
+from alder_common.catalog.sharding import Sharding
 from alder_common.cluster.membership import CatalogFollower
 from alder_common.interfaces.tiers import CatalogClient, LogClient
 from alder_common.rpc.caller import note_action
@@ -121,6 +122,20 @@ class Transaction:
         """Raises AlderError in a read-only transaction."""
         if self.is_read_only:
             raise transaction_error("read only", "a read-only transaction can't change anything")
+
+    def check_staged(self) -> None:
+        """Raises AlderError(CONFLICT) if staged records were made for what is no longer there."""
+        snapshot = self.services.follower.snapshot
+        for key, staged in self.staging.by_id.items():
+            then = staged.collection
+            now = snapshot.collection_of_id(key, then.log_topic)
+            if now is None or (
+                now is not then and Sharding.of(now).types != Sharding.of(then).types
+            ):
+                raise conflict(
+                    f"{then.name} was dropped, replaced or rebuilt, or its key has another type, "
+                    "since this transaction wrote to it; repeat the transaction"
+                )
 
     async def stage(self, collection: Collection, message: AppendRequest, records: int) -> None:
         """Holds a message for the log until the commit. Raises AlderError(LIMIT, UNAVAILABLE)."""
@@ -228,10 +243,12 @@ class Transaction:
     async def commit(self, timeout_s: float) -> Committed:
         """Stores all changes, or none. Raises AlderError(CONFLICT) if the transaction has lost."""
         self._savepoints.clear()
+        # A rebuild may end at any time, so the ids are looked up before the commit.
         seen = self.view(self.services.follower.snapshot).collections.values()
         for key in _dropped_ids(self.catalog, self.staging.by_id):
             del self.staging.by_id[key]
         try:
+            self.check_staged()
             await self.fill_new_tables(timeout_s)
             revision, positions = await self._send(timeout_s)
         except AlderError as error:

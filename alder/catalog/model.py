@@ -172,6 +172,7 @@ class Collection:
     - ``has_deletions``: the log may have :mod:`alder_common.records.row_deletions`.
     - ``has_truncations``: the log may have records of TRUNCATE (:mod:`leaf.rows.generations`).
     - ``has_commits``: the log may have commits of several records, which a cut must not divide.
+      It is cleared once all replicas are past them, but ``had_commits`` stays.
     - ``erasures``: the running and the most recent erasures, oldest first.
     - ``backup_stores``: where backups of the collection were written.
     - ``backed_up_us``: when its last backup was complete; 0 if that is unknown.
@@ -218,6 +219,7 @@ class Collection:
     has_truncations: bool = False
     file_decisions: tuple[str, ...] = ()
     has_commits: bool = False
+    had_commits: bool = False
     first_name: str = ""
 
     @classmethod

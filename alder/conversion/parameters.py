@@ -88,7 +88,7 @@ def to_sets(sets: Sequence[Sequence[Value]], names: Sequence[str] = ()) -> query
                 getattr(column, field).extend(values)
                 continue
             except ValueError:  # An integer beyond 64 bits, or a string that is not Unicode.
-                column.ClearField(field)  # type: ignore[arg-type]
+                column.ClearField(field)
         column.others.extend(map(_parameter, values))
     return converted
 

@@ -330,7 +330,7 @@ class DeclaredColumn(_message.Message):
     def __init__(self, name: _Optional[str] = ..., sql_type: _Optional[str] = ..., required: _Optional[bool] = ..., length_max: _Optional[int] = ...) -> None: ...
 
 class Collection(_message.Message):
-    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "diverged_shards", "group", "log_moved", "key_form", "baseline", "has_untyped_keys", "has_truncations", "file_decisions", "has_commits", "first_name")
+    __slots__ = ("name", "collection_id", "key_path", "time_path", "shard_by_path", "sources", "shards", "epoch", "settings", "topic", "rules", "replicas", "in_transit", "next_shard", "restore_id", "log_trimming", "removed_sources", "verdicts", "has_deletions", "erasures", "backup_stores", "backed_up_us", "table", "initial_ends", "lost_objects", "diverged_shards", "group", "log_moved", "key_form", "baseline", "has_untyped_keys", "has_truncations", "file_decisions", "has_commits", "first_name", "had_commits")
     NAME_FIELD_NUMBER: _ClassVar[int]
     COLLECTION_ID_FIELD_NUMBER: _ClassVar[int]
     KEY_PATH_FIELD_NUMBER: _ClassVar[int]
@@ -366,6 +366,7 @@ class Collection(_message.Message):
     FILE_DECISIONS_FIELD_NUMBER: _ClassVar[int]
     HAS_COMMITS_FIELD_NUMBER: _ClassVar[int]
     FIRST_NAME_FIELD_NUMBER: _ClassVar[int]
+    HAD_COMMITS_FIELD_NUMBER: _ClassVar[int]
     name: str
     collection_id: int
     key_path: str
@@ -401,7 +402,8 @@ class Collection(_message.Message):
     file_decisions: _containers.RepeatedScalarFieldContainer[str]
     has_commits: bool
     first_name: str
-    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ..., has_commits: _Optional[bool] = ..., first_name: _Optional[str] = ...) -> None: ...
+    had_commits: bool
+    def __init__(self, name: _Optional[str] = ..., collection_id: _Optional[int] = ..., key_path: _Optional[str] = ..., time_path: _Optional[str] = ..., shard_by_path: _Optional[str] = ..., sources: _Optional[_Iterable[_Union[Source, _Mapping]]] = ..., shards: _Optional[_Iterable[_Union[Shard, _Mapping]]] = ..., epoch: _Optional[int] = ..., settings: _Optional[_Union[CollectionSettings, _Mapping]] = ..., topic: _Optional[str] = ..., rules: _Optional[int] = ..., replicas: _Optional[int] = ..., in_transit: _Optional[_Iterable[_Union[Replica, _Mapping]]] = ..., next_shard: _Optional[int] = ..., restore_id: _Optional[int] = ..., log_trimming: _Optional[_Union[LogTrimming, str]] = ..., removed_sources: _Optional[_Iterable[str]] = ..., verdicts: _Optional[_Iterable[_Union[Verdict, _Mapping]]] = ..., has_deletions: _Optional[bool] = ..., erasures: _Optional[_Iterable[_Union[_erasure_pb2.Erasure, _Mapping]]] = ..., backup_stores: _Optional[_Iterable[str]] = ..., backed_up_us: _Optional[int] = ..., table: _Optional[_Union[TableCopy, _Mapping]] = ..., initial_ends: _Optional[_Iterable[int]] = ..., lost_objects: _Optional[_Iterable[str]] = ..., diverged_shards: _Optional[_Iterable[int]] = ..., group: _Optional[int] = ..., log_moved: _Optional[bool] = ..., key_form: _Optional[_Union[_upgrade_pb2.KeyForm, str]] = ..., baseline: _Optional[_Union[_upgrade_pb2.Baseline, _Mapping]] = ..., has_untyped_keys: _Optional[bool] = ..., has_truncations: _Optional[bool] = ..., file_decisions: _Optional[_Iterable[str]] = ..., has_commits: _Optional[bool] = ..., first_name: _Optional[str] = ..., had_commits: _Optional[bool] = ...) -> None: ...
 
 class TableCopy(_message.Message):
     __slots__ = ("begin", "end", "columns", "version", "is_outdated")

@@ -40,8 +40,8 @@ def key_changed() -> AlderError:
     """The error for a written key whose state at the query's cut is no longer known."""
     return AlderError(
         Reason.CONFLICT,
-        "another transaction has changed a key that this transaction has written too; repeat the "
-        "transaction",
+        "another transaction has changed a row or key that this transaction has written too; "
+        "repeat the transaction",
         None,
         **{_KEY_CHANGED: "true"},
     )

@@ -73,7 +73,9 @@ class CommitFlags:
         def set_flags(state: CatalogState) -> list[Change]:
             readers = (reader for topic in new for reader in _readers_of(state.snapshot, topic))
             return [
-                PutCollection(replace(r, has_commits=True)) for r in readers if not r.has_commits
+                PutCollection(replace(r, has_commits=True, had_commits=True))
+                for r in readers
+                if not r.has_commits
             ]
 
         revision = (await self.controller.change(set_flags)).snapshot.revision

@@ -1,8 +1,8 @@
 """Chooses the time to which each collection is restored, so that no commit is divided. No I/O.
 
 The points of collections are written one by one. So after a crash, one of them may have a commit
-that another lacks, and must be restored to just before that commit. The same holds for the points of
-the catalog. A time that the operator has chosen may also be inside a commit.
+that another lacks, and must be restored to just before that commit. The same holds for the points
+of the catalog. A time that the operator has chosen may also be inside a commit.
 :mod:`alder_log.archive.commit_summary` says what points know.
 """
 
@@ -82,7 +82,8 @@ class RestoreTimes:
         times_us = {key: (chosen.name, chosen.until_us) for key, chosen in self._chosen.items()}
         times_us[OF_CATALOG] = "the catalog", self._catalog_us
         return [
-            f"{name} is as of {time_text(until_us, is_exact=True)}, so that it has only whole commits"
+            f"{name} is as of {time_text(until_us, is_exact=True)}, so that it has only whole "
+            "commits"
             for key, (name, until_us) in times_us.items()
             if key in self._limits_us
         ]

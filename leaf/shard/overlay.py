@@ -12,12 +12,14 @@ A query reads two snapshots in place of the shard's:
 - The transaction's rows, as the live tail of a replica with a number of its own. They can't be
   added to the shard's live tail, because caches rely on a tail growing only at its end.
 
-What was computed is kept, so a request applies only the pushes that are new. The pushes are applied
-from the start after a rollback to a savepoint, and if a written key has another row at a new cut.
+What was computed is kept, so a request applies only the pushes that are new. A rollback to a
+savepoint undoes the last few small ones. Otherwise the pushes are applied from the start, as they
+are if a written key has another row at a new cut.
 """
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, replace
@@ -32,7 +34,7 @@ from alder.catalog.positions import PositionVector
 from alder.common_errors import over_limit, unsupported
 from alder.errors import AlderError
 from alder_common.catalog.schema import FirstSeen, Schema
-from alder_common.fragments.own_changes import changes_missing, has_key_changed
+from alder_common.fragments.own_changes import changes_missing, has_key_changed, key_changed
 from alder_common.interfaces.tiers import DocumentColumns
 from alder_common.records.row_deletions import UNCOMMITTED, RowDeletion
 from leaf.format.keyspace import Counters, StreamRecord
@@ -65,6 +67,7 @@ _PUSH_BYTES: Final = 4 << 10
 """About the memory of a push without its rows."""
 _NO_SEGMENTS: Final = Segments()
 _ATTEMPTS_MAX: Final = 5
+_UNDOS_MAX: Final = 16
 
 
 class OwnPush(NamedTuple):
@@ -147,7 +150,10 @@ class Overlay:
         """
         with self._lock:
             self._roll_back(version)
-            return self._apply(basis, cut)
+            views = self._apply(basis, cut)
+            if self._applied is not None and not basis.shard.keyed:
+                self._applied.check_deletions(basis.view)
+            return views
 
     def views_at_any_cut(self, version: str, basis: Basis) -> OverlaidViews:
         """Like :meth:`views`, to find the fields and types before the query has a cut."""
@@ -173,7 +179,7 @@ class Overlay:
             self._counts.popitem()
         self._pushed_bytes -= _size_bytes(self._pushes[count:])
         del self._pushes[count:]
-        if self._applied is not None and self._applied.push_count > count:
+        if self._applied is not None and not self._applied.undo_until(count):
             self._applied = None
 
     def _apply(self, basis: Basis, cut: PositionVector) -> OverlaidViews:
@@ -191,12 +197,27 @@ class Overlay:
         return applied.views(basis.view)
 
 
+class _Undo(NamedTuple):
+    """The state of :class:`_AppliedChanges` before a push."""
+
+    push_count: int
+    size_bytes: int
+    own: ShardView
+    committed_tombstones: Tombstones
+    newest_log_time_us: int
+    looked_up: int
+    entries_hash: xxhash.xxh3_128
+    replaced: list[tuple[dict[bytes, bytes], bytes, bytes | None]]
+    """For each key or document that the push has stored: where, its name and its earlier value."""
+
+
 class _AppliedChanges:
     """The result of applying the first ``push_count`` pushes at a cut."""
 
     def __init__(self, basis: Basis, cut: PositionVector) -> None:
         view = basis.view
         self.cut = cut
+        self._checked_cut: PositionVector | None = None
         self.push_count = self.size_bytes = 0
         self._origin = _origin_of(view)
         self._bits = view.streams.ordinal_bits
@@ -224,6 +245,7 @@ class _AppliedChanges:
         self._looked_up: list[bytes] = []
         """The keys whose committed entries the result depends on."""
         self._entries_hash = xxhash.xxh3_128()
+        self._undos: deque[_Undo] = deque(maxlen=_UNDOS_MAX)
 
     def fits(self, view: ShardView) -> bool:
         """True if row ids still mean the same, and the rows at earlier cuts have not changed."""
@@ -245,6 +267,36 @@ class _AppliedChanges:
         self.cut = cut
         return True
 
+    def check_deletions(self, view: ShardView) -> None:
+        """Raises :func:`key_changed` if a commit up to the cut has deleted one of the same rows.
+
+        Without a key, the two new versions of an updated row would both be visible.
+        """
+        if self._checked_cut is not self.cut and (own := self._committed_tombstones.recent):
+            row_ids = np.unique(np.concatenate([block.deleted for block in own]))
+            if view.tombstones.are_deleted(row_ids, cut_ends(view.streams, self.cut)).any():
+                raise key_changed()
+            self._checked_cut = self.cut
+
+    def undo_until(self, push_count: int) -> bool:
+        """Returns to at most so many pushes. False if it no longer can, and so is unusable."""
+        while self.push_count > push_count:
+            if not self._undos:
+                return False
+            undo = self._undos.pop()
+            self.push_count, self.size_bytes = undo.push_count, undo.size_bytes
+            self._own = undo.own.as_other_replica()
+            self._committed_tombstones = undo.committed_tombstones
+            self._newest_log_time_us = undo.newest_log_time_us
+            self._entries_hash = undo.entries_hash
+            del self._looked_up[undo.looked_up :]
+            for values, name, earlier in reversed(undo.replaced):
+                if earlier is None:
+                    del values[name]
+                else:
+                    values[name] = earlier
+        return True
+
     def apply(self, basis: Basis, push: OwnPush, pushed_bytes: int) -> None:
         """Applies the next push, as :meth:`leaf.shard.shard.Shard.apply` does."""
         header = push.header
@@ -253,6 +305,12 @@ class _AppliedChanges:
                 f"a statement can read at most {_RECORDS_MAX:,} uncommitted records of a "
                 "collection; commit first"
             )
+        if push.size_bytes > _SMALL_BYTES:
+            self._undos.clear()
+        else:
+            state = self._own, self._committed_tombstones, self._newest_log_time_us
+            lookups = len(self._looked_up), self._entries_hash.copy()
+            self._undos.append(_Undo(self.push_count, self.size_bytes, *state, *lookups, []))
         schema = self._own.schema.with_first_seen(header.first_seen)
         self._own = replace(self._own, schema=schema.with_columns((), push.overflow))
         table, deletions, _ = split_deletions(b"" if push.rows is None else push.rows, header)
@@ -350,8 +408,10 @@ class _AppliedChanges:
     def _keep(self, write_set: WriteSet, unpatched: PushedRows | None) -> None:
         self._own = replace(self._own, schema=write_set.view.schema)
         self._rank_us = write_set.record.log_time_us
-        self._keys.update(write_set.keys)
-        self._documents.update(write_set.living)
+        for values, new in ((self._keys, write_set.keys), (self._documents, write_set.living)):
+            if self._undos:
+                self._undos[-1].replaced.extend((values, name, values.get(name)) for name in new)
+            values.update(new)
         self.size_bytes += sum(map(len, (*write_set.keys, *write_set.living.values())))
         self.size_bytes += _KEY_BYTES * (len(write_set.keys) + len(write_set.living))
         table = write_set.block.table
@@ -423,6 +483,7 @@ class _AppliedChanges:
         )
         self._is_truncated, self._committed_tombstones = True, Tombstones()
         self._keys, self._documents, self._looked_up = {}, {}, []
+        self._undos.clear()
         self.size_bytes = 0
 
 

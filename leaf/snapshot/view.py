@@ -55,6 +55,10 @@ class ShardView:
         """A snapshot in which no row is deleted, replaced or expired."""
         return replace(self, tombstones=Tombstones(), log_time=LogTime())
 
+    def as_other_replica(self) -> ShardView:
+        """The same rows, in a snapshot for which caches have nothing."""
+        return replace(self, replica=next(_REPLICAS))
+
     @property
     def tail_rows(self) -> int:
         """The number of rows in the live tail."""

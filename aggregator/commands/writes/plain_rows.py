@@ -105,7 +105,7 @@ class RowFormat:
             has_many_keys = len(columns) + text.count(":") > KEYS_MAX
             if has_many_keys or text.count("{") + text.count("[") > DEPTH_MAX:
                 raise NotPlain
-        types = _declarations(declared) if declared else [None] * sets
+        types: list[str | None] = _declarations(declared) if declared else [None] * sets
         if len(rows) > 1:
             types = [text for text in types for _ in rows]
         return Documents(values, types, adds_fields)

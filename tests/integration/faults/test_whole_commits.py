@@ -123,6 +123,16 @@ def test_queries_keep_the_old_rows_while_a_commit_is_half_indexed(tmp_path):
         eventually(lambda: fetch(connection) == (4, 4), "the whole commit")
 
 
+def test_a_query_that_needs_a_paused_part_of_a_commit_fails_at_once(tmp_path):
+    with running(tmp_path) as (deployment, connection):
+        create(connection)
+        alder_command(deployment, "source", "b", "pause")
+        commit(connection)
+        assert fetch(connection, "SELECT count(*) FROM a") == (2,)
+        with pytest.raises(alder.OperationalError, match="b is paused"), connection.transaction():
+            connection.execute(COUNTS)
+
+
 def test_a_time_inside_a_commit_means_just_before_it(tmp_path):
     store = tmp_path / "store"
     with running(tmp_path / "first", storage=str(store)) as (deployment, connection):

@@ -368,7 +368,10 @@ async def test_each_small_write_is_decoded_and_applied_once(tmp_path):
             for k in range(50):
                 twins.staged.add(documents({"k": k, "n": 1}))
                 assert await twins.own("SELECT count(*), sum(n) FROM t") == [(300, k + 1)]
-        assert (twins.staged.batches_read, sum(applied), len(looked_up)) == (50, 50, 50)
+                twins.staged.add(documents({"k": k, "n": 7}, {"k": 300, "n": 7}))
+                assert await twins.own("SELECT count(*), sum(n) FROM t") == [(301, k + 14)]
+                twins.staged.roll_back(k + 1)
+        assert (twins.staged.batches_read, sum(applied), len(looked_up)) == (100, 150, 100)
 
 
 @on_a_loop

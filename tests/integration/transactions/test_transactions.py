@@ -1,11 +1,15 @@
 """Transactions on the PostgreSQL port and in Python: what they undo, see and conflict with."""
 
+# ruff: noqa: PT012, SIM117 - a transaction is a block of several statements.
+
 import asyncio
 import random
 import threading
+import time
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 
+import asyncpg
 import pandas
 import psycopg
 import pytest
@@ -179,6 +183,54 @@ def test_statements_in_one_message_and_a_copy_are_atomic(pg):
     assert rows(pg) == BEFORE
 
 
+@pytest.mark.parametrize(
+    ("script", "kept"),
+    [
+        ("{3}; ROLLBACK", []),
+        ("{3}; BEGIN; {4}; ROLLBACK", []),
+        ("{3}; SELECT error('x'); COMMIT", []),
+        ("BEGIN; {3}; COMMIT; {4}; SELECT error('x')", [3]),
+        ("{3}; ERASE FROM a WHERE id = 9; {4}; SELECT error('x')", [3]),
+        ("{3}; COMMIT; {4}", [3, 4]),
+    ],
+)
+def test_a_message_with_control_statements(pg, script, kept):
+    with suppress(psycopg.Error):
+        pg.execute(script.format(*(f"INSERT INTO a VALUES ({n}, 0)" for n in range(5))))
+    assert pg.info.transaction_status is TransactionStatus.IDLE
+    assert rows(pg) == BEFORE + [(n, 0) for n in kept]
+
+
+@pytest.mark.parametrize("last", ["COMMIT", "SELECT * FROM t"])
+@pytest.mark.parametrize("change", ["rebuild", "key"])
+def test_a_table_that_reads_its_records_differently_conflicts(pg, other, db, change, last):
+    pg.execute("CREATE TABLE t (id text PRIMARY KEY)")
+    pg.execute("BEGIN; INSERT INTO t VALUES ('01'), ('001')")
+    if change == "key":
+        other.execute("ALTER TABLE t ALTER COLUMN id TYPE int")
+    else:
+        copy_id = db.rebuild("t", catalog_pb2.REBUILD_STEP_BEGIN).collection_id
+        db.rebuild("t", catalog_pb2.REBUILD_STEP_FINISH, collection_id=copy_id)
+    with fails_with("40001", "rebuilt"):
+        pg.execute(last)
+    pg.rollback()
+    assert rows(pg, "SELECT * FROM t") == []
+
+
+def test_asyncpg_copies_narrow_numbers(server, pg):
+    pg.execute("CREATE TABLE t (a smallint, b int, c real)")
+
+    async def send():
+        options = {"host": "127.0.0.1", "port": server.pg_port, "password": server.token}
+        connection = await asyncpg.connect(user="admin", database="alder_pg", **options)
+        async with connection.transaction():
+            await connection.copy_records_to_table("t", records=[(1, 2, 0.5)])
+        await connection.close()
+
+    asyncio.run(send())
+    assert rows(pg, "SELECT * FROM t") == [(1, 2, 0.5)]
+
+
 def test_settings_follow_the_transaction(pg):
     def shown(name):
         return rows(pg, f"SHOW {name}")[0][0]
@@ -260,6 +312,18 @@ def test_a_commit_undoes_no_insert_that_it_has_not_seen(pg, other, level, own, c
     assert rows(other, "SELECT n FROM t WHERE id = 3") == [(1,)]
 
 
+def test_a_position_inside_a_commit_means_just_before_it(pg):
+    pg.execute("CREATE TABLE t (n int) WITH (partitions = 1)")
+    pg.execute("INSERT INTO t VALUES (1)")
+    pg.execute("INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)")
+    pg.execute("CREATE TABLE u AS SELECT n FROM t")
+    for table, counts in (("t", [0, 1, 1, 3]), ("u", [0, 0, 0, 3])):
+        sql = f"SELECT count(*) FROM {table} AS OF POSITION 'log/0:%d'"
+        assert [rows(pg, sql % offset)[0][0] for offset in range(4)] == counts
+    changes = "DIFF (SELECT n FROM t) BETWEEN POSITION 'log/0:%d' AND 'log/0:%d'"
+    assert [len(rows(pg, changes % ends)) for ends in ((0, 2), (2, 3))] == [1, 2]
+
+
 def test_now_is_the_beginning_of_the_transaction(pg):
     pg.execute("CREATE TABLE t (at timestamptz)")
     with pg.transaction():
@@ -287,6 +351,16 @@ def test_a_name_of_a_permanent_table_never_means_a_temporary_one(pg, other, sql)
     with fails_with("0A000", "temporary table"):
         pg.execute(sql)
     assert (rows(pg), state(other)) == ([], {"a": BEFORE, "v": BEFORE})
+
+
+def test_a_row_that_two_transactions_update_is_never_seen_twice(pg, other):
+    pg.execute("CREATE TABLE t AS SELECT 1 AS n")
+    pg.execute("BEGIN; UPDATE t SET n = 2")
+    assert rows(pg, "SELECT n FROM t") == [(2,)]
+    other.execute("UPDATE t SET n = 3")
+    with fails_with("40001"):
+        rows(pg, "SELECT n FROM t")
+    pg.rollback()
 
 
 WRITES = {"update": "UPDATE t SET n = n + 1 WHERE id = {}", "delete": "DELETE FROM t WHERE id = {}"}
@@ -423,7 +497,7 @@ def test_a_transaction_has_no_more_privileges_than_its_user(server, pg, db):
 
 def test_limits_of_size_and_idle_time(tmp_path):
     settings = StandaloneSettings()
-    limits = replace(settings.aggregator, transaction_bytes_max=2 << 20, transaction_idle_s=0.4)
+    limits = replace(settings.aggregator, transaction_bytes_max=2 << 20, transaction_idle_s=1.0)
     with (
         listening(tmp_path, settings=replace(settings, aggregator=limits)) as small,
         session(small) as pg,
@@ -435,6 +509,11 @@ def test_limits_of_size_and_idle_time(tmp_path):
             copy(pg, "a", "1\t1\n" * 300_000)
         pg.execute("BEGIN")
         pg.execute("CREATE TABLE b AS SELECT 1 AS id")
+        pg.execute("DECLARE slow CURSOR FOR SELECT * FROM range(100)")
+        for _ in range(15):
+            time.sleep(0.1)
+            pg.execute("FETCH 1 FROM slow")
+        assert rows(pg, "SELECT * FROM b") == [(1,)]
         eventually(lambda: not private_tables(small), "the rollback")
         with fails_with("25P03", "idle"):
             pg.execute("COMMIT")

@@ -42,6 +42,8 @@ _READ_INTERVAL: Final = (
     "replace(x, '+', '')::INTERVAL)"
 )
 """DuckDB can't read the plus signs that PostgreSQL writes, and more hours overflow in Arrow."""
+_WIDE_BYTES: Final = 8
+_WIDENED: Final[dict[int, int]] = {Oid.INT2: Oid.INT8, Oid.INT4: Oid.INT8, Oid.FLOAT4: Oid.FLOAT8}
 _DECLARED: Final = {
     "BOOLEAN": pa.bool_(), "SMALLINT": pa.int16(), "INTEGER": pa.int32(), "BIGINT": pa.int64(),
     "FLOAT": pa.float32(), "DOUBLE": pa.float64(), "VARCHAR": pa.string(), "BLOB": pa.binary(),
@@ -166,8 +168,10 @@ class Reader:
         encoded = column.dictionary_encode()
         values = []
         for data in encoded.dictionary.to_pylist():
+            # Queries report narrow numbers with 8 bytes, so asyncpg sends them like that.
+            sent = _WIDENED.get(oid, oid) if self.binary and len(data) == _WIDE_BYTES else oid
             try:
-                values.append(pa.scalar(read(data, oid, self.binary), kind))
+                values.append(pa.scalar(read(data, sent, self.binary), kind))
             except (PgError, ValueError, TypeError, OverflowError) as error:
                 row = self._rows + column.index(data).as_py() + 1
                 raise PgError(

@@ -277,6 +277,7 @@ class Executor:
                 if batch is None:
                     break
                 count += batch.num_rows
+                await self._transactions.keep_alive()
                 if encode is not None:
                     data = (
                         await asyncio.to_thread(encode, batch) if _is_slow(batch) else encode(batch)

@@ -20,11 +20,12 @@ from alder_server.gateways.postgres.session.pipelines import Pipeline, is_insert
 from alder_server.gateways.postgres.session.portals import Portal, Prepared
 from alder_server.gateways.postgres.session.queries import Queries
 from alder_server.gateways.postgres.session.statements import (
+    Control,
     CopyOut,
     Declare,
     Query,
     Statement,
-    is_atomic_script,
+    is_change,
     parse,
 )
 from alder_server.gateways.postgres.types import Oid
@@ -154,15 +155,14 @@ class Session:
 
     async def _query(self, payload: bytes) -> None:
         statements, _ = await _analysed(decoded(messages.Query, payload).query_string, (), False)
-        if is_atomic_script(statements):
-            async with self._transactions.atomic():
-                await self._run_script(statements)
-            self._executor.send_notices()
-        else:
-            await self._run_script(statements)
-
-    async def _run_script(self, statements: Sequence[Statement]) -> None:
+        transactions = self._transactions
+        is_atomic = len(statements) > 1 and any(map(is_change, statements))
         for statement in statements or (None,):
+            if isinstance(statement, Query) and not statement.fits_transaction:
+                if transactions.is_implicit:
+                    await transactions.commit()
+            elif is_atomic and not (transactions.is_open or isinstance(statement, Control)):
+                await transactions.begin_implicit()
             portal = Portal(Prepared(statement))
             await self._open("", portal)
             if (columns := await self._executor.start(portal)) is not None:
@@ -252,14 +252,8 @@ class Session:
     async def _execute(self, payload: bytes) -> None:
         message = decoded(messages.Execute, payload)
         portal = self._executor.portals.get(message.portal)
-        statement = portal.prepared.statement
-        if (
-            isinstance(statement, Query)
-            and statement.change
-            and statement.fits_transaction
-            and not self._transactions.is_open
-            and not await self._wire.is_sync_next()
-        ):
+        is_settled = self._transactions.is_open or not is_change(portal.prepared.statement)
+        if not is_settled and not await self._wire.is_sync_next():
             await self._transactions.begin_implicit()
         if not message.portal and is_insert(portal.prepared):
             await self._pipeline.insert(portal)

@@ -3,7 +3,7 @@
 Any other statement becomes a :class:`Query`, whose SQL text is passed on unparsed.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -169,19 +169,11 @@ def parse(sql: str) -> tuple[Statement, ...]:
     return tuple(found)
 
 
-def is_atomic_script(script: Sequence[Statement]) -> bool:
-    """True if the statements of one message are one transaction, as they are in PostgreSQL."""
-    changes = any(
-        isinstance(one, CopyIn) or (isinstance(one, Query) and one.change) for one in script
-    )
-    return (
-        len(script) > 1
-        and changes
-        and all(
-            one.fits_transaction if isinstance(one, Query) else isinstance(one, Set | CopyIn)
-            for one in script
-        )
-    )
+def is_change(statement: Statement | None) -> bool:
+    """True for a statement that a rollback can undo."""
+    if isinstance(statement, Query):
+        return bool(statement.change) and statement.fits_transaction
+    return isinstance(statement, CopyIn)
 
 
 def _query(sql: str) -> Query:

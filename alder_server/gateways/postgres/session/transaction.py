@@ -1,6 +1,7 @@
 """A connection's transaction as PostgreSQL's protocol shows it. The aggregator has its changes."""
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from typing import Final, cast
@@ -14,6 +15,7 @@ from alder_server.gateways.postgres.errors import PgError, State
 from alder_server.gateways.postgres.session.settings import Saved, Settings
 from alder_server.gateways.postgres.session.standard_settings import ISOLATION, READ_ONLY
 
+_KEEP_ALIVE_S: Final = 0.2
 _ISOLATIONS: Final = {
     "read uncommitted": query_pb2.ISOLATION_READ_COMMITTED,
     "read committed": query_pb2.ISOLATION_READ_COMMITTED,
@@ -34,12 +36,13 @@ class Transactions:
         self.session = ""
         self.is_committing = False
         self.is_implicit = False
-        """True if the open transaction has had no BEGIN, and ends with the next Sync."""
+        """True if the transaction has had no BEGIN, and ends with its query message or a Sync."""
         self._query = query
         self._settings = settings
         self._warnings = warnings
         self._stream: AsyncGenerator[query_pb2.OpenSessionResponse] | None = None
         self._modes = "", ""
+        self._heard_s = 0.0
         self._at_begin = settings.save()
         self._at_savepoints: list[tuple[str, Saved]] = []
 
@@ -98,7 +101,7 @@ class Transactions:
         self.status = TransactionStatus.IN_TRANSACTION
 
     async def begin_implicit(self) -> None:
-        """Begins the transaction that the pipelined statements up to a Sync share."""
+        """Begins the transaction that the statements of one query message or pipeline share."""
         await self.begin({})
         self.is_implicit = True
 
@@ -108,6 +111,12 @@ class Transactions:
             self._settings.change(name, value)
         values = self._settings.values
         if self.is_open and self._modes != (values[ISOLATION], values[READ_ONLY]):
+            await self._send_modes(query_pb2.TRANSACTION_ACTION_SET_MODES)
+
+    async def keep_alive(self) -> None:
+        """Keeps the aggregator from taking a transaction for idle while its client reads rows."""
+        is_due = time.monotonic() - self._heard_s > _KEEP_ALIVE_S
+        if is_due and self.status is TransactionStatus.IN_TRANSACTION:
             await self._send_modes(query_pb2.TRANSACTION_ACTION_SET_MODES)
 
     async def commit(self) -> str:
@@ -196,4 +205,5 @@ class Transactions:
     ) -> query_pb2.TransactionResponse:
         request = request or query_pb2.TransactionRequest()
         request.session, request.action = self.session, action
+        self._heard_s = time.monotonic()
         return await self._query.control_transaction(request)
