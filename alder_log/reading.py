@@ -24,6 +24,9 @@ READ_BYTES_MAX: Final = 32 << 20
 """The largest response to one read. It has to fit into one gRPC message."""
 WAIT_S_MAX: Final = 600.0
 """Longest time that a read waits for a new record."""
+_PROMPT_RECORDS_MAX: Final = 200
+_WRITER_FIRST_S: Final = 0.001
+"""Encoding more new records takes about this long, so their writer gets its response first."""
 _ANSWER_MARGIN_S: Final = 0.05
 """How long before its deadline a read stops waiting, so that the empty response arrives in time."""
 
@@ -64,6 +67,8 @@ class Reads:
         if wait_s > 0 and partition.bounds.end <= request.offset:
             begun_ns = time.monotonic_ns()
             await self._wait_for(partition, request.offset, wait_s)
+            if partition.bounds.end - request.offset > _PROMPT_RECORDS_MAX:
+                await asyncio.sleep(_WRITER_FIRST_S)
             waited_us = (time.monotonic_ns() - begun_ns) // 1_000
             self._check(partition, request)
         offset, end, generation = request.offset, partition.bounds.end, UNKNOWN

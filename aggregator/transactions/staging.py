@@ -24,6 +24,8 @@ IN_MEMORY_BYTES: Final = 1 << 20
 MESSAGES_MAX: Final = 1_000_000
 """Each takes about 300 bytes of memory."""
 _JOINED_BYTES_MAX: Final = 1 << 20
+_PLAIN_DOCUMENTS_MAX: Final = 200
+"""More are sent as Arrow, because several steps of the log look at each plain document."""
 
 
 class _Entry(NamedTuple):
@@ -217,6 +219,9 @@ def _joined(messages: list[AppendRequest]) -> AppendRequest:
         table = pa.concat_tables(tables, promote_options="default").combine_chunks()
         joined.records = arrow_ipc.to_bytes(table)
     else:
-        for message in messages:
-            joined.documents.extend(message.documents)
+        documents = [document for message in messages for document in message.documents[:]]
+        if len(documents) > _PLAIN_DOCUMENTS_MAX:
+            joined.records = log_records.encode(documents)
+        else:
+            joined.documents.extend(documents)
     return joined

@@ -312,7 +312,7 @@ def test_a_commit_undoes_no_insert_that_it_has_not_seen(pg, other, level, own, c
     assert rows(other, "SELECT n FROM t WHERE id = 3") == [(1,)]
 
 
-def test_a_position_inside_a_commit_means_just_before_it(pg):
+def test_a_position_inside_a_commit_means_just_before_it(pg, db):
     pg.execute("CREATE TABLE t (n int) WITH (partitions = 1)")
     pg.execute("INSERT INTO t VALUES (1)")
     pg.execute("INSERT INTO t VALUES (2); INSERT INTO t VALUES (3)")
@@ -321,7 +321,7 @@ def test_a_position_inside_a_commit_means_just_before_it(pg):
         sql = f"SELECT count(*) FROM {table} AS OF POSITION 'log/0:%d'"
         assert [rows(pg, sql % offset)[0][0] for offset in range(4)] == counts
     changes = "DIFF (SELECT n FROM t) BETWEEN POSITION 'log/0:%d' AND 'log/0:%d'"
-    assert [len(rows(pg, changes % ends)) for ends in ((0, 2), (2, 3))] == [1, 2]
+    assert [len(rows(db, changes % ends)) for ends in ((0, 2), (2, 3))] == [1, 2]
 
 
 def test_now_is_the_beginning_of_the_transaction(pg):
