@@ -2,6 +2,12 @@
 
 An erasure's record is appended to the log, from which every replica learns of it and purges itself.
 Meanwhile the log rewrites its own blocks. Every step can be repeated, so any controller can resume.
+
+Only locations are stored: in the log for restored replicas, and in the catalog for tailers. Shards
+hide the rows (:mod:`leaf.shard.erasing`), and they and the log then purge their files
+(:mod:`alder_common.store.purging`). An UPDATE that has read the rows conflicts with the erasure.
+What other rows took from an erased record stays: the retention clock, a partition's highest log
+time, an inherited version, or an unsent value that a later change event inherited first.
 """
 
 import asyncio

@@ -5,6 +5,12 @@
 
 The catalog stores only the current step of an operation. All other progress is fetched from the
 leaves again, so any controller can resume the operation.
+
+An operation replaces some replicas with others. Tailers feed both, so no writes are handed over.
+Each step is committed with its shard map, and leaves act only on the catalog. New replicas are
+*joining* until they are built, caught up and verified. They then serve in a new epoch, and the old
+ones are *draining* until no query uses the old map, and then *dropped*. A colocation group switches
+in one commit, except for repairs.
 """
 
 from collections import Counter

@@ -2,7 +2,14 @@
 
 A target is a module ``fuzz_TARGET`` with example inputs (``SEEDS``) and a function ``check``. Any
 exception from ``check`` is a finding. The run continues after it, and saves the first input for
-each place that raises, so that one run finds several bugs.
+each place that raises, so that one run finds several bugs. This runs a target for three minutes:
+
+    FUZZ=$(mktemp -d)
+    .venv/bin/python -m pip install --target $FUZZ/lib atheris
+    PYTHONPATH=$FUZZ/lib .venv/bin/python tests/fuzz/run_fuzzer.py urls $FUZZ 2>&1 | grep -v '^#'
+
+Each ``FINDING`` in the output names the file with its input. Fix it and add a small unit test;
+don't commit the corpus.
 """
 
 import importlib

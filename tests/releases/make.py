@@ -65,6 +65,11 @@ ON_VISITORS = (
     "SELECT n FROM visitors WHERE name IN ('v00007', 'v04500') ORDER BY n",
     "SELECT name FROM visitors WHERE n >= 9998",
 )
+ON_COMMITS = (
+    "SELECT id, n FROM accounts ORDER BY id",
+    "SELECT id, n FROM accounts AS OF POSITION 'log/0:3' ORDER BY id",
+    "SELECT n FROM transfers",
+)
 Step = Callable[[Connection, Path], None]
 
 
@@ -110,6 +115,18 @@ def sealed(connection: Connection, root: Path) -> None:
     eventually(lambda: _is_accelerated(connection), "the acceleration of a view")
 
 
+def committed(connection: Connection, root: Path) -> None:
+    """Leaves a renamed table, and a commit to two tables."""
+    connection.execute("CREATE TABLE opened (id int PRIMARY KEY, n int) WITH (partitions = 1)")
+    connection.execute("INSERT INTO opened VALUES (1, 10), (2, 20)")
+    with connection.transaction():
+        connection.execute("ALTER TABLE opened RENAME TO accounts")
+        connection.execute("CREATE TABLE transfers AS SELECT 5 AS n")
+        connection.execute("UPDATE accounts SET n = 15")
+    answers(connection, ON_COMMITS)
+    await_sealed(connection)
+
+
 def mirrored(connection: Connection, root: Path) -> None:
     """Follows tables through a new copy and a column with a default, and then pauses them."""
     with source_database() as pg:
@@ -152,6 +169,7 @@ ARCHIVES = "leaf.archive_tombstones = 1\nleaf.archive_wait_s = 0.0"
 STAGES: tuple[tuple[Step, str], ...] = (
     (merged, f"{SEALS_AT_ONCE}leaf.merge_factor = 2\ntailer.decode.depth_max = 4"),
     (sealed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0\nleaf.accelerate_every_s = 0.2\n{ARCHIVES}"),
+    (committed, f"{SEALS_AT_ONCE}leaf.merge_factor = 0"),
     (mirrored, f"{SEALS_AT_ONCE}leaf.merge_factor = 0"),
     (replicated, "leaf.merge_factor = 0"),
     (granted, "leaf.merge_factor = 0"),
@@ -220,7 +238,7 @@ def make(folder: Path, root: Path) -> None:
     appended = _appended(range(320, 340))
     with serving(root, folder / CONFIG) as connection:
         kept = quarantines(connection)
-        before = answers(connection, [*QUESTIONS, *ON_VISITORS])
+        before = answers(connection, [*QUESTIONS, *ON_VISITORS, *ON_COMMITS])
         after = answers(connection, QUESTIONS, append(connection, appended))
     found = {"quarantines": kept, "before": before, "appended": appended, "after": after}
     (folder / ANSWERS).write_text(json.dumps(found, ensure_ascii=False, indent=1) + "\n")
