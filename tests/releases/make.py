@@ -66,8 +66,8 @@ ON_VISITORS = (
     "SELECT name FROM visitors WHERE n >= 9998",
 )
 ON_COMMITS = (
-    "SELECT id, n FROM accounts ORDER BY id",
-    "SELECT id, n FROM accounts AS OF POSITION 'log/0:3' ORDER BY id",
+    "SELECT id, n FROM balances ORDER BY id",
+    "SELECT id, n FROM balances AS OF POSITION 'log/0:3' ORDER BY id",
     "SELECT n FROM transfers",
 )
 Step = Callable[[Connection, Path], None]
@@ -120,9 +120,9 @@ def committed(connection: Connection, root: Path) -> None:
     connection.execute("CREATE TABLE opened (id int PRIMARY KEY, n int) WITH (partitions = 1)")
     connection.execute("INSERT INTO opened VALUES (1, 10), (2, 20)")
     with connection.transaction():
-        connection.execute("ALTER TABLE opened RENAME TO accounts")
+        connection.execute("ALTER TABLE opened RENAME TO balances")
         connection.execute("CREATE TABLE transfers AS SELECT 5 AS n")
-        connection.execute("UPDATE accounts SET n = 15")
+        connection.execute("UPDATE balances SET n = 15")
     answers(connection, ON_COMMITS)
     await_sealed(connection)
 
