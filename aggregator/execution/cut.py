@@ -319,6 +319,8 @@ class CutSelector:
             inserted = {name: awaited[collections[name].collection_id] for name in inserted}
         late = () if is_pinned else _unindexed(positions, inserted)
         at = Cut(covered, routes, states, positions, missing, lags_us, own_end, shares, late)
+        if cuts := {n: one.except_at for n, one in as_of_cuts.items() if one.except_at is not None}:
+            at = replace(at, except_at=cuts)
         return (
             at if is_final and not warnings else replace(at, warnings=(*warnings,), is_final=False)
         )

@@ -186,7 +186,7 @@ class Cut:
     shards. ``assumed``: the collections whose cut the first fragment confirms or chooses; that also
     updates ``positions``. ``warnings``: about the commits of Delta and Iceberg tables that it
     lacks. ``is_final``: false if selecting it again may give another result although no leaf has
-    changed.
+    changed. ``except_at``: for the tables of DIFF, the cut whose rows are left out.
     """
 
     collections: Mapping[str, Collection]
@@ -202,6 +202,7 @@ class Cut:
     assumed: Mapping[int, AssumedCut] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     is_final: bool = True
+    except_at: Mapping[str, PositionVector] = field(default_factory=dict)
 
     def of(self, names: Sequence[str]) -> Cut:
         """Returns the same cut, restricted to the given collections."""

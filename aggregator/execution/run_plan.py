@@ -10,7 +10,6 @@ from operator import attrgetter
 import pyarrow as pa
 
 from aggregator.engine.engine import Engine, Input, StreamError, in_user_names
-from aggregator.execution.as_of import positions_of
 from aggregator.execution.finish import combine, finish, finished_directly
 from aggregator.execution.model import (
     AggregatorSettings,
@@ -42,7 +41,6 @@ from aggregator.reads.plan import Plan, Read
 from aggregator.statement.table_name import STORED, TableName
 from alder.catalog.field_types import quote
 from alder.catalog.model import Collection
-from alder.catalog.positions import vectors_of_text
 from alder.conversion.arrow_ipc import SMALL_BYTES
 from alder.errors import AlderError
 from alder.rpc.plan_classes import PlanClass
@@ -343,9 +341,7 @@ def _request(run: Run, at: Cut, read: Read, colocated: Read | None) -> leaf_pb2.
         request.fragment.time_zone = run.zone
     if not request.latest:
         request.at.CopyFrom(at.positions[read.collection].to_proto())
-    as_of = TableName.decode(read.collection).as_of
-    if as_of is not None and as_of.except_at is not None:
-        except_at = positions_of(vectors_of_text(as_of.except_at), collection)
+    if (except_at := at.except_at.get(read.collection)) is not None:
         request.except_at.CopyFrom(except_at.to_proto())
     if read.collection in run.record_ranges:
         request.record_range.CopyFrom(run.record_ranges[read.collection])

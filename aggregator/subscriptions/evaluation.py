@@ -155,7 +155,8 @@ class Evaluation:
         }
         positions = {name: sides[side][0] for side, name in names.items()}
         collections = dict.fromkeys(positions, collection)
-        return replace(at, collections=collections, positions=positions), names
+        except_at = {name: sides[side][1] for side, name in names.items()}
+        return replace(at, collections=collections, positions=positions, except_at=except_at), names
 
     async def _aggregated(self, state: State, previous: State | None) -> State:
         if previous and previous.partials is not None and self._has_plan_of(previous):

@@ -156,7 +156,7 @@ def test_running_queries_are_listed_and_cancelled(connection: Connection, model:
 
 def test_misuse_of_the_api_raises_clear_errors(connection: Connection) -> None:
     connection.commit()
-    with pytest.raises(dbapi.NotSupportedError, match="nothing to roll back"):
+    with pytest.raises(dbapi.NotSupportedError, match="undoes nothing"):
         connection.rollback()
     with pytest.raises(dbapi.NotSupportedError, match="append"):
         connection.cursor().executemany("SELECT ?", [[1]])

@@ -85,7 +85,7 @@ class FakeLog:
     ) -> log_pb2.OffsetsResponse:
         raise self.error
 
-    producer = offsets
+    producer = round_cut = await_announcement = offsets
 
 
 class FakeCatalog:
@@ -120,7 +120,7 @@ class FakeCatalog:
     create_alert = drop_alert = list_alerts = claim_alerts = update_alert = unused
     claim_index = add_conventions = settle_files = unused
     record_backup = erase = allow_deletions = set_log_trimming = store_verdict = unused
-    add_columns = mirror = declare_table = unused
+    add_columns = mirror = declare_table = edit_catalog = keep_private = unused
 
 
 Scenario = Callable[[grpc.aio.Channel, FakeLog, FakeCatalog], Awaitable[None]]
@@ -158,7 +158,14 @@ async def requests(*topics: str) -> AsyncIterator[log_pb2.AppendRequest]:
 
 def test_methods_follow_the_contract() -> None:
     found = {method.name: method for method in methods(LOG)}
-    assert set(found) == {"create_topic", "delete_topic", "append", "read", "offsets", "producer"}
+    assert set(found) == {
+        "create_topic",
+        "delete_topic",
+        "append",
+        "read",
+        "offsets",
+        "producer",
+    } | {"round_cut", "await_announcement"}
     assert found["append"].client_streaming
     assert not found["append"].server_streaming
     assert found["create_topic"].path == "/alder.v1.Log/CreateTopic"

@@ -24,7 +24,7 @@ from alder_server.gateways.postgres.values.reading import read
 
 STATEMENTS = {
     "start transaction isolation level serializable , read only": s.Control(
-        "BEGIN", read_only=True
+        "BEGIN", modes=(("transaction_isolation", "serializable"), ("transaction_read_only", "on"))
     ),
     'ROLLBACK TO SAVEPOINT "A"': s.Control("ROLLBACK", "A"),
     "RELEASE 'id'": s.Query("RELEASE 'id'", False),

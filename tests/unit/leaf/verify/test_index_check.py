@@ -556,7 +556,7 @@ def test_the_service_checks_its_shards(tmp_path: Path) -> None:
         assert {check.verdict for check in response.checks} == {EQUAL}
         with pytest.raises(AlderError) as caught:
             await leaf.check_index(
-                leaf_pb2.CheckIndexRequest(collection="d", collection_id=1, shards=[0])
+                leaf_pb2.CheckIndexRequest(collection="c", collection_id=2, shards=[0])
             )
         assert caught.value.reason is Reason.NOT_OWNER
 
