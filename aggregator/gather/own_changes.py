@@ -17,6 +17,10 @@ class StagedRecords(Protocol):
     def size_bytes(self) -> int:
         """The size of all batches."""
 
+    @property
+    def records(self) -> int:
+        """The number of records in all batches."""
+
     def batches(self, first: int = 0) -> Iterator[bytes]:
         """Yields the batches from an index on, encoded as in an append message. It blocks."""
 

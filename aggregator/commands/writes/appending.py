@@ -11,6 +11,7 @@ from aggregator.commands.writes import documents
 from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
 from aggregator.execution.log_snapshot import LogEnd
 from aggregator.execution.model import Run
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.transactions import committing
 from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -21,6 +22,7 @@ from alder.conversion.documents import Batch, Target, message, small_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 from alder_common.catalog.sharding import Sharding
+from alder_common.records.row_deletions import UNCOMMITTED
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
 _MAY_BE_OUTDATED: Final = (
@@ -166,15 +168,15 @@ async def commit(run: Run, server: Server, collection: Collection, records: Reco
     total, messages = sum(records.rows), log_messages(collection, records, read_end(run))
     if not records.rows:
         return Stored(0, PositionVector(), records.warnings)
+    may_be_outdated = records.are_documents and bool(collection.settings.version_path)
     if transaction := TRANSACTION.get():
         async for request in messages:
             count = arrow_ipc.from_bytes(request.records).num_rows if request.records else 0
             await transaction.stage(collection, request, count)
-        return Stored(total, PositionVector(), records.warnings)
+        return Stored(total, PositionVector(), records.warnings, may_be_outdated)
     response = await committing.send_commit(
         server.guarded_log, messages, server.queries.left_s(run)
     )
-    may_be_outdated = records.are_documents and bool(collection.settings.version_path)
     position = committing.committed_position(response, collection)
     return Stored(total, position, records.warnings, may_be_outdated)
 
@@ -237,6 +239,8 @@ async def written(run: Run, server: Server, name: str, stored: Stored) -> Answer
     While the log is paused, waiting would be in vain, so the result has a warning instead.
     """
     rows, at, warnings, may_be_outdated = stored
+    if rows and may_be_outdated and not at.offsets:
+        return await _with_current_rows(run, server, name, stored, sets=1)
     if not (rows and at.offsets):
         return replace(Answer.of_rows(WRITTEN, [(rows, None)]), warnings=warnings)
     answer = Answer.of_rows(WRITTEN, [(rows, vectors_text({name: at}))])
@@ -257,14 +261,17 @@ async def _with_current_rows(
 ) -> Answer:
     """The result of an INSERT with versions, which counts only the rows that queries see."""
     rows, at, warnings, _ = stored
+    position = vectors_text({name: at}) if at.offsets else None
     try:
+        if not at.offsets:
+            key = (await server.queries.collection(name)).collection_id
+            at = PositionVector({UNCOMMITTED: OWN_CHANGES.get()[key].records})
         counts = await count_current_rows(run, server, name, at, rows, sets)
     except AlderError:
         # An error would make the client repeat a statement that has succeeded.
         counts, warnings = [rows // sets] * sets, [*warnings, _MAY_BE_OUTDATED]
     if missing := rows - sum(counts):
         warnings = [*warnings, describe_outdated(name, missing, rows)]
-    position = vectors_text({name: at})
     answer = Answer.of_rows(WRITTEN, [(count, position) for count in counts])
     return replace(answer, warnings=warnings)
 
@@ -293,6 +300,8 @@ async def inserted(
             return await _with_current_rows(run, server, collection.name, stored, sets)
         elif committing.is_due_to_wait(at, rows) or not is_recorded:
             warnings = (await written(run, server, collection.name, Stored(*stored[:3]))).warnings
+    elif collection.settings.version_path:
+        return await _with_current_rows(run, server, collection.name, stored, sets)
     run.inserted = query_pb2.Inserted(rows=rows // sets, position=position, sets=sets)
     if run.request.inserted_replaces_result:
         return Answer(_NO_RESULT, warnings=warnings)

@@ -12,7 +12,14 @@ from aggregator.commands.definitions import wait_for_revision
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.parsing import blanked, plain_name, reader_after
 from aggregator.commands.writes import columns
-from aggregator.commands.writes.appending import WRITTEN, Records, Stored, log_messages, read_end
+from aggregator.commands.writes.appending import (
+    WRITTEN,
+    Records,
+    Stored,
+    log_messages,
+    read_end,
+    written,
+)
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
 from aggregator.execution.model import Run
@@ -99,11 +106,14 @@ class CreateCollection:
             return Answer.of_rows(WRITTEN, [])
         try:
             attempt = partial(self._attempt, run, server)
-            rows, at, warnings, _ = await repeated(run, server, name, attempt, self.fills)
+            stored = await repeated(run, server, name, attempt, self.fills)
         except AlderError as error:
             if error.reason is not Reason.ALREADY_EXISTS or not self.if_not_exists:
                 raise
             return Answer.of_rows(WRITTEN, [])
+        rows, at, warnings, _ = stored
+        if at.offsets and self.request.settings.version_path and not self.is_temporary:
+            return await written(run, server, name, stored._replace(may_be_outdated=True))
         position = vectors_text({name: at}) if at.offsets else None
         return replace(Answer.of_rows(WRITTEN, [(rows, position)]), warnings=warnings)
 

@@ -21,7 +21,7 @@ _SOURCE, _PARTITION, _OFFSET = (
     f"{quote(SYSTEM)}.{name}" for name in ("_source", "_partition", "_offset")
 )
 _IN_RANGE: Final = (
-    f"WHERE {_SOURCE} = '{LOG_SOURCE}' AND {_PARTITION} = $1 AND {_OFFSET} >= $2 AND {_OFFSET} < $3"
+    f"WHERE {_SOURCE} = $1 AND {_PARTITION} = $2 AND {_OFFSET} >= $3 AND {_OFFSET} < $4"
 )
 
 
@@ -30,12 +30,15 @@ async def count_current_rows(
 ) -> list[int]:
     """For each of the equally large sets of records before ``at``, how many are current rows.
 
-    Waits until they are indexed. Raises AlderError.
+    Waits until they are indexed, unless they are the transaction's own. Raises AlderError.
     """
-    [((_, partition), end)] = at.offsets.items()
+    [((source, partition), end)] = at.offsets.items()
     sql = f"SELECT DISTINCT {_OFFSET} FROM {quote(name)} {_IN_RANGE}"
-    request = query_pb2.ExecuteRequest(sql=sql, parameters=to_proto([partition, end - rows, end]))
-    request.min_positions.add(collection=name, positions=at.to_proto())
+    request = query_pb2.ExecuteRequest(
+        sql=sql, parameters=to_proto([source, partition, end - rows, end])
+    )
+    if source == LOG_SOURCE:
+        request.min_positions.add(collection=name, positions=at.to_proto())
     deadline_s = time.monotonic() + server.queries.left_s(run) * _WAIT_SHARE
     probe = Run(run.query_id, request, sql, deadline_s, rights=UNRESTRICTED)
     offsets = Answer.of_query(await server.queries.answer(probe)).rows[0].to_numpy()

@@ -25,7 +25,6 @@ pytestmark = pytest.mark.smoke
 TOKEN = "a token for the metrics port"
 NOT_SUPERVISED = {
     # These end with one request, connection or command.
-    "aggregator/commands/writes/appending.py: _keep_renewing",
     "aggregator/gather/hedging.py: _hedge",
     "aggregator/gone_files/settler.py: _keep_claim",
     "aggregator/subscriptions/feeds.py: run",

@@ -82,7 +82,7 @@ def test_a_client_that_does_not_read_blocks_only_its_own_query(server):
 
 
 def test_a_cancelled_cursor_does_not_resume_after_a_gap(server, client):
-    client.ask(m.Query(f"BEGIN; DECLARE c CURSOR FOR {LARGE}; FETCH ALL c"), until="D")
+    client.ask(m.Query(f"DECLARE c CURSOR WITH HOLD FOR {LARGE}; FETCH ALL c"), until="D")
     with RawClient(server.pg_port) as other:
         other.ask(m.CancelRequest(client.key.process_id, client.key.secret_key))
     assert client.ask().endswith("D 57014 Z")

@@ -513,7 +513,8 @@ def test_the_examples_of_the_manual(ask, root):
     page = (docs / "query/writes.md").read_text() + (docs / "operate/erasure.md").read_text()
     for sql in "".join(re.findall(r"```sql\n(.*?)```", page, re.DOTALL)).splitlines():
         ask(sql)
-    assert parquet.read_table(root / "out/prices/changes.parquet")["item"].to_pylist() == ["rye"]
+    changes = parquet.read_table(root / "out/prices/changes.parquet")
+    assert sorted(changes["item"].to_pylist()) == ["rye", "tea"]
     shutil.rmtree(root / "out/prices")
 
 

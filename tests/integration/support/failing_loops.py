@@ -34,7 +34,12 @@ PACKAGES = (
 STARTERS = "supervise", "keep_running", "keep_running_on_thread"
 NEED_KAFKA = {"leader election", "catalog cleanup", "Kafka log cursors"}
 """The loops that run only in a cluster whose log is in Kafka."""
-NEED_CLUSTER = {"leaf contact", "revisions in use", "query process heartbeat"}
+NEED_CLUSTER = {
+    "leaf contact",
+    "revisions in use",
+    "query process heartbeat",
+    "announcements of commits",
+}
 """The loops that run only in the nodes of a cluster."""
 _failed = set()
 

@@ -190,6 +190,8 @@ def _unshare_metrics() -> None:
     supervisor._FAILURES = mmap.mmap(-1, len(supervisor._FAILURES))
     hangs = import_module("alder_common.processes.hangs")
     hangs._HANGS = mmap.mmap(-1, len(hangs._HANGS))
+    marks = import_module("aggregator.execution.commit_marks").MARKS_OF_SERVER
+    marks.__init__(latency.PROCESSES_MAX)
 
 
 def _run(arguments: list[str], server: str) -> None:
