@@ -116,7 +116,7 @@ class Queries:
         """By collection id, the last state that an INSERT has fetched, with its stamp."""
         self.inserts = RecentInserts(follower, self.scatter)
         self.commit_marks = marks_of_process()
-        self._whole_cuts = WholeCuts(log, follower, self.commit_marks)
+        self._whole_cuts = WholeCuts(log, follower, self.commit_marks, self.scatter.last_seen)
         self._cut_selector = CutSelector(
             self.scatter,
             log,

@@ -18,6 +18,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from aggregator.execution.commit_marks import CommitMarks
+from aggregator.gather.last_seen import LastSeen
 from alder.catalog.model import LOG_SOURCE, Collection
 from alder.catalog.positions import PositionVector
 from alder.common_errors import unavailable
@@ -77,24 +78,33 @@ class _Rounded(NamedTuple):
 class WholeCuts:
     """Use it on one event loop only. Methods raise AlderError."""
 
-    def __init__(self, log: LogClient, follower: CatalogFollower, marks: CommitMarks) -> None:
+    def __init__(
+        self,
+        log: LogClient,
+        follower: CatalogFollower,
+        marks: CommitMarks,
+        last_seen: Mapping[int, LastSeen],
+    ) -> None:
         self.marks: Final = marks
         self._log = log
         self._follower = follower
+        self._last_seen = last_seen
         self._last: LruCache[frozenset[int], _Rounded] = LruCache(_CUTS_MAX)
         self._silent_until_s = 0.0
 
     def with_commits(self, collections: Iterable[Collection]) -> dict[int, Collection]:
         """The collections in which the positions that leaves have reported may divide a commit.
 
-        The flag may have been set after the query looked its collections up.
+        The flag may have been set after the query looked its collections up. An aggregator that
+        is cut off from the controller gets no announcement, and learns of the flag from the leaves.
         """
         announced, snapshot = self.marks.revision.get(), self._follower.snapshot
         flagged = {}
         for collection in collections:
             key = collection.collection_id
             now = snapshot.collection_of_id(key, collection.name) or collection
-            if collection.has_commits or now.has_commits or snapshot.revision < announced:
+            needed = max(announced, self._last_seen[key].commits_revision)
+            if collection.has_commits or now.has_commits or snapshot.revision < needed:
                 flagged[key] = collection
         return flagged
 

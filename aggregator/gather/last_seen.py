@@ -43,6 +43,8 @@ class LastSeen:
     rows_stored: dict[int, int] = field(default_factory=dict)
     quarantined: Mapping[int, int] = field(default_factory=dict)
     """By shard, the records in quarantine. Running queries share it, so it is never changed."""
+    commits_revision: int = 0
+    """The newest revision of the catalog in which a leaf has seen ``has_commits``."""
     _positions: dict[int, tuple[float, PositionVector]] = field(default_factory=dict)
 
     def note_reports(
@@ -66,6 +68,10 @@ class LastSeen:
         for one in entries:
             self.rows_stored[one.shard] = one.rows_stored
         self.quarantined = {**self.quarantined, **{one.shard: one.quarantined for one in entries}}
+
+    def note_commits(self, revision: int) -> None:
+        """Notes the ``commits_revision`` of a leaf's response."""
+        self.commits_revision = max(self.commits_revision, revision)
 
     def note_positions(self, positions: Mapping[int, PositionVector], asked_s: float) -> None:
         """Stores the positions from the responses to requests that were sent together."""

@@ -236,6 +236,8 @@ class Scatter:
         entries = [entry for one in reported for entry in one.answer.shards]
         seen.note_reports([one.schema for one in reported], entries, is_whole)
         seen.note_positions(_positions_in(entries), asked_s)
+        for report in reported:
+            seen.note_commits(report.answer.commits_revision)
         if is_whole:
             seen.surveyed_s = asked_s
         return seen
@@ -421,6 +423,8 @@ class Scatter:
                 answer = await call()
             if answer.release is not None:
                 budget.streams.callback(answer.release)
+            if revision := answer.trailer.commits_revision:
+                self.last_seen[request.collection_id].note_commits(revision)
             if hedge and request.latest and not request.fragment.HasField("estimate"):
                 _check_freshness(answer.trailer.shards, route.reported)
             figures = leaf_answer(first, shards, answer, int((time.monotonic() - begin_s) * 1e6))

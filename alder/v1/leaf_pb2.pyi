@@ -213,7 +213,7 @@ class LeaderEpoch(_message.Message):
     def __init__(self, source: _Optional[str] = ..., partition: _Optional[int] = ..., leader_epoch: _Optional[int] = ...) -> None: ...
 
 class PositionsResponse(_message.Message):
-    __slots__ = ("shards", "schema", "reached", "spellings", "own_schema", "own_rows", "own_spellings")
+    __slots__ = ("shards", "schema", "reached", "spellings", "own_schema", "own_rows", "own_spellings", "commits_revision")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     SCHEMA_FIELD_NUMBER: _ClassVar[int]
     REACHED_FIELD_NUMBER: _ClassVar[int]
@@ -221,6 +221,7 @@ class PositionsResponse(_message.Message):
     OWN_SCHEMA_FIELD_NUMBER: _ClassVar[int]
     OWN_ROWS_FIELD_NUMBER: _ClassVar[int]
     OWN_SPELLINGS_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_REVISION_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardPositions]
     schema: _common_pb2.Schema
     reached: bool
@@ -228,7 +229,8 @@ class PositionsResponse(_message.Message):
     own_schema: _common_pb2.Schema
     own_rows: int
     own_spellings: _containers.RepeatedCompositeFieldContainer[Spellings]
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., own_schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., own_rows: _Optional[int] = ..., own_spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ...) -> None: ...
+    commits_revision: int
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardPositions, _Mapping]]] = ..., schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., reached: _Optional[bool] = ..., spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., own_schema: _Optional[_Union[_common_pb2.Schema, _Mapping]] = ..., own_rows: _Optional[int] = ..., own_spellings: _Optional[_Iterable[_Union[Spellings, _Mapping]]] = ..., commits_revision: _Optional[int] = ...) -> None: ...
 
 class Spellings(_message.Message):
     __slots__ = ("flags", "keys")
@@ -615,7 +617,7 @@ class ShardScan(_message.Message):
     def __init__(self, shard: _Optional[int] = ..., positions: _Optional[_Union[_common_pb2.PositionVector, _Mapping]] = ..., rows_total: _Optional[int] = ..., rows_scanned: _Optional[int] = ..., segments_total: _Optional[int] = ..., segments_pruned: _Optional[int] = ..., access_paths: _Optional[_Iterable[str]] = ..., rows_candidate: _Optional[int] = ..., partials_hits: _Optional[int] = ..., partials_misses: _Optional[int] = ..., engine: _Optional[_Union[FragmentEngine, str]] = ..., pages_read: _Optional[int] = ..., pages_cached: _Optional[int] = ..., partials_stored: _Optional[int] = ..., operators: _Optional[_Iterable[str]] = ..., rollup: _Optional[str] = ..., rollup_segments: _Optional[int] = ..., storage_requests: _Optional[int] = ..., storage_bytes: _Optional[int] = ..., storage_hits: _Optional[int] = ..., quarantined: _Optional[int] = ...) -> None: ...
 
 class FragmentTrailer(_message.Message):
-    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known")
+    __slots__ = ("shards", "elapsed_us", "groups_left_out", "groups_worst", "joined", "sealed_name", "sealed_rows", "sealed_known", "commits_revision")
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     ELAPSED_US_FIELD_NUMBER: _ClassVar[int]
     GROUPS_LEFT_OUT_FIELD_NUMBER: _ClassVar[int]
@@ -624,6 +626,7 @@ class FragmentTrailer(_message.Message):
     SEALED_NAME_FIELD_NUMBER: _ClassVar[int]
     SEALED_ROWS_FIELD_NUMBER: _ClassVar[int]
     SEALED_KNOWN_FIELD_NUMBER: _ClassVar[int]
+    COMMITS_REVISION_FIELD_NUMBER: _ClassVar[int]
     shards: _containers.RepeatedCompositeFieldContainer[ShardScan]
     elapsed_us: int
     groups_left_out: bool
@@ -632,7 +635,8 @@ class FragmentTrailer(_message.Message):
     sealed_name: bytes
     sealed_rows: int
     sealed_known: bool
-    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ...) -> None: ...
+    commits_revision: int
+    def __init__(self, shards: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., elapsed_us: _Optional[int] = ..., groups_left_out: _Optional[bool] = ..., groups_worst: _Optional[int] = ..., joined: _Optional[_Iterable[_Union[ShardScan, _Mapping]]] = ..., sealed_name: _Optional[bytes] = ..., sealed_rows: _Optional[int] = ..., sealed_known: _Optional[bool] = ..., commits_revision: _Optional[int] = ...) -> None: ...
 
 class FragmentResponse(_message.Message):
     __slots__ = ("arrow", "trailer", "step_arrow")

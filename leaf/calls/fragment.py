@@ -142,6 +142,7 @@ class FragmentCalls:
         if len(shards) < len(keys):
             raise self.readiness.refusal(request.collection, keys)
         response = positions_response(shards, request, reached)
+        response.commits_revision = readiness.commits_revision([request.collection_id])
         if request.spellings_of:
             response.spellings.extend(await self._spellings_of(request, keys, timeout_s))
         if request.HasField("own_changes"):
@@ -221,13 +222,13 @@ class FragmentCalls:
         request: leaf_pb2.FragmentRequest,
         timeout_s: float | None,
         unfinished: bool,
-        respond: Callable[[FragmentResult, float], T],
+        respond: Callable[[FragmentResult, float, int], T],
         held: ExitStack | None = None,
     ) -> T:
         """Runs a fragment, and converts the result to a response with the callback ``respond``.
 
-        The callback runs on the fragment's thread, unless the result was cached. Its second
-        argument is the request's arrival time in seconds.
+        The callback runs on the fragment's thread, unless the result was cached. Its other
+        arguments are the request's arrival time in seconds, and the trailer's ``commits_revision``.
 
         If the flag ``unfinished`` is set, the leaf may return the fragment's input
         rows instead of its result; the caller must then run the fragment over those rows itself.
@@ -257,7 +258,7 @@ class FragmentCalls:
         request: leaf_pb2.FragmentRequest,
         timeout_s: float | None,
         unfinished: bool,
-        respond: Callable[[FragmentResult, float], T],
+        respond: Callable[[FragmentResult, float, int], T],
         held: ExitStack,
         started_s: float,
     ) -> T:
@@ -323,7 +324,7 @@ class FragmentCalls:
         except_at: PositionVector | None,
         timeout_s: float | None,
         unfinished: bool,
-        respond: Callable[[FragmentResult, float], T],
+        respond: Callable[[FragmentResult, float, int], T],
         started_s: float,
     ) -> T:
         own, fragment = parts[0], request.fragment
@@ -333,6 +334,7 @@ class FragmentCalls:
         if request.HasField("assumed"):
             request, cut = assumed.resolve(request, [*views.values()])
         self.activity.note(request)
+        revision = self.readiness.commits_revision(part.collection.collection_id for part in parts)
         cached = None
         if request.HasField("own_changes"):
             views, cut = await self._with_own_changes(request.own_changes, own, views, timeout_s)
@@ -342,7 +344,7 @@ class FragmentCalls:
             if known is None and unfinished:
                 known = self._tables.get(request, views.values())
             if known is not None:
-                return respond(known, started_s)
+                return respond(known, started_s, revision)
         joined = None
         for other in parts[1:]:
             other_views, other_cut = other.views(shards), other.cut
@@ -382,7 +384,7 @@ class FragmentCalls:
                 )
                 if cached is None:
                     join_scans(result)
-                return respond(result, started_s), result
+                return respond(result, started_s, revision), result
 
         response, result = await self._runs.run(answer, request, views.values(), timeout_s)
         if cached is not None:

@@ -10,7 +10,7 @@ runs on the event loop.
 """
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from alder.catalog.model import Collection, Snapshot
 from alder.catalog.positions import PositionVector
@@ -66,6 +66,13 @@ class Readiness:
             self._by_id = {entry.collection_id: entry for entry in snapshot.collections.values()}
             self._indexed = snapshot
         return self._by_id.get(collection_id)
+
+    def commits_revision(self, collection_ids: Iterable[int]) -> int:
+        """The catalog's revision if one of the collections has ``has_commits``; otherwise 0."""
+        for collection_id in collection_ids:
+            if (collection := self.collection(collection_id)) and collection.has_commits:
+                return self._follower.snapshot.revision
+        return 0
 
     @property
     def assignment(self) -> int:

@@ -36,13 +36,14 @@ _TINY_BYTES: Final = 8 << 10
 
 
 def fragment_responses(
-    result: FragmentResult, started_s: float
+    result: FragmentResult, started_s: float, commits_revision: int
 ) -> Iterable[leaf_pb2.FragmentResponse]:
     """Serializes a fragment's result as response messages, of which the last has the trailer.
 
     A large result is serialized only as the messages are taken, with :func:`each_response`.
     """
-    table, stepped, trailer = result.table, result.stepped, _trailer(result, started_s)
+    table, stepped = result.table, result.stepped
+    trailer = _trailer(result, started_s, commits_revision)
     if _is_large(table) or (stepped is not None and _is_large(stepped)):
         return _in_pieces(table, stepped, trailer)
     step_arrow = b"" if stepped is None else to_bytes(stepped)
@@ -78,9 +79,11 @@ async def each_response(
             yield response
 
 
-def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
+def fragment_answer(
+    result: FragmentResult, started_s: float, commits_revision: int
+) -> FragmentAnswer:
     """Wraps a fragment's result for a caller in this process, without copying the table."""
-    trailer, table = _trailer(result, started_s), result.table
+    trailer, table = _trailer(result, started_s, commits_revision), result.table
     # Exact sizes cost a call for each chunk, and whole columns have nothing else in their buffers.
     is_whole = result.fixed and sum(one.rows for one in result.fixed) == len(table)
     size_bytes = table.get_total_buffer_size()
@@ -102,11 +105,14 @@ def fragment_answer(result: FragmentResult, started_s: float) -> FragmentAnswer:
     return replace(answer, stream=result.stream, release=complete_trailer)
 
 
-def _trailer(result: FragmentResult, started_s: float) -> leaf_pb2.FragmentTrailer:
+def _trailer(
+    result: FragmentResult, started_s: float, commits_revision: int
+) -> leaf_pb2.FragmentTrailer:
     trailer = leaf_pb2.FragmentTrailer(
         shards=result.scans,
         elapsed_us=round((time.monotonic() - started_s) * 1e6),
         joined=result.joined,
+        commits_revision=commits_revision,
     )
     if result.omitted is not None:
         trailer.groups_left_out = True

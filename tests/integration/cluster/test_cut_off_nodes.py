@@ -1,4 +1,4 @@
-"""A tailer that reaches the controller but no leaf hands its partitions over.
+"""Nodes that reach only some of the others.
 
 The test runs this file as a script in an isolated network.
 """
@@ -6,6 +6,7 @@ The test runs this file as a script in an isolated network.
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -13,11 +14,21 @@ from deployment import Deployment, node
 from hosts import HUB, ISOLATED, Network
 from waiting import eventually
 
+import alder
+
 TAILERS = "tailer-0", "tailer-1"
 PARTITIONS = 4
 
 
 def test_a_tailer_that_reaches_no_leaf_gives_up_its_partitions(tmp_path):
+    run_isolated(cut_off_tailer, tmp_path)
+
+
+def test_an_aggregator_that_reaches_no_controller_divides_no_commit(tmp_path):
+    run_isolated(cut_off_aggregator, tmp_path)
+
+
+def run_isolated(scenario, root):
     try:
         bridge = [*ISOLATED, "ip", "link", "add", "type", "bridge"]
         subprocess.run(bridge, check=True, capture_output=True)
@@ -25,18 +36,19 @@ def test_a_tailer_that_reaches_no_leaf_gives_up_its_partitions(tmp_path):
         pytest.skip(f"PARTITION TESTS SKIPPED: they need ip and user namespaces: {error}")
     environment = {key: text for key, text in os.environ.items() if "proxy" not in key.lower()}
     environment["PYTHONPATH"] = os.pathsep.join(sys.path)
-    script = [sys.executable, "-u", __file__, str(tmp_path)]
+    script = [sys.executable, "-u", __file__, scenario.__name__, str(root)]
     subprocess.run([*ISOLATED, *script], env=environment, check=True)
 
 
-def start(root: Path, network: Network) -> Deployment:
+def start(root: Path, network: Network, *others: tuple[str, str, str, str]) -> Deployment:
     hosts = network.addresses
-    controller, deployment = f"{hosts[HUB]}:7700", Deployment(f"{hosts[HUB]}:7701")
+    controller, deployment = f"{hosts['controller']}:7700", Deployment(f"{hosts[HUB]}:7701")
     for role, name, host, listen in [
-        ("controller", "controller", HUB, controller),
+        ("controller", "controller", "controller", controller),
         ("leaf", "leaf", "leaf", f"{hosts['leaf']}:7700"),
         *(("tailer", name, name, f"{hosts[name]}:7700") for name in TAILERS),
         ("aggregator", "aggregator", HUB, deployment.target),
+        *others,
     ]:
         settings = {"slow_leaf_s": 1.0} if role == "tailer" else {}
         deployment.processes[name] = node(root, role, name, listen, controller, settings)
@@ -45,8 +57,8 @@ def start(root: Path, network: Network) -> Deployment:
     return deployment
 
 
-def main(root: Path) -> None:
-    network = Network(["leaf", *TAILERS])
+def cut_off_tailer(root: Path) -> None:
+    network = Network(["controller", "leaf", *TAILERS])
     connection = start(root, network).connect()
     connection.create_collection("events", log_partitions=PARTITIONS)
 
@@ -85,5 +97,34 @@ def main(root: Path) -> None:
     eventually(lambda: read() == (4, ()), "rows from both tailers")
 
 
+def cut_off_aggregator(root: Path) -> None:
+    network = Network(["controller", "leaf", *TAILERS, "far"])
+    address = f"{network.addresses['far']}:7700"
+    deployment = start(root, network, ("aggregator", "far", "far", address))
+    near, far = deployment.connect(), alder.connect(address)
+    total = "SELECT (SELECT count(*) FROM a) + (SELECT count(*) FROM b)"
+    for name in "ab":
+        near.create_collection(name)
+        position = near.append(name, [{"n": 1}])
+        eventually(
+            partial(far.execute, f"SELECT n FROM {name}", min_positions=position), name, alder.Error
+        )
+    assert deployment.alder("source", "b", "pause").returncode == 0
+    assert far.execute(total).fetchall() == [(2,)]
+
+    with network.cut_between("far", "controller"):
+        with near.transaction():
+            for name in "ab":
+                near.append(name, [{"n": 2}, {"n": 3}])
+        eventually(lambda: near.execute("SELECT count(*) FROM a").fetchall() == [(3,)], "one part")
+        with pytest.raises(alder.Error, match="only the log knows"):
+            far.execute(total, timeout_s=3)
+        cursor = far.execute("SELECT count(*) FROM a")
+        assert cursor.fetchall() == [(1,)]
+        assert "the log can't be reached" in "".join(cursor.trailer.warnings)
+    assert deployment.alder("source", "b", "resume").returncode == 0
+    eventually(lambda: far.execute(total).fetchall() == [(6,)], "the whole commit", alder.Error)
+
+
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    globals()[sys.argv[1]](Path(sys.argv[2]))
