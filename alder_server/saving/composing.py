@@ -92,10 +92,11 @@ class Composer:
         used, later = around(self._own[OF_CATALOG], catalog_us)
         assert used is not None
         edited_us = then.edited_us if used.saved_us > first_us else {}
-        self._times.note_catalog(used.saved_us, edited_us, is_newest=later is None)
-        catalog = _combined(
-            *(decode_state(one.catalog, self._store.url, read_collection) for one in (then, newest))
+        state, newest_state = (
+            decode_state(one.catalog, self._store.url, read_collection) for one in (then, newest)
         )
+        self._times.note_catalog(used.saved_us, edited_us, state.next_collection_id, later is None)
+        catalog = _combined(state, newest_state)
         last_us = servers[server].written_us
         manifest = BackupManifest(
             backup_id=server, run=server, created_us=min(at_us or last_us, last_us)
@@ -164,7 +165,12 @@ class Composer:
             name = names.get(topic_id) or point.collections[0].name
             taken = {one.lower() for one in (*snapshot.collections, *snapshot.definitions)}
             existed = own[0].saved_us <= until_us or self._has_begun(first, at_us)
-            if name.lower() not in taken and existed:
+            if name.lower() in taken or not existed:
+                continue
+            collection_id = first.collections[0].collection_id
+            if topic_id not in names and self._times.is_undone(collection_id, own[0].saved_us):
+                self._notes.append(f"{name} is missing, because its commit was not saved whole")
+            else:
                 if at_us is None:
                     self._notes.append(f"{name} was being created or dropped; check it")
                 yield self._add(composed, topic_id, name)
@@ -184,6 +190,7 @@ class Composer:
 
     def _add(self, composed: Composed, topic_id: str, name: str) -> int:
         """Adds a collection, by default under its saved name. Returns the revision of its entry."""
+        self._leave_out_undone_columns(topic_id)
         at_us = self._times.of(topic_id)
         before, after = self._around(topic_id, at_us)
         if (base := before or after) is None:
@@ -225,6 +232,14 @@ class Composer:
             )
             described.erased.CopyFrom(contents.erased_until(entries[0], ends).to_proto())
         return base.revision
+
+    def _leave_out_undone_columns(self, topic_id: str) -> None:
+        """Columns are in the points of their collection, so moving the catalog back keeps them."""
+        for end_us in self._times.undone_us:
+            before, _ = self._around(topic_id, end_us)
+            used, _ = self._around(topic_id, self._times.of(topic_id))
+            if before and used and _columns(before) != _columns(used):
+                self._times.limit(topic_id, end_us - 1)
 
     def _cut(self, point: RestorePoint, at_us: int) -> PositionVector | None:
         """Where the log of a point was at an earlier time; None if it can't be cut there."""
@@ -283,6 +298,10 @@ def _combined(then: CatalogState, newest: CatalogState) -> CatalogState:
     nodes = {**then.snapshot.nodes, **newest.snapshot.nodes}
     snapshot = replace(then.snapshot, nodes=nodes, origins=newest.snapshot.origins)
     return replace(then, snapshot=snapshot, next_collection_id=newest.next_collection_id)
+
+
+def _columns(point: RestorePoint) -> Sequence[object]:
+    return point.collections[0].settings.columns
 
 
 def _fits(shard: CheckpointPart, log: SavedLog, cut: PositionVector | None) -> bool:

@@ -40,10 +40,19 @@ class RestoreTimes:
         self._chosen: dict[str, _Chosen] = {}
         self._catalog_us, self._is_catalog_newest = 0, True
         self._edited_us: Mapping[str, int] = {}
+        self._next_id = 0
+        self.undone_us: set[int] = set()
+        """The end times of the commits whose edits are left out, because their rows are missing."""
+        self._undone_id_end = 0
+        """The tables of these commits were private before, and so have lower collection ids."""
 
     def of(self, topic_id: str) -> int | None:
         """The time to which a topic or ``OF_CATALOG`` is restored; None for its newest point."""
         return self._limits_us.get(topic_id, self._wanted_us)
+
+    def limit(self, topic_id: str, time_us: int) -> None:
+        """Restores a topic to this time at most."""
+        self._limits_us[topic_id] = min(time_us, self.of(topic_id) or time_us)
 
     def note(self, topic_id: str, name: str, log: SavedLog, is_cut: bool) -> None:
         """Notes the log that is used for a topic. ``is_cut``: it is cut at the topic's time."""
@@ -52,12 +61,22 @@ class RestoreTimes:
             until_us = log.time_us - 1 if time_us is None else min(time_us, log.time_us - 1)
             self._chosen[topic_id] = _Chosen(name, log, until_us)
 
-    def note_catalog(self, saved_us: int, edited_us: Mapping[str, int], is_newest: bool) -> None:
+    def note_catalog(
+        self, saved_us: int, edited_us: Mapping[str, int], next_id: int, is_newest: bool
+    ) -> None:
         """Notes the catalog's point. ``edited_us`` is empty if there is no earlier one.
 
-        The newest point has the edits of every commit in the store, because it is written first.
+        ``next_id`` is its next collection id. The newest point has the edits of every commit in
+        the store, because it is written first.
         """
+        if self.undone_us & ({*self._edited_us.values()} - {*edited_us.values()}):
+            self._undone_id_end = max(self._undone_id_end, self._next_id)
         self._catalog_us, self._edited_us, self._is_catalog_newest = saved_us, edited_us, is_newest
+        self._next_id = next_id
+
+    def is_undone(self, collection_id: int, first_saved_us: int) -> bool:
+        """True if a collection that the catalog lacks may be from a commit that is left out."""
+        return collection_id < self._undone_id_end and first_saved_us > min(self.undone_us)
 
     def move_back(self) -> bool:
         """Moves the times of the topics that have part of a commit. False if there are none."""
@@ -70,7 +89,8 @@ class RestoreTimes:
                     first_us = next((first for first, end in periods if end > other_us + 1), None)
                     if first_us is not None and first_us <= chosen.until_us:
                         limit_us = min(limit_us, max(first_us - 1, other_us))
-            if self._edited_us.get(topic_id, 0) > chosen.until_us + 1:
+            if (edited_us := self._edited_us.get(topic_id, 0)) > chosen.until_us + 1:
+                self.undone_us.add(edited_us)
                 self._limits_us[OF_CATALOG], has_moved = self._catalog_us - 1, True
             # A topic that can't be cut at its limit stays at a later time, which is reported.
             if limit_us < chosen.until_us and limit_us < (self.of(topic_id) or limit_us + 1):

@@ -220,3 +220,28 @@ def test_a_restore_has_the_rows_of_a_commit_only_with_its_changes_of_the_catalog
         if point.saved_us < before_us
     }
     assert restored("without", "--of", first) == ("ab", 2)
+
+
+def test_a_restore_has_a_new_table_or_column_only_with_the_rows_of_its_commit(tmp_path):
+    store = tmp_path / "store"
+    with running(tmp_path / "first", storage=str(store)) as (_, connection):
+        create(connection)
+        commit(connection)
+        eventually(lambda: not connection.status().saved.unsaved_s, "a round of saving")
+        before_us = datetime.now(UTC).timestamp() * 1e6
+        with connection.transaction():
+            connection.execute("CREATE TABLE moved AS SELECT * FROM a")
+            connection.execute("ALTER TABLE b ADD COLUMN is_moved BOOLEAN")
+            connection.execute("DELETE FROM a")
+        eventually(lambda: not connection.status().saved.unsaved_s, "a round of saving")
+        connection.execute("CREATE TABLE unrelated AS SELECT 1 AS n")
+        of_a = next(entry.topic_id for entry in connection.collections() if entry.name == "a")
+    for point in listed_points(BackupStore(str(store))):
+        if point.subject == of_a and point.saved_us > before_us:
+            (store / point.key).unlink()
+    assert "b is as of" in restore(store, tmp_path / "r")
+    with running(tmp_path / "r", storage=str(store)) as (_, connection):
+        assert [entry.name for entry in connection.collections()] == ["a", "b", "unrelated"]
+        assert fetch(connection) == (2, 2)
+        described = connection.execute("SELECT * FROM b").description
+        assert [column[0] for column in described] == ["n", "s"]
