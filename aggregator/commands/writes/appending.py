@@ -8,10 +8,9 @@ import pyarrow as pa
 
 from aggregator.commands.model import Answer, Columns, Server
 from aggregator.commands.writes import documents
-from aggregator.commands.writes.outdated_rows import count_current_rows, describe_outdated
+from aggregator.commands.writes.outdated_rows import current_rows
 from aggregator.execution.log_snapshot import LogEnd
 from aggregator.execution.model import Run
-from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.transactions import committing
 from aggregator.transactions.transaction import TRANSACTION
 from alder.catalog.model import LOG_SOURCE, Collection
@@ -22,12 +21,8 @@ from alder.conversion.documents import Batch, Target, message, small_message
 from alder.errors import AlderError, Reason
 from alder.v1 import catalog_pb2, log_pb2, query_pb2, tailer_pb2
 from alder_common.catalog.sharding import Sharding
-from alder_common.records.row_deletions import UNCOMMITTED
 
 WRITTEN: Final[Columns] = [("rows", "BIGINT"), ("position", "VARCHAR")]
-_MAY_BE_OUTDATED: Final = (
-    f"{committing.NOT_VISIBLE}; those with a lower version than their key will be ignored"
-)
 _NO_RESULT: Final = pa.table({})
 _KEPT_BYTES_MAX: Final = 64 << 20
 """The parts of a larger statement are made twice, instead of staying in memory."""
@@ -260,20 +255,10 @@ async def _with_current_rows(
     run: Run, server: Server, name: str, stored: Stored, sets: int
 ) -> Answer:
     """The result of an INSERT with versions, which counts only the rows that queries see."""
-    rows, at, warnings, _ = stored
-    position = vectors_text({name: at}) if at.offsets else None
-    try:
-        if not at.offsets:
-            key = (await server.queries.collection(name)).collection_id
-            at = PositionVector({UNCOMMITTED: OWN_CHANGES.get()[key].records})
-        counts = await count_current_rows(run, server, name, at, rows, sets)
-    except AlderError:
-        # An error would make the client repeat a statement that has succeeded.
-        counts, warnings = [rows // sets] * sets, [*warnings, _MAY_BE_OUTDATED]
-    if missing := rows - sum(counts):
-        warnings = [*warnings, describe_outdated(name, missing, rows)]
+    position = vectors_text({name: stored.position}) if stored.position.offsets else None
+    counts, warnings = await current_rows(run, server, name, stored.position, stored.rows, sets)
     answer = Answer.of_rows(WRITTEN, [(count, position) for count in counts])
-    return replace(answer, warnings=warnings)
+    return replace(answer, warnings=[*stored.warnings, *warnings])
 
 
 async def inserted(

@@ -18,10 +18,10 @@ from aggregator.commands.writes.appending import (
     Stored,
     log_messages,
     read_end,
-    written,
 )
 from aggregator.commands.writes.attempts import repeated
 from aggregator.commands.writes.insert import converted, source_rows
+from aggregator.commands.writes.outdated_rows import current_rows
 from aggregator.execution.model import Run
 from aggregator.execution.session_catalog import check_not_hidden
 from aggregator.statement.dialect import check_precisions
@@ -112,8 +112,6 @@ class CreateCollection:
                 raise
             return Answer.of_rows(WRITTEN, [])
         rows, at, warnings, _ = stored
-        if at.offsets and self.request.settings.version_path and not self.is_temporary:
-            return await written(run, server, name, stored._replace(may_be_outdated=True))
         position = vectors_text({name: at}) if at.offsets else None
         return replace(Answer.of_rows(WRITTEN, [(rows, position)]), warnings=warnings)
 
@@ -155,7 +153,7 @@ class CreateCollection:
     ) -> Stored:
         """Creates and fills a table that only the commit shows to others."""
         left_s, at = partial(server.queries.left_s, run), PositionVector()
-        warnings = [*records.warnings] if records else []
+        rows, warnings = (sum(records.rows), [*records.warnings]) if records else (0, [])
         if other := server.follower.snapshot.collections.get(request.colocate_with):
             request.colocate_with = other.log_topic
         try:
@@ -164,11 +162,13 @@ class CreateCollection:
                 await self._name(run, server, transaction, private)
                 if records and records.rows:
                     at = await transaction.fill(private, log_messages(private, records), left_s())
+                if rows and request.settings.version_path:
+                    [rows], outdated = await current_rows(run, server, request.name, at, rows)
+                    warnings += outdated
         except AlderError as error:
             if error.reason is Reason.ALREADY_EXISTS and self._has_lost_race(server):
                 raise conflict(f"another statement has created {request.name}") from error
             raise
-        rows = sum(records.rows) if records else 0
         return Stored(rows, at if transaction.is_implicit else PositionVector(), warnings)
 
     async def _name(

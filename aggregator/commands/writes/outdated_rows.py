@@ -7,14 +7,21 @@ import numpy as np
 
 from aggregator.commands.model import Answer, Server
 from aggregator.execution.model import Run
+from aggregator.gather.own_changes import OWN_CHANGES
 from aggregator.statement.names import SYSTEM
+from aggregator.transactions.committing import NOT_VISIBLE
 from alder.auth.model import UNRESTRICTED
 from alder.catalog.field_types import quote
 from alder.catalog.model import LOG_SOURCE
 from alder.catalog.positions import PositionVector
 from alder.conversion.parameters import to_proto
+from alder.errors import AlderError
 from alder.v1 import query_pb2
+from alder_common.records.row_deletions import UNCOMMITTED
 
+_MAY_BE_OUTDATED: Final = (
+    f"{NOT_VISIBLE}; those with a lower version than their key will be ignored"
+)
 _WAIT_SHARE: Final = 0.8
 """How much of its remaining time the statement waits for its rows to be indexed."""
 _SOURCE, _PARTITION, _OFFSET = (
@@ -25,13 +32,29 @@ _IN_RANGE: Final = (
 )
 
 
-async def count_current_rows(
+async def current_rows(
+    run: Run, server: Server, name: str, at: PositionVector, rows: int, sets: int = 1
+) -> tuple[list[int], list[str]]:
+    """How many of a statement's rows are current, for each equally large set; and warnings.
+
+    The records end at ``at``. If that is empty, they are the last that the transaction has staged.
+    """
+    try:
+        if not at.offsets:
+            key = (await server.queries.collection(name)).collection_id
+            at = PositionVector({UNCOMMITTED: OWN_CHANGES.get()[key].records})
+        counts = await _count(run, server, name, at, rows, sets)
+    except AlderError:
+        # An error would make the client repeat a statement that has succeeded.
+        return [rows // sets] * sets, [_MAY_BE_OUTDATED]
+    missing = rows - sum(counts)
+    return counts, [_describe_outdated(name, missing, rows)] if missing else []
+
+
+async def _count(
     run: Run, server: Server, name: str, at: PositionVector, rows: int, sets: int
 ) -> list[int]:
-    """For each of the equally large sets of records before ``at``, how many are current rows.
-
-    Waits until they are indexed, unless they are the transaction's own. Raises AlderError.
-    """
+    """Waits until the records are indexed, unless they are staged. Raises AlderError."""
     [((source, partition), end)] = at.offsets.items()
     sql = f"SELECT DISTINCT {_OFFSET} FROM {quote(name)} {_IN_RANGE}"
     request = query_pb2.ExecuteRequest(
@@ -48,7 +71,7 @@ async def count_current_rows(
     return counts
 
 
-def describe_outdated(name: str, missing: int, rows: int) -> str:
+def _describe_outdated(name: str, missing: int, rows: int) -> str:
     """The warning of an INSERT of which some rows are not current."""
     return (
         f"{missing:,} of {rows:,} rows are not in {name} and are not counted: their keys have a "

@@ -324,6 +324,17 @@ def test_a_position_inside_a_commit_means_just_before_it(pg, db):
     assert [len(rows(db, changes % ends)) for ends in ((0, 2), (2, 3))] == [1, 2]
 
 
+@pytest.mark.parametrize("begin", ["SELECT 1", "BEGIN", "BEGIN ISOLATION LEVEL SERIALIZABLE"])
+@pytest.mark.parametrize("kind", ["", "TEMP"])
+def test_a_new_table_counts_no_row_that_loses_to_a_version(pg, begin, kind):
+    pg.execute(begin)
+    created = pg.execute(
+        f"CREATE {kind} TABLE v WITH (key = 'k', version = 'n') AS SELECT 1 AS k, n FROM a"
+    )
+    assert (created.rowcount, rows(pg, "FROM v")) == (1, [(1, 20)])
+    pg.execute("COMMIT")
+
+
 def test_now_is_the_beginning_of_the_transaction(pg):
     pg.execute("CREATE TABLE t (at timestamptz)")
     with pg.transaction():
