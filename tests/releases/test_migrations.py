@@ -7,7 +7,7 @@ import json
 import shutil
 import subprocess
 import sys
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -66,16 +66,6 @@ def change_entries(root, change):
 
 def paused(entry):
     return replace(entry, sources=tuple(replace(one, paused=True) for one in entry.sources))
-
-
-@contextmanager
-def running(deployment):
-    try:
-        deployment.start()
-        with deployment.connect() as connection:
-            yield connection
-    finally:
-        deployment.stop()
 
 
 def rows(connection, sql, tokens=()):
@@ -167,7 +157,7 @@ def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
     unpack_keys(sample, tmp_path)
     migrate_under_kills(tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2)
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         check_rounds(connection, 1)
         append_round(connection, 2)
         await_rebuilds(connection, RULES[sample])
@@ -183,7 +173,7 @@ def test_a_release_is_migrated_and_its_faults_are_recovered(sample, tmp_path):
         split(connection, KEYED[:: volume.size(3, 1)])
         verify(deployment, KEYED[:: volume.size(3, 1)], "equal")
     shutil.rmtree(tmp_path / "data" / "leaf-1")
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         append_round(connection, 3)
 
 
@@ -193,13 +183,13 @@ def test_a_release_with_a_trimmed_log_is_migrated_and_moves_to_a_store(sample, t
     trim_log(tmp_path)
     migrate_under_kills(tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         await_reports(connection, RULES[sample])
         append_round(connection, 2)
         split(connection)
         verify(deployment, ["objects", "versions", "patches", "times"], "not proven")
     shutil.rmtree(tmp_path / "data" / "leaf-1")
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         append_round(connection, 3)
 
 
@@ -211,7 +201,7 @@ def test_no_rebuild_undoes_a_deletion_or_takes_rows_away(tmp_path):
     unpack_keys("a2c45ab", tmp_path)
     change_entries(tmp_path, with_risks)
     limits = {"decode.document_size_bytes_max": 80}  # Only the change events are larger.
-    with running(standalone(tmp_path, {}, 2, limits)) as connection:
+    with standalone(tmp_path, {}, 2, limits).running() as connection:
         await_reports(connection, 0)
         reasons = {name: one.unrecoverable for name, one in faulty(connection).items()}
         assert "deleted or erased" in reasons["objects"]
@@ -228,7 +218,7 @@ def test_old_checkpoints_and_objects_are_migrated_when_a_lost_leaf_needs_them(tm
     shutil.rmtree(tmp_path / "data" / "leaf-1")
     change_entries(tmp_path, paused)  # Otherwise the log would refill the leaf sooner.
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         log, shards = tmp_path / "serve.log", 3 * len(COLLECTIONS)
         eventually(lambda: log.read_text().count("from rules 2") == shards, "the checkpoints")
         for name in COLLECTIONS:
@@ -245,7 +235,7 @@ def test_archived_tombstones_are_migrated_under_kills(tmp_path):
     unpack_keys(WITH_STORE, tmp_path)
     migrate_under_kills(tmp_path, tmp_path / "store")
     deployment = standalone(tmp_path, {}, leaves=2, storage=str(tmp_path / "store"))
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         append_round(connection, 2)
         verify(deployment, ["versions", "patches"], "equal")
 
@@ -258,7 +248,7 @@ def test_a_cluster_with_a_trimmed_log_is_migrated(sample, tmp_path):
         (tmp_path / "data" / leaf).rename(tmp_path / leaf)
     (tmp_path / "data").rename(tmp_path / "controller")
     deployment = cluster(tmp_path, {}, leaves=2, tailers=1)
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         await_reports(connection, RULES[sample])
         append_round(connection, 2)
         split(connection, ["objects", "versions"])
@@ -287,7 +277,7 @@ def await_two_replicas(connection, names):
 def test_a_replica_that_was_upgraded_at_other_positions_is_replaced(tmp_path):
     unpack_keys("e8fd053", tmp_path)
     deployment = standalone(tmp_path, {}, leaves=2)
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         connection.cluster.set_replicas("uuids", 2)
         await_two_replicas(connection, ["uuids"])
         epoch = connection.describe("uuids").collection.epoch
@@ -301,7 +291,7 @@ def test_a_replica_that_was_upgraded_at_other_positions_is_replaced(tmp_path):
         earlier.positions.positions[0].next_offset -= 1
         batch.put(keyspace.META, keyspace.BASELINE_KEY, earlier.SerializeToString())
         store.write(batch)
-    with running(deployment) as connection:
+    with deployment.running() as connection:
         eventually(lambda: connection.describe("uuids").collection.epoch > epoch, "a drop", Error)
         await_two_replicas(connection, ["uuids"])
         check_rounds(connection, 1)

@@ -75,6 +75,18 @@ def test_each_kind_of_commit_is_followed(server, tmp_path, kind, is_keyed):
     follow_commits(server, f"steps_{kind}", table, steps, [2] * is_keyed)
 
 
+def test_a_renamed_collection_goes_on_following_its_table(server, tmp_path):
+    table = new_table("delta", tmp_path / "table", tmp_path)
+    follow_commits(server, "unnamed", table, [], [])
+    with server.connect() as db:
+        db.execute("ALTER TABLE unnamed RENAME TO named")
+        db.create_collection("unnamed")
+        wait_until_equal(db, "named", table, table.commit("update"))
+        server.restart("serve")
+        wait_until_equal(db, "named", table, table.commit("append"))
+        assert rows(db, "SELECT count(*) FROM unnamed") == [(0,)]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("store", ["folder", "seaweedfs"])
 @pytest.mark.parametrize("kind", FORMATS)

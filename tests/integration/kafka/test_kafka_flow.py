@@ -55,6 +55,24 @@ def fresh(connection: Connection, sql: str) -> list[tuple[object, ...]]:
     )
 
 
+def test_a_renamed_collection_goes_on_reading_its_topic(
+    kafka: KafkaCluster, connection: Connection
+) -> None:
+    def count(name: str) -> int:
+        return connection.execute(f"SELECT count(*) FROM {name}").fetchall()[0][0]
+
+    topic = kafka.new_topic()
+    kafka.produce(topic, numbered(range(5)))
+    connection.create_collection("unnamed", source_urls=[kafka.url(topic)])
+    eventually(lambda: count("unnamed") == 5, "the first records")
+    connection.execute("ALTER TABLE unnamed RENAME TO named")
+    connection.create_collection("unnamed")
+    kafka.produce(topic, numbered(range(5, 8)))
+    eventually(lambda: ends(connection, "named") == [(8, 8)], "the later records")
+    eventually(lambda: count("named") == 8, "their rows")
+    assert count("unnamed") == 0
+
+
 def test_the_lag_of_a_topic_is_reported_and_bounds_queries(
     kafka: KafkaCluster, deployment: Deployment, connection: Connection
 ) -> None:

@@ -5,6 +5,7 @@ import threading
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -106,6 +107,41 @@ def test_sql_writes(cluster: Deployment) -> None:
         found = rows(connection, "SELECT n, typeof(day) FROM second ORDER BY n")
         assert found == [(2, "DATE"), (7, "DATE")]
         connection.execute("DROP TABLE second")
+
+
+def test_a_commit_with_changes_of_the_catalog_outlasts_its_leader(
+    cluster: Deployment, addresses: dict[str, str]
+) -> None:
+    def rotate(connection: Connection) -> None:
+        with connection.transaction():
+            connection.execute("CREATE OR REPLACE TABLE newest AS SELECT n + 1 AS n FROM newest")
+            connection.execute("INSERT INTO counted SELECT n FROM newest")
+
+    def keep_rotating() -> None:
+        with cluster.connect() as own:
+            while not done.is_set():
+                with suppress(Error):
+                    rotate(own)
+
+    def count() -> int:
+        both = "SELECT (SELECT n FROM newest), count(*), count(DISTINCT n) FROM counted"
+        [(newest, *counts)] = rows(connection, both)
+        assert counts == [newest, newest]
+        return newest
+
+    done = threading.Event()
+    with cluster.connect() as connection, ThreadPoolExecutor(1) as threads:
+        connection.execute("CREATE TABLE newest AS SELECT 0 AS n")
+        connection.execute("CREATE TABLE counted (n int)")
+        rotating = threads.submit(keep_rotating)
+        try:
+            eventually(lambda: count() > 2, "some commits")
+            cluster.restart(eventually(lambda: leader_among(addresses), "a leader"))
+            before = count()
+            eventually(lambda: count() > before + 2, "commits under the next leader")
+        finally:
+            done.set()
+        rotating.result()
 
 
 def test_appends_are_stored_once_while_leaders_fail(

@@ -9,8 +9,8 @@ import signal
 import subprocess
 import sys
 import threading
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -132,6 +132,16 @@ class Deployment:
     def connect(self) -> Connection:
         """A new connection."""
         return connect(self.target)
+
+    @contextmanager
+    def running(self) -> Iterator[Connection]:
+        """Starts every process, gives a connection, and stops them."""
+        try:
+            self.start()
+            with self.connect() as connection:
+                yield connection
+        finally:
+            self.stop()
 
     def alder(self, *arguments: str) -> subprocess.CompletedProcess[str]:
         """Runs a command of `alder` that asks this deployment, to its end."""

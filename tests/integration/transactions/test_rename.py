@@ -19,12 +19,8 @@ STORED = {"seal_rows": 50, "sync_interval_s": 0.1, "checkpoint_interval_s": 0.3,
 
 @contextmanager
 def running(deployment):
-    try:
-        deployment.start()
-        with deployment.connect() as connection:
-            yield connection
-    finally:
-        deployment.stop()
+    with deployment.running() as connection:
+        yield connection
     for process in deployment.processes.values():
         assert "Traceback" not in process.log_path.read_text()
 
@@ -101,6 +97,25 @@ def test_a_collection_keeps_its_id_sources_and_history(tmp_path, kind):
             ran = deployment.alder(*arguments)
             assert not ran.returncode, ran.stdout + ran.stderr
         assert tables_of(connection) == expected
+
+
+def test_a_renamed_collection_goes_on_following_its_file(tmp_path):
+    def write(number):
+        with (tmp_path / "app.log").open("a") as file:
+            file.write(f'{{"n": {number}}}\n')
+
+    deployment = server_in(tmp_path / "server")
+    with running(deployment) as connection:
+        write(0)
+        connection.create_collection("a", source_urls=[f"file://{tmp_path}/*.log?follow=true"])
+        eventually(lambda: numbers_of(connection, "a") == [0], "the first line")
+        connection.execute("CREATE TABLE b (n int)")
+        swap(connection, "a", "b")
+        write(1)
+        eventually(lambda: tables_of(connection) == {"a": [], "b": [0, 1]}, "the second line")
+        deployment.restart("serve")
+        write(2)
+        eventually(lambda: tables_of(connection) == {"a": [], "b": [0, 1, 2]}, "the third line")
 
 
 @pytest.mark.parametrize("kind", ["serve", "cluster"])
